@@ -159,6 +159,7 @@ fn lists_print_one_name_first_on_each_line() {
                 "transfer-leader",
                 "compact",
                 "snapshot",
+                "cut-clients",
                 "late-acks",
             ],
         ),

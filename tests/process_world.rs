@@ -11,6 +11,7 @@
 mod children;
 mod cluster;
 mod disks;
+mod effects;
 mod life;
 mod links;
 mod members;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -24,9 +25,11 @@ pub struct Faults {
     pub write_errors_percent: u32,
     /// True if no space is left (ENOSPC).
     pub is_full: bool,
+    /// Number of sectors that cannot be read (EIO). They are drawn from those that the program reads.
+    pub unreadable_sectors: u32,
 }
 
-/// Number of faults that a disk has injected since its program was started.
+/// Number of faults that a disk has injected, over all starts of its program.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Counts {
@@ -38,6 +41,8 @@ pub struct Counts {
     pub failed_writes: u64,
     /// Writes and name changes refused for lack of space.
     pub refused_writes: u64,
+    /// Reads that failed.
+    pub failed_reads: u64,
 }
 
 /// The folder with the files that set and count the faults of a disk.
@@ -94,17 +99,21 @@ pub(crate) struct Misbehaviour {
     read_at: Option<SystemTime>,
     faults: Faults,
     counts: Counts,
+    /// The unreadable sectors: inode and offset.
+    unreadable: Vec<(u64, u64)>,
     rng: ChaCha8Rng,
 }
 
 impl Misbehaviour {
     pub(crate) fn new(control: Control) -> Self {
         Self {
+            counts: control.counts().unwrap_or_default(),
             control,
             read_at: None,
             faults: Faults::default(),
-            counts: Counts::default(),
-            rng: ChaCha8Rng::seed_from_u64(0),
+            unreadable: Vec::new(),
+            // Each incarnation fails at other places.
+            rng: ChaCha8Rng::seed_from_u64(std::process::id().into()),
         }
     }
 
@@ -148,6 +157,24 @@ impl Misbehaviour {
         }
         if self.is_drawn(faults.write_errors_percent) {
             self.count(|counts| &mut counts.failed_writes);
+            return Err(fuser::Errno::EIO);
+        }
+        Ok(())
+    }
+
+    /// Returns an error if these bytes of a file include an unreadable sector.
+    pub(crate) fn of_read(&mut self, inode: u64, bytes: Range<u64>) -> Result<(), fuser::Errno> {
+        let sectors = self.now().unreadable_sectors;
+        self.unreadable.truncate(sectors as usize);
+        if self.unreadable.len() < sectors as usize && !bytes.is_empty() && self.is_drawn(sectors.saturating_mul(25)) {
+            self.unreadable.push((inode, bytes.start));
+        }
+        if self
+            .unreadable
+            .iter()
+            .any(|(file, offset)| *file == inode && bytes.contains(offset))
+        {
+            self.count(|counts| &mut counts.failed_reads);
             return Err(fuser::Errno::EIO);
         }
         Ok(())

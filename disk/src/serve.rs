@@ -100,6 +100,14 @@ impl State {
         self.nodes.node(number)?.open.as_mut().ok_or(Errno::EBADF)
     }
 
+    fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
+        let Open { file, contents } = self.open_file(number)?;
+        let bytes = contents.read(file, offset, size.into()).map_err(errno)?;
+        self.misbehaviour
+            .of_read(number.0, offset..offset + bytes.len() as u64)?;
+        Ok(bytes)
+    }
+
     fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         self.misbehaviour.of_write()?;
         let Open { file, contents } = self.open_file(number)?;
@@ -369,10 +377,7 @@ impl Filesystem for Disk {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut state = self.lock();
-        let read = state
-            .open_file(number)
-            .and_then(|open| open.contents.read(&open.file, offset, size.into()).map_err(errno));
+        let read = self.lock().read(number, offset, size);
         answer!(reply, read, bytes => reply.data(&bytes));
     }
 

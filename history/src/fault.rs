@@ -155,6 +155,13 @@ pub enum Fault {
         /// The name, such as `start-partition`.
         name: String,
     },
+    /// A node is cut off from its clients. The other nodes still reach it.
+    CutClients {
+        /// The affected nodes.
+        select: Select,
+        /// The direction that is cut, seen from the node.
+        direction: Direction,
+    },
 }
 
 /// Target of a fault that names none.
@@ -192,6 +199,7 @@ impl Fault {
             Self::TransferLeader { .. } => FaultKind::TransferLeader,
             Self::Compact { .. } => FaultKind::Compact,
             Self::Snapshot { .. } => FaultKind::Snapshot,
+            Self::CutClients { .. } => FaultKind::CutClients,
             Self::Recorded { .. } => FaultKind::Recorded,
         }
     }
@@ -206,6 +214,7 @@ impl Fault {
             | Self::Restart { select }
             | Self::Upgrade { select }
             | Self::Isolate { select, .. }
+            | Self::CutClients { select, .. }
             | Self::Split { select }
             | Self::Bridge { select }
             | Self::Ring { select }
@@ -232,6 +241,7 @@ impl Fault {
             | Self::Crash { select, .. }
             | Self::Pause { select }
             | Self::Isolate { select, .. }
+            | Self::CutClients { select, .. }
             | Self::Split { select }
             | Self::Bridge { select }
             | Self::Ring { select }
@@ -283,6 +293,11 @@ impl Fault {
                 Some(parameters) => format!("towards {to}, {parameters}"),
                 None => format!("towards {to}"),
             }),
+            Self::CutClients { direction, .. } => Some(String::from(match direction {
+                Direction::Both => "both ways",
+                Direction::Inbound => "requests",
+                Direction::Outbound => "responses",
+            })),
             Self::Slow { percent, .. } => Some(format!("stopped for {percent} % of the time")),
             Self::Disk { effect, .. } => effect.parameters(),
             Self::Folder { effect, .. } => effect.parameters(),

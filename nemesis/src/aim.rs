@@ -136,6 +136,10 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         FaultKind::Isolate => isolate(leader_or_one, Direction::Both),
         FaultKind::IsolateInbound => isolate(leader_or_one, Direction::Inbound),
         FaultKind::IsolateOutbound => isolate(leader_or_one, Direction::Outbound),
+        FaultKind::CutClients => Fault::CutClients {
+            select: leader_or_one,
+            direction: *pick(strength, &[Direction::Both, Direction::Inbound, Direction::Outbound]),
+        },
         FaultKind::Split => Fault::Split {
             select: mostly(strength, some_nodes(plan, rng), Select::Majority { first: node }),
         },

@@ -71,7 +71,13 @@ mod tests {
             .collect();
         assert_eq!(
             processes_only,
-            [FaultKind::SlowProcess, FaultKind::Restart, FaultKind::Upgrade].into()
+            [
+                FaultKind::SlowProcess,
+                FaultKind::Restart,
+                FaultKind::Upgrade,
+                FaultKind::CutClients
+            ]
+            .into()
         );
         assert!(kinds_in("elsewhere").is_empty());
     }

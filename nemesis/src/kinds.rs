@@ -151,7 +151,7 @@ mod tests {
             [FaultKind::Compact, FaultKind::Snapshot].into()
         );
         assert_eq!(
-            kinds("kill,pause,load,restart,upgrade,partition,link,disk,folder,clock,membership,maintenance"),
+            kinds("kill,pause,load,restart,upgrade,partition,link,disk,folder,clock,membership,maintenance,client"),
             kinds("all")
         );
         let everywhere = parse_kinds("kill", &FaultKind::ALL.into()).expect("a group");
@@ -167,9 +167,10 @@ mod tests {
         };
         let list = "(there are: all, none, kill, pause, load, slow-process, restart, upgrade, partition, isolate, \
                     isolate-inbound, isolate-outbound, split, bridge, ring, link, link-delay, link-loss, link-slow, \
-                    link-hold, link-refuse, disk, slow-sync, sync-error, write-error, disk-full, bit-rot, folder, \
-                    cut-file, clock, wall-jump, membership, member-replace, member-grow, member-shrink, maintenance, \
-                    transfer-leader, compact, snapshot)";
+                    link-hold, link-refuse, disk, slow-sync, sync-error, write-error, disk-full, bit-rot, \
+                    latent-sector, folder, cut-file, old-files, clock, clock-drift, clock-jump, wall-jump, membership, \
+                    member-replace, member-grow, member-shrink, maintenance, transfer-leader, compact, \
+                    snapshot, client, cut-clients)";
         assert_eq!(
             error("partitoin"),
             format!("no fault is called \"partitoin\"; did you mean \"partition\"? {list}")

@@ -183,6 +183,10 @@ fn others() -> Vec<Fault> {
         },
         Fault::Restart { select: select() },
         Fault::Upgrade { select: select() },
+        Fault::CutClients {
+            select: select(),
+            direction: Direction::Inbound,
+        },
         Fault::Split { select: select() },
         Fault::Bridge { select: select() },
         Fault::Ring { select: select() },

@@ -99,8 +99,8 @@ fn chosen(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<FaultKind>)> {
     }
     let system = System::parse(&args.system, &args.disk, &args.defect)?;
     let mut possible = system.kinds();
-    // There is only one version, and nobody waits for a member that joins or leaves.
-    possible.retain(|kind| *kind != FaultKind::Upgrade && kind.group() != "membership");
+    // There is only one version, and nobody waits for a member that joins or leaves. The clients are not ours.
+    possible.retain(|kind| *kind != FaultKind::Upgrade && !["membership", "client"].contains(&kind.group()));
     let names = args.nemesis.as_deref().unwrap_or("none");
     let mut kinds = parse_kinds(names, &possible)?;
     if kinds.iter().any(needs_disk)

@@ -245,6 +245,7 @@ fn possible(without: &[&str]) -> BTreeSet<FaultKind> {
         FaultKind::SyncError,
         FaultKind::WriteError,
         FaultKind::DiskFull,
+        FaultKind::LatentSector,
     ];
     let mut possible = tribunal_nemesis::kinds_in("process");
     possible.retain(|kind| !without.contains(&kind.group()) && !of_disks.contains(kind) && *kind != FaultKind::Upgrade);

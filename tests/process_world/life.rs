@@ -13,7 +13,7 @@ use crate::process_world::{BOUND, tribunal};
 
 const N1: NodeId = NodeId(1);
 
-fn builtin(executable: PathBuf) -> System {
+pub(super) fn builtin(executable: PathBuf) -> System {
     System::Builtin(Builtin {
         executable,
         disk: DiskMode::Real,
@@ -21,10 +21,10 @@ fn builtin(executable: PathBuf) -> System {
     })
 }
 
-struct Running {
-    cluster: Cluster,
-    target: ClusterTarget,
-    _folder: tempfile::TempDir,
+pub(super) struct Running {
+    pub(super) cluster: Cluster,
+    pub(super) target: ClusterTarget,
+    pub(super) folder: tempfile::TempDir,
 }
 
 /// Starts three nodes of the bundled store, which may also run the program `other`.
@@ -32,7 +32,7 @@ async fn start(other: Option<PathBuf>) -> Running {
     start_with(builtin(tribunal()), |config| config.upgrade_to = other.map(builtin)).await
 }
 
-async fn start_with(system: System, change: impl FnOnce(&mut ClusterConfig)) -> Running {
+pub(super) async fn start_with(system: System, change: impl FnOnce(&mut ClusterConfig)) -> Running {
     let folder = tempfile::tempdir().expect("a folder");
     let mut config = ClusterConfig {
         trampoline: tribunal(),
@@ -43,13 +43,17 @@ async fn start_with(system: System, change: impl FnOnce(&mut ClusterConfig)) -> 
     Running {
         target: cluster.target(),
         cluster,
-        _folder: folder,
+        folder,
     }
 }
 
 impl Running {
-    async fn begin(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
+    pub(super) async fn begin(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
         self.target.start(fault, nodes).await.expect("it begins");
+        self.proof(fault, nodes).await
+    }
+
+    pub(super) async fn proof(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
         let proved = async {
             loop {
                 if let Effect::Proved(proof) = self.target.effect(fault, nodes).await {
@@ -61,12 +65,12 @@ impl Running {
         tokio::time::timeout(BOUND, proved).await.expect("it has an effect")
     }
 
-    async fn end(&mut self, fault: &Fault, nodes: &[NodeId]) {
+    pub(super) async fn end(&mut self, fault: &Fault, nodes: &[NodeId]) {
         self.target.stop(fault, nodes).await.expect("it is undone");
         self.target.wait_until_ready(BOUND).await.expect("all serve again");
     }
 
-    async fn close(self) {
+    pub(super) async fn close(self) {
         assert_eq!(self.cluster.unexpected_exits(), [], "nobody ended by itself");
         self.cluster.shutdown().await.expect("it is taken down");
     }

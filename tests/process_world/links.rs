@@ -166,6 +166,26 @@ fn links_of_others_are_not_touched() {
 }
 
 #[test]
+fn a_bridge_and_a_ring_hold_bytes_between_nodes_that_are_not_neighbours() {
+    let five = [1, 2, 3, 4, 5].map(NodeId);
+    let bridge = pairs(&Fault::Bridge { select: select(N2) }, &[N2], &five[..3]);
+    for cut in [bridge, pairs(&Fault::Ring { select: Select::All }, &five, &five)] {
+        let (net, cut) = (Net::new(Some(N1)), Vec::from_iter(cut));
+        let [(mut to_n2, mut n2), (mut to_n3, n3)] = [N2, N3].map(|node| net.pair(node));
+        net.links.cut(&cut);
+        say(&mut to_n2, "near");
+        hears(&mut n2, "near");
+        say(&mut to_n3, "far");
+        net.wait_for_bytes(N1, N3, 3);
+        hears_nothing(&n3);
+        net.links.heal(&cut);
+        let (mut to_n3, mut n3) = net.pair(N3);
+        say(&mut to_n3, "again");
+        hears(&mut n3, "again");
+    }
+}
+
+#[test]
 fn a_connection_on_which_nothing_was_held_goes_on() {
     let net = Net::new(Some(N1));
     let (mut near, mut far) = net.pair(N2);

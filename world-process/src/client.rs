@@ -36,8 +36,10 @@ use tribunal_world::operator::Membership;
 
 use super::env::ToolEnv;
 
+mod cuts;
 mod watch;
 
+pub(crate) use cuts::ClientCuts;
 use watch::GrpcWatches;
 
 /// Metadata key of the operation's number, a decimal number unique in the run; bundled nodes include it in their
@@ -56,6 +58,7 @@ pub struct TonicClient {
     connection: Option<Channel>,
     operations: Arc<AtomicU64>,
     moves: Option<Moves>,
+    cuts: ClientCuts,
 }
 
 /// The nodes to which a client can move if its own has no member.
@@ -71,8 +74,7 @@ struct Moves {
 const WINDOW_BYTES: u32 = 16 << 20;
 
 fn endpoint(url: String) -> Result<Endpoint, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(url)?.tcp_nodelay(true);
-    Ok(endpoint.initial_connection_window_size(WINDOW_BYTES))
+    Ok(Endpoint::from_shared(url)?.initial_connection_window_size(WINDOW_BYTES))
 }
 
 impl TonicClient {
@@ -85,7 +87,13 @@ impl TonicClient {
             connection: None,
             operations,
             moves: None,
+            cuts: ClientCuts::default(),
         })
+    }
+
+    /// Returns the client, subject to these cuts.
+    pub(crate) fn behind(self, cuts: ClientCuts) -> Self {
+        Self { cuts, ..self }
     }
 
     /// Returns the client, able to move among the nodes at `urls` while its own has no voting member.
@@ -265,7 +273,9 @@ impl Client for TonicClient {
         }
         // The limit also applies to dialling again after the connection broke while idle.
         let endpoint = self.endpoint.clone().connect_timeout(within);
-        match tokio::time::timeout(within, endpoint.connect()).await {
+        let (cuts, node) = (self.cuts.clone(), self.node);
+        let connector = tower::service_fn(move |uri| cuts.clone().connect(node, uri));
+        match tokio::time::timeout(within, endpoint.connect_with_connector(connector)).await {
             Ok(Ok(channel)) => {
                 self.connection = Some(channel);
                 Ok(())

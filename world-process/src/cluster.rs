@@ -33,6 +33,7 @@ use tokio::task::JoinHandle;
 use tribunal_history::NodeId;
 
 use super::children::own_executable;
+use super::client::ClientCuts;
 use super::error::WorldError;
 use super::messages::{MessageClient, Troubles};
 use super::system::{DiskMode, Snapshots, System};
@@ -193,6 +194,11 @@ impl Cluster {
     /// Returns the protocol errors of client processes so far.
     pub fn troubles(&self) -> Troubles {
         self.shared.troubles.clone()
+    }
+
+    /// Returns the cuts between clients and nodes.
+    pub(crate) fn client_cuts(&self) -> ClientCuts {
+        self.shared.client_cuts.clone()
     }
 
     /// Returns client `number` of a node, if the system's clients are processes.

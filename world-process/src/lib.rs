@@ -23,7 +23,7 @@ pub mod link;
 pub mod messages;
 mod procfs;
 pub mod system;
-mod wall_clock;
+mod vdso;
 mod world;
 
 pub use addresses::Addresses;

@@ -46,16 +46,22 @@ impl Process {
     /// # Errors
     /// Returns an error if the process is gone.
     pub fn stopped_threads(&self) -> io::Result<(usize, usize)> {
-        let (mut stopped, mut all) = (0, 0);
-        for thread in fs::read_dir(format!("/proc/{}/task", self.pid))? {
-            // A thread may end between the listing and the read.
-            let Ok(stat) = Stat::read(thread?.path().join("stat")) else {
-                continue;
-            };
-            all += 1;
-            stopped += usize::from(stat.state == 'T');
-        }
-        Ok((stopped, all))
+        let states = self.thread_states()?;
+        Ok((states.matches('T').count(), states.len()))
+    }
+
+    /// Returns whether no thread can run after a SIGSTOP: each is stopped, or waits uninterruptibly for a disk.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.thread_states()
+            .is_ok_and(|states| states.chars().all(|state| matches!(state, 'T' | 'D')))
+    }
+
+    /// Returns the state of each thread, as a letter.
+    fn thread_states(&self) -> io::Result<String> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten();
+        // A thread may end between the listing and the read.
+        let stats = threads.filter_map(|thread| Stat::read(thread.path().join("stat")).ok());
+        Ok(stats.map(|stat| stat.state).collect())
     }
 
     /// Returns the inodes of its open sockets; none if the process is gone.

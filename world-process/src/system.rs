@@ -286,13 +286,13 @@ impl System {
     pub fn kinds(&self) -> BTreeSet<FaultKind> {
         let mut kinds = tribunal_nemesis::kinds_in("process");
         if self.files_to_damage().is_empty() {
-            kinds.retain(|kind| ![FaultKind::BitRot, FaultKind::CutFile].contains(kind));
+            kinds.retain(|kind| ![FaultKind::BitRot, FaultKind::CutFile, FaultKind::OldFiles].contains(kind));
         }
         match self {
             Self::Builtin(_) => {}
             Self::Etcd(_) => kinds.retain(|kind| kind.group() != "membership"),
             Self::File(file) => {
-                let is_for_a_store = |kind: &FaultKind| ["membership", "maintenance"].contains(&kind.group());
+                let is_for_a_store = |kind: &FaultKind| ["membership", "maintenance", "client"].contains(&kind.group());
                 kinds.retain(|kind| !is_for_a_store(kind) && *kind != FaultKind::Upgrade && !self.is_running());
                 kinds.extend(file.faults.keys());
             }

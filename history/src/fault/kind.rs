@@ -331,7 +331,7 @@ kinds! {
         group: "disk",
         does: "sectors of a node's disk cannot be read (EIO) until they are written or mended",
         proof: "a read failed",
-        worlds: SIMULATED,
+        worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
         is_certain: false,
     }
@@ -376,7 +376,7 @@ kinds! {
         group: "folder",
         does: "a node comes back with older copies of its log, its snapshot or its identity",
         proof: "files were replaced",
-        worlds: SIMULATED,
+        worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
         is_certain: false,
     }
@@ -385,7 +385,7 @@ kinds! {
         group: "clock",
         does: "a node's clocks run fast or slow",
         proof: "its clock gained or lost",
-        worlds: SIMULATED,
+        worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
     }
@@ -394,7 +394,7 @@ kinds! {
         group: "clock",
         does: "a node's clocks leap ahead",
         proof: "its monotonic clock leapt",
-        worlds: SIMULATED,
+        worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
     }
@@ -458,6 +458,15 @@ kinds! {
         does: "nodes take a snapshot now; also called `defragment`, which is what an etcd does then",
         proof: "the node has a snapshot that it had not",
         worlds: EVERYWHERE,
+        needs: Needs::Nothing,
+        is_certain: false,
+    }
+    CutClients {
+        name: "cut-clients",
+        group: "client",
+        does: "cuts a node off from its clients: their requests, its responses, or both wait",
+        proof: "connections of clients were held",
+        worlds: PROCESSES,
         needs: Needs::Nothing,
         is_certain: false,
     }

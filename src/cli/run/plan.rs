@@ -108,6 +108,10 @@ impl RunArgs {
             // etcd takes such a log for one that was cut by a crash, and forgets writes that it had acknowledged.
             kinds.remove(&FaultKind::CutFile);
         }
+        if self.nemesis() == "all" && !matches!(system, System::Builtin(_)) {
+            // Older files have valid checksums, and few stores promise to detect them.
+            kinds.remove(&FaultKind::OldFiles);
+        }
         let own_disks = self.own_disks(&system, &mut kinds)?;
         let upgrade_to = self.upgrade(&system, &mut kinds)?;
         let Shape {

@@ -1,16 +1,15 @@
-//! Wall clock faults.
+//! Clock faults.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use tribunal_history::{ClockEffect, Fault, NodeId};
+use tribunal_history::{ClockEffect, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::shared::Shared;
 use crate::procfs::{Process, followers};
-use crate::wall_clock::{Shifted, shift};
+use crate::vdso::{Skewed, skew};
 
 /// Time for all threads of a node to stop, and to leave the code that is replaced.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
@@ -18,96 +17,67 @@ const STOP_WITHIN: Duration = Duration::from_secs(2);
 /// Interval between checks whether a node has stopped.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Processes whose clocks a fault has changed.
-#[derive(Debug)]
-pub(super) struct ClockFault {
-    fault: Fault,
-    nodes: Vec<NodeId>,
-    shifted: Vec<Shifted>,
-}
-
-impl ClockFault {
-    fn is(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        self.fault == *fault && self.nodes == nodes
-    }
-}
-
 impl Shared {
-    pub(super) async fn begin_clock_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let Fault::Clock {
-            effect: ClockEffect::WallJump { by_ms },
-            ..
-        } = fault
-        else {
-            return Err(FaultError(format!("{} is not possible with processes", fault.kind())));
-        };
-        // The other fault would continue the node while its clock is being changed.
-        if let Some(slowed) = nodes.iter().find(|node| self.is_slowed(**node)) {
-            return Err(FaultError(format!(
-                "{slowed} is stopped and continued by another fault"
-            )));
-        }
+    pub(super) async fn begin_clock_fault(&self, effect: ClockEffect, nodes: &[NodeId]) -> Result<(), FaultError> {
         for &node in nodes {
-            let mut shifted = Vec::new();
-            let set = self
-                .while_stopped(node, |process| {
-                    shifted.push(shift(process, *by_ms)?);
-                    Ok(())
-                })
-                .await;
-            // Recorded even if only a part was changed, so that it is undone.
-            self.lock().clock_faults.push(ClockFault {
-                fault: fault.clone(),
-                nodes: nodes.to_vec(),
-                shifted,
-            });
-            set.map_err(|error| FaultError(format!("the clock of {node} cannot be set: {error}")))?;
+            // A slowed node would be continued while its clock is being changed.
+            if self.is_slowed(node) || self.lock().skewed.contains_key(&node) {
+                return Err(FaultError(format!("another fault slows {node} or skews its clocks")));
+            }
+            let skew_once = |process| {
+                let mut state = self.lock();
+                let skewed = state.skewed.entry(node).or_default();
+                if skewed.iter().all(|skewed| skewed.process != process) {
+                    skewed.push(skew(process, effect)?);
+                }
+                Ok(())
+            };
+            if let Err(error) = self.while_stopped(node, skew_once).await {
+                self.end_clock_faults(nodes).await?;
+                return Err(FaultError(format!("the clock of {node} cannot be set: {error}")));
+            }
         }
         Ok(())
     }
 
-    /// Returns whether every affected node has a clock of its own.
-    pub(super) fn clock_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    /// Returns whether every affected node has clocks of its own.
+    pub(super) fn clock_effect(&self, nodes: &[NodeId]) -> Effect {
         let state = self.lock();
-        let hit = state.clock_faults.iter().filter(|active| active.is(fault, nodes));
-        let shifted: Vec<&Shifted> = hit.flat_map(|active| &active.shifted).collect();
-        if shifted.is_empty() {
+        let mut pids = Vec::new();
+        for skewed in nodes.iter().filter_map(|node| state.skewed.get(node)).flatten() {
+            if !skewed.acts() {
+                return Effect::NotYet(format!("process {} has the system's clocks", skewed.process.pid));
+            }
+            pids.push(skewed.process.pid.to_string());
+        }
+        if pids.is_empty() {
             return Effect::NotYet("no clock was set".to_owned());
         }
-        match shifted.iter().find(|shifted| !shifted.acts()) {
-            Some(shifted) => Effect::NotYet(format!("process {} has the system's clock", shifted.process().pid)),
-            None => {
-                let pids: Vec<String> = shifted
-                    .iter()
-                    .map(|shifted| shifted.process().pid.to_string())
-                    .collect();
-                Effect::Proved(format!(
-                    "process {} has a wall clock of its own",
-                    pids.join(", process ")
-                ))
-            }
-        }
+        Effect::Proved(format!("skewed clocks in process {}", pids.join(" and ")))
     }
 
-    /// Restores the clocks that a fault has changed, or all of them.
-    pub(super) async fn end_clock_faults(&self, which: Option<(&Fault, &[NodeId])>) -> Result<(), FaultError> {
-        let ended: Vec<ClockFault> = {
-            let mut state = self.lock();
-            let is_over = |active: &mut ClockFault| which.is_none_or(|(fault, nodes)| active.is(fault, nodes));
-            state.clock_faults.extract_if(.., is_over).collect()
-        };
+    /// Restores the clocks of these nodes. A monotonic clock must never go back, so a node whose monotonic clock is
+    /// ahead is restarted.
+    pub(super) async fn end_clock_faults(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut result = Ok(());
-        let nodes: BTreeSet<NodeId> = ended.iter().flat_map(|active| active.nodes.iter().copied()).collect();
-        for node in nodes {
-            let undone = self
-                .while_stopped(node, |process| {
-                    let own = ended.iter().flat_map(|active| &active.shifted);
-                    own.filter(|shifted| shifted.process() == process)
-                        .try_for_each(Shifted::undo)
+        for &node in nodes {
+            let Some(all) = self.lock().skewed.get(&node).cloned() else {
+                continue;
+            };
+            let undo = |process| {
+                let mut own = all.iter().filter(|skewed| skewed.process == process);
+                own.try_for_each(|skewed| match skewed.effect {
+                    ClockEffect::Jump { .. } | ClockEffect::Drift { ppm: 1.. } => Ok(()),
+                    _ => skewed.undo(),
                 })
-                .await;
-            result = result
-                .and(undone.map_err(|error| FaultError(format!("the clock of {node} is not set right: {error}"))));
+            };
+            // If this fails, the restart restores the clocks.
+            let _ = self.while_stopped(node, undo).await;
+            if all.iter().any(Skewed::acts) {
+                let restarted = self.renew_one(node).await;
+                result = result.and(restarted.map(drop).map_err(|error| FaultError(error.to_string())));
+            }
+            self.lock().skewed.remove(&node);
         }
         result
     }
@@ -122,11 +92,10 @@ impl Shared {
             };
             let mut processes = vec![leader];
             processes.extend(followers(&[leader.pid].into()).into_iter().map(|(_, process)| process));
-            let is_stopped = |process: &Process| process.stopped_threads().is_ok_and(|(stopped, all)| stopped == all);
-            while !processes.iter().all(is_stopped) && Instant::now() < deadline {
+            while !processes.iter().all(Process::is_halted) && Instant::now() < deadline {
                 tokio::time::sleep(LOOK).await;
             }
-            let done = match processes.iter().all(is_stopped) {
+            let done = match processes.iter().all(Process::is_halted) {
                 true => processes.iter().copied().try_for_each(&mut act),
                 false => Err(io::Error::new(io::ErrorKind::TimedOut, "it does not stop")),
             };

@@ -1,20 +1,24 @@
 //! Damages files of a node that is down, and repairs them if the node refuses them.
 //!
 //! Only files that the system checksums, or that its description names, are damaged: bits are flipped in one of them,
-//! or its end is cut off. Then the node is started. A careful store notices and refuses to start, or exits later when
+//! its end is cut off, or an older copy takes its place.
+//!
+//! Then the node is started. A careful store notices and refuses to start, or exits later when
 //! it reads the damaged part. At the end of the fault such a node gets back the original data and is started again.
 //! Anything that it has written itself in the meantime is kept.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Seek as _, SeekFrom};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use sha2::{Digest as _, Sha256};
 use tribunal_env::{Purpose, Stream, seeded};
-use tribunal_history::{DiskEffect, Fault, FolderEffect, NodeId};
+use tribunal_history::{DiskEffect, Fault, FaultKind, FolderEffect, NodeId};
 use tribunal_nemesis::Effect;
 
 use super::shared::Shared;
@@ -25,6 +29,9 @@ const DAMAGE_STREAM: u64 = 2 << 32;
 
 /// Disks fail by sectors, not by bytes.
 const SECTOR_BYTES: u64 = 512;
+
+/// Time for which a node goes on after its files were copied.
+const COPY_AGE: Duration = Duration::from_millis(300);
 
 /// The damage to the files of one node that has not been undone.
 #[derive(Debug, Default)]
@@ -46,6 +53,12 @@ enum Change {
     },
     /// A file that was cut to `length`; the rest is kept in another file.
     Cut { path: PathBuf, length: u64, rest: PathBuf },
+    /// A file that was replaced by a copy with this digest; the original is kept as `newer`.
+    Replaced {
+        path: PathBuf,
+        digest: [u8; 32],
+        newer: PathBuf,
+    },
 }
 
 impl Change {
@@ -72,6 +85,8 @@ impl Change {
                 }
                 std::fs::remove_file(rest)
             }
+            Self::Replaced { path, digest, newer } if digest_of(path)? == *digest => std::fs::rename(newer, path),
+            Self::Replaced { newer, .. } => std::fs::remove_file(newer),
         }
     }
 }
@@ -103,6 +118,7 @@ fn cut(path: &Path, percent: u32, rest: PathBuf) -> io::Result<Change> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let length = written(&file)? * u64::from(percent.min(100)) / 100;
     file.seek(SeekFrom::Start(length))?;
+    rest.parent().map(std::fs::create_dir_all).transpose()?;
     io::copy(&mut file, &mut File::create(&rest)?)?;
     file.set_len(length)?;
     Ok(Change::Cut {
@@ -112,15 +128,48 @@ fn cut(path: &Path, percent: u32, rest: PathBuf) -> io::Result<Change> {
     })
 }
 
+/// Copies a file; its trailing zeros take no space.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let from = File::open(from)?;
+    to.parent().map(std::fs::create_dir_all).transpose()?;
+    let mut to = File::create(to)?;
+    to.set_permissions(from.metadata()?.permissions())?;
+    to.set_len(from.metadata()?.len())?;
+    io::copy(&mut (&from).take(written(&from)?), &mut to).map(drop)
+}
+
+/// Replaces a file by its `older` copy, and keeps it as `newer`.
+fn replace(path: &Path, older: &Path, newer: PathBuf) -> io::Result<Change> {
+    let digest = digest_of(older)?;
+    copy(path, &newer)?;
+    std::fs::rename(older, path)?;
+    let path = path.to_owned();
+    Ok(Change::Replaced { path, digest, newer })
+}
+
+/// Returns the digest of a file without its trailing zeros.
+fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
+    let file = File::open(path)?;
+    let (mut rest, mut block, mut digest) = ((&file).take(written(&file)?), vec![0; 1 << 16], Sha256::new());
+    while let length @ 1.. = rest.read(&mut block)? {
+        digest.update(&block[..length]);
+    }
+    Ok(digest.finalize().into())
+}
+
 /// Returns the length of a file without trailing zeros: many stores reserve space before they write.
 fn written(file: &File) -> io::Result<u64> {
     let mut end = file.metadata()?.len();
     let mut block = vec![0; 1 << 16];
+    let zeros = block.clone();
     while end > 0 {
         let start = end.saturating_sub(block.len() as u64);
         let block = &mut block[..usize::try_from(end - start).unwrap_or(0)];
         file.read_exact_at(block, start)?;
-        if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
+        // Comparing whole blocks is many times faster than searching them.
+        if *block != zeros[..block.len()]
+            && let Some(last) = block.iter().rposition(|byte| *byte != 0)
+        {
             return Ok(start + last as u64 + 1);
         }
         end = start;
@@ -149,19 +198,36 @@ fn matching(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
 
 /// Returns whether a fault damages files.
 pub(super) fn is_damage(fault: &Fault) -> bool {
-    matches!(
-        fault,
-        Fault::Disk {
-            effect: DiskEffect::BitRot { .. },
-            ..
-        } | Fault::Folder {
-            effect: FolderEffect::Cut { .. },
-            ..
-        }
-    )
+    [FaultKind::BitRot, FaultKind::CutFile, FaultKind::OldFiles].contains(&fault.kind())
 }
 
 impl Shared {
+    /// Copies the files of running nodes, and terminates the nodes a little later, as an operator would before
+    /// restoring a backup.
+    pub(super) async fn copy_and_stop(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+        for &node in nodes {
+            for path in matching(&self.data(node), &self.config.system.files_to_damage()) {
+                match copy(&path, &self.older_copy(node, &path)) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    copied => copied.map_err(WorldError::file("copy", path))?,
+                }
+            }
+            tokio::time::sleep(COPY_AGE).await;
+            self.terminate(node).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the folder for copies and cut-off parts of a node's files.
+    pub(super) fn set_aside(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("set-aside")
+    }
+
+    fn older_copy(&self, node: NodeId, path: &Path) -> PathBuf {
+        let name = Sha256::digest(path.as_os_str().as_encoded_bytes());
+        self.set_aside(node).join(hex::encode(name))
+    }
+
     /// Damages files of a node that is down.
     pub(super) fn damage(&self, node: NodeId, fault: &Fault) {
         let done = self.damage_file(node, fault);
@@ -177,7 +243,7 @@ impl Shared {
     fn damage_file(&self, node: NodeId, fault: &Fault) -> Result<(Vec<Change>, String), String> {
         let patterns = self.config.system.files_to_damage();
         let data = self.data(node);
-        let files = matching(&data, &patterns);
+        let mut files = matching(&data, &patterns);
         let number = self.lock().node(node).incarnation.0;
         let stream = Stream {
             purpose: Purpose::Nemesis,
@@ -188,16 +254,25 @@ impl Shared {
         if files.is_empty() {
             return Err(format!("no file of {node} matches `damage`: {}", patterns.join(", ")));
         }
+        if fault.kind() == FaultKind::OldFiles {
+            let has_changed =
+                |path: &Path| io::Result::Ok(digest_of(&self.older_copy(node, path))? != digest_of(path)?);
+            files.retain(|path| has_changed(path).unwrap_or(false));
+            if files.is_empty() {
+                return Err(format!("no file of {node} has changed since it was copied"));
+            }
+        }
+        let original = self.set_aside(node).join(format!("original-{number}"));
         let path = &files[rng.random_range(0..files.len())];
         let name = path.strip_prefix(&data).unwrap_or(path).display();
         let done = match fault {
             Fault::Folder {
                 effect: FolderEffect::Cut { percent, .. },
                 ..
-            } => {
-                let rest = self.directory(node).join(format!("cut-off-{number}"));
-                cut(path, *percent, rest).map(|change| (vec![change], format!("{node}: {name} was cut to {percent} %")))
-            }
+            } => cut(path, *percent, original)
+                .map(|change| (vec![change], format!("{node}: {name} was cut to {percent} %"))),
+            Fault::Folder { .. } => replace(path, &self.older_copy(node, path), original)
+                .map(|change| (vec![change], format!("{node}: {name} was replaced by an older copy"))),
             Fault::Disk {
                 effect: DiskEffect::BitRot { sectors },
                 ..
@@ -296,6 +371,14 @@ mod tests {
         assert!(std::fs::read(&path).expect("read") == text[..2_500]);
         undo_all(&[change]);
         assert!(std::fs::read(&path).expect("read") == text);
+
+        let older = folder.path().join("copies/log");
+        copy(&path, &older).expect("copied");
+        std::fs::write(&path, "newer").expect("written");
+        let change = replace(&path, &older, folder.path().join("newer")).expect("replaced");
+        assert!(std::fs::read(&path).expect("read") == text);
+        undo_all(&[change]);
+        assert_eq!(std::fs::read(&path).expect("read"), b"newer");
     }
 
     #[test]

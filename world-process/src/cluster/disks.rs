@@ -46,27 +46,21 @@ pub(super) const USUAL: Faults = Faults {
     sync_errors_percent: 0,
     write_errors_percent: 0,
     is_full: false,
+    unreadable_sectors: 0,
 };
 
 /// Returns the settings for a disk fault; none if the file system does not support it.
-fn told(effect: DiskEffect) -> Option<Faults> {
-    let usual = USUAL;
+fn settings(effect: DiskEffect) -> Option<Faults> {
+    let mut faults = USUAL;
     match effect {
-        DiskEffect::SlowSync { min_ms, max_ms } => Some(Faults {
-            sync_ms: Some((min_ms, max_ms)),
-            ..usual
-        }),
-        DiskEffect::SyncError { percent } => Some(Faults {
-            sync_errors_percent: percent,
-            ..usual
-        }),
-        DiskEffect::WriteError { percent } => Some(Faults {
-            write_errors_percent: percent,
-            ..usual
-        }),
-        DiskEffect::Full => Some(Faults { is_full: true, ..usual }),
-        DiskEffect::BitRot { .. } | DiskEffect::LatentSector { .. } | DiskEffect::LyingSync { .. } => None,
+        DiskEffect::SlowSync { min_ms, max_ms } => faults.sync_ms = Some((min_ms, max_ms)),
+        DiskEffect::SyncError { percent } => faults.sync_errors_percent = percent,
+        DiskEffect::WriteError { percent } => faults.write_errors_percent = percent,
+        DiskEffect::Full => faults.is_full = true,
+        DiskEffect::LatentSector { sectors } => faults.unreadable_sectors = sectors,
+        DiskEffect::BitRot { .. } | DiskEffect::LyingSync { .. } => return None,
     }
+    Some(faults)
 }
 
 impl Shared {
@@ -81,7 +75,7 @@ impl Shared {
         effect: DiskEffect,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        let faults = told(effect).filter(|_| self.config.own_disks);
+        let faults = settings(effect).filter(|_| self.config.own_disks);
         let faults =
             faults.ok_or_else(|| FaultError(format!("{} is not possible with these processes", fault.kind())))?;
         let before = nodes.iter().map(|node| self.counts(*node)).collect();
@@ -91,7 +85,7 @@ impl Shared {
             nodes: nodes.to_vec(),
             before,
         });
-        self.tell(nodes, &faults)
+        self.set_disks(nodes, &faults)
     }
 
     /// Returns whether each of the disks has shown the fault.
@@ -106,11 +100,11 @@ impl Shared {
             let done = [
                 (now.slow_syncs, before.slow_syncs, "late syncs"),
                 (now.failed_syncs, before.failed_syncs, "failed syncs"),
+                (now.failed_reads, before.failed_reads, "failed reads"),
                 (now.failed_writes, before.failed_writes, "failed writes"),
                 (now.refused_writes, before.refused_writes, "writes that did not fit"),
             ];
-            // The counters restart at 0 with the node.
-            let done = done.map(|(now, before, what)| (if now < before { now } else { now - before }, what));
+            let done = done.map(|(now, before, what)| (now.saturating_sub(before), what));
             match done.iter().find(|(count, _)| *count > 0) {
                 Some((count, what)) => proofs.push(format!("{node}: {count} {what}")),
                 None => return Effect::NotYet(format!("{node} has not used its disk since")),
@@ -126,18 +120,20 @@ impl Shared {
         self.reap(&mut state);
         state.disk_faults.retain(|active| !active.is(fault, nodes));
         drop(state);
-        self.tell(nodes, &USUAL)
+        self.set_disks(nodes, &USUAL)
     }
 
     /// Restores the normal settings of all disks.
     pub(super) fn end_disk_faults(&self) -> Result<(), FaultError> {
         let faults = std::mem::take(&mut self.lock().disk_faults);
-        faults.iter().try_for_each(|active| self.tell(&active.nodes, &USUAL))
+        faults
+            .iter()
+            .try_for_each(|active| self.set_disks(&active.nodes, &USUAL))
     }
 
-    fn tell(&self, nodes: &[NodeId], faults: &Faults) -> Result<(), FaultError> {
-        let told = nodes.iter().try_for_each(|node| self.disk_control(*node).set(faults));
-        told.map_err(|error: io::Error| FaultError(format!("a disk cannot be told what to do: {error}")))
+    fn set_disks(&self, nodes: &[NodeId], faults: &Faults) -> Result<(), FaultError> {
+        let set = nodes.iter().try_for_each(|node| self.disk_control(*node).set(faults));
+        set.map_err(|error: io::Error| FaultError(format!("cannot set the faults of a disk: {error}")))
     }
 
     /// Returns the counters of a node's disk, or zeros if they cannot be read.

@@ -202,9 +202,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Restarts a node, and returns the time that it took to exit; none if its member was removed meanwhile, since it
-    /// then stays down.
-    async fn renew_one(&self, node: NodeId) -> Result<Option<Duration>, WorldError> {
+    /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
+    pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
         let began = Instant::now();
         {
             let mut state = self.lock();
@@ -223,7 +222,13 @@ impl Shared {
             self.signal(&mut self.lock(), &[node], Signal::SIGKILL, |up| up.killed = true)?;
             self.wait_until_reaped(&[node]).await?;
         }
-        let took = began.elapsed();
+        Ok(began.elapsed())
+    }
+
+    /// Restarts a node, and returns the time that it took to exit; none if its member was removed meanwhile, since it
+    /// then stays down.
+    pub(super) async fn renew_one(&self, node: NodeId) -> Result<Option<Duration>, WorldError> {
+        let took = self.terminate(node).await?;
         {
             let mut state = self.lock();
             let is_gone = matches!(state.node(node).lifecycle, Lifecycle::Gone);

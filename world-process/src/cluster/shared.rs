@@ -18,7 +18,6 @@ use tribunal_history::evidence::MAGIC;
 use tribunal_history::{FaultKind, Incarnation, MemberId, NodeId, NodeState};
 
 use super::ClusterConfig;
-use super::clocks::ClockFault;
 use super::damage::Damage;
 use super::disks::{DiskFault, USUAL};
 use super::leaders::{Claim, Leaders};
@@ -30,11 +29,13 @@ use super::status::{NodeStatus, ask, channel};
 use super::target::PendingRequest;
 use crate::addresses::Addresses;
 use crate::children::{Launch, Spawner, Surroundings};
+use crate::client::ClientCuts;
 use crate::error::WorldError;
 use crate::link::{LinkEnd, Links};
 use crate::messages::Troubles;
 use crate::procfs::Process;
 use crate::system::{NodeStart, System};
+use crate::vdso::Skewed;
 use tribunal_nemesis::links::Pair;
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
@@ -52,12 +53,13 @@ pub(super) struct Shared {
     pub(super) membership: Arc<Membership>,
     pub(super) spawner: Arc<Spawner>,
     pub(super) troubles: Troubles,
+    pub(super) client_cuts: ClientCuts,
     pub(super) recorder: Arc<dyn ClusterRecorder>,
     channels: BTreeMap<NodeId, Channel>,
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) nodes: BTreeMap<NodeId, Node>,
     /// None if they are bypassed, or after the shutdown.
@@ -66,8 +68,8 @@ pub(super) struct State {
     pub(super) link_faults: Vec<LinkFault>,
     /// The disk faults in force.
     pub(super) disk_faults: Vec<DiskFault>,
-    /// The clock faults in force.
-    pub(super) clock_faults: Vec<ClockFault>,
+    /// The processes with clocks of their own, by node.
+    pub(super) skewed: BTreeMap<NodeId, Vec<Skewed>>,
     /// The slowed nodes.
     pub(super) slowed: Vec<Slowed>,
     /// The restarted nodes.
@@ -136,25 +138,13 @@ impl Shared {
         Ok(Self {
             spawner: Arc::new(Spawner::new(config.trampoline.clone())?),
             troubles: Troubles::default(),
+            client_cuts: ClientCuts::default(),
             recorder,
             channels: ids.iter().map(|&id| (id, channel(addresses.client(id)))).collect(),
             state: Mutex::new(State {
                 nodes: ids.iter().map(|&id| (id, node(id))).collect(),
                 links,
-                link_faults: Vec::new(),
-                disk_faults: Vec::new(),
-                clock_faults: Vec::new(),
-                slowed: Vec::new(),
-                renewed: Vec::new(),
-                upgraded: BTreeSet::new(),
-                restarted: None,
-                requests: Vec::new(),
-                commanded: Vec::new(),
-                damaged: BTreeMap::new(),
-                exits: Vec::new(),
-                leaders: Leaders::default(),
-                named: NamedLeaders::default(),
-                closed: false,
+                ..State::default()
             }),
             addresses,
             membership: Arc::new(membership),
@@ -587,8 +577,8 @@ impl Shared {
         if self.config.keep_data {
             return Ok(());
         }
-        for node in self.hosts() {
-            let data = self.data(node);
+        let folders = |node| [self.data(node), self.set_aside(node)];
+        for data in self.hosts().into_iter().flat_map(folders) {
             match std::fs::remove_dir_all(&data) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(WorldError::file("remove", data)(error));

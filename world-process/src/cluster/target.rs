@@ -17,7 +17,7 @@ use super::node::{Lifecycle, UnexpectedExit};
 use super::shared::{Shared, State};
 use super::status::{NodeStatus, ask};
 use crate::error::WorldError;
-use crate::wall_clock::IS_POSSIBLE;
+use crate::vdso::IS_POSSIBLE;
 use tribunal_world::operator::{Answer, Change, Operator, Order};
 
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.
@@ -248,7 +248,7 @@ impl Target for ClusterTarget {
             .filter(|kind| links || !["partition", "link"].contains(&kind.group()))
             .filter(|kind| self.shared.config.own_disks || kind.group() != "disk" || *kind == FaultKind::BitRot)
             .filter(|kind| self.shared.config.upgrade_to.is_some() || *kind != FaultKind::Upgrade)
-            .filter(|kind| IS_POSSIBLE || *kind != FaultKind::WallJump)
+            .filter(|kind| IS_POSSIBLE || kind.group() != "clock")
             .collect()
     }
 
@@ -280,13 +280,27 @@ impl Target for ClusterTarget {
                 self.shared.renew(fault, nodes).await
             }
             damage if is_damage(damage) => {
-                self.kill(nodes).await?;
+                if damage.kind() == FaultKind::OldFiles {
+                    self.shared.copy_and_stop(nodes).await.map_err(failed)?;
+                } else {
+                    self.kill(nodes).await?;
+                }
                 nodes.iter().for_each(|node| self.shared.damage(*node, damage));
                 self.restart(&mut self.shared.lock(), nodes, true)
             }
             of_links if links::is_of_links(of_links) => links::begin(&self.shared, of_links, nodes),
+            // A running node reads from its cache.
+            Fault::Disk { effect, .. } if fault.kind() == FaultKind::LatentSector => {
+                self.kill(nodes).await?;
+                let begun = self.shared.begin_disk_fault(fault, *effect, nodes);
+                begun.and(self.restart(&mut self.shared.lock(), nodes, true))
+            }
             Fault::Disk { effect, .. } => self.shared.begin_disk_fault(fault, *effect, nodes),
-            Fault::Clock { .. } => self.shared.begin_clock_fault(fault, nodes).await,
+            Fault::Clock { effect, .. } => self.shared.begin_clock_fault(*effect, nodes).await,
+            Fault::CutClients { direction, .. } => {
+                self.shared.client_cuts.cut(nodes, *direction);
+                Ok(())
+            }
             request if is_admin_request(request) => {
                 self.ask(request, nodes);
                 Ok(())
@@ -307,7 +321,11 @@ impl Target for ClusterTarget {
             damage if is_damage(damage) => self.shared.damage_effect(nodes),
             of_links if links::is_of_links(of_links) => links::effect(&self.shared, of_links, nodes),
             Fault::Disk { .. } => self.shared.disk_effect(fault, nodes),
-            Fault::Clock { .. } => self.shared.clock_effect(fault, nodes),
+            Fault::Clock { .. } => self.shared.clock_effect(nodes),
+            Fault::CutClients { .. } => match self.shared.client_cuts.held(nodes) {
+                0 => Effect::NotYet("no client has used the node since".to_owned()),
+                held => Effect::Proved(format!("connections of clients held: {held}")),
+            },
             request if is_admin_request(request) => self.answer(request, nodes),
             other => Effect::NotYet(impossible(other)),
         }
@@ -340,11 +358,15 @@ impl Target for ClusterTarget {
                 Ok(())
             }
             damage if is_damage(damage) => self.shared.repair(nodes).await.map_err(failed),
-            Fault::Clock { .. } => self.shared.end_clock_faults(Some((fault, nodes))).await,
+            Fault::Clock { .. } => self.shared.end_clock_faults(nodes).await,
+            Fault::CutClients { .. } => {
+                self.shared.client_cuts.heal(nodes);
+                Ok(())
+            }
             Fault::Disk { effect, .. } => {
                 // A node that continued after a failed sync must not rely on unsynced data that the simulated disk
-                // still has.
-                if matches!(effect, DiskEffect::SyncError { .. }) {
+                // still has. One that could not read its files may be about to exit.
+                if matches!(effect, DiskEffect::SyncError { .. } | DiskEffect::LatentSector { .. }) {
                     let _ = self.kill(nodes).await;
                 }
                 let ended = self.shared.end_disk_fault(fault, nodes);
@@ -364,10 +386,11 @@ impl Target for ClusterTarget {
     /// completed.
     async fn heal(&mut self) -> Result<(), FaultError> {
         let nodes = self.shared.hosts();
+        self.shared.client_cuts.heal(&nodes);
         self.shared.end_slow(None).await;
         let upgraded = self.shared.end_upgrades(&nodes).await;
         let commanded = self.shared.undo_commanded().await.and(upgraded);
-        let commanded = commanded.and(self.shared.end_clock_faults(None).await);
+        let commanded = commanded.and(self.shared.end_clock_faults(&nodes).await);
         let commanded = commanded.and(self.shared.end_disk_faults());
         // An interrupted kill may still be in progress.
         self.shared.wait_until_reaped(&nodes).await.map_err(failed)?;

@@ -320,6 +320,7 @@ impl Target for SimTarget {
             | Fault::Slow { .. }
             | Fault::Restart { .. }
             | Fault::Upgrade { .. }
+            | Fault::CutClients { .. }
             | Fault::Recorded { .. } => {}
             Fault::TransferLeader { .. } | Fault::Compact { .. } | Fault::Snapshot { .. } => {
                 let answer = self.operator.look_after(fault, nodes);
@@ -422,13 +423,16 @@ impl Target for SimTarget {
     }
 }
 
-/// The kinds of faults that a simulated cluster supports: all but those about programs.
-pub const ABILITIES: [FaultKind; FaultKind::ALL.len() - OF_PROGRAMS] = {
-    let mut kinds = [FaultKind::Kill; FaultKind::ALL.len() - OF_PROGRAMS];
+/// The kinds of faults that a simulated cluster supports: all but those about programs and their sockets.
+pub const ABILITIES: [FaultKind; FaultKind::ALL.len() - PROCESSES_ONLY] = {
+    let mut kinds = [FaultKind::Kill; FaultKind::ALL.len() - PROCESSES_ONLY];
     let (mut from, mut to) = (0, 0);
     while from < FaultKind::ALL.len() {
         let kind = FaultKind::ALL[from];
-        if !matches!(kind, FaultKind::SlowProcess | FaultKind::Restart | FaultKind::Upgrade) {
+        if !matches!(
+            kind,
+            FaultKind::SlowProcess | FaultKind::Restart | FaultKind::Upgrade | FaultKind::CutClients
+        ) {
             kinds[to] = kind;
             to += 1;
         }
@@ -437,8 +441,8 @@ pub const ABILITIES: [FaultKind; FaultKind::ALL.len() - OF_PROGRAMS] = {
     kinds
 };
 
-/// Number of fault kinds that concern programs and how a machine runs them.
-const OF_PROGRAMS: usize = 3;
+/// Number of fault kinds that only processes have.
+const PROCESSES_ONLY: usize = 4;
 
 fn reached_some(reached: bool, nodes: &[NodeId]) -> Result<(), FaultError> {
     if reached {

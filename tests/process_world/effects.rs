@@ -1,0 +1,251 @@
+//! The effect and the end of each fault, as a client sees them.
+//!
+//! A fault is made so strong that a put through n1 cannot succeed; afterwards one must. Faults that a put does not
+//! show are observed in other ways. Those of programs are in `life.rs`, and changes of members in `members.rs`.
+
+use std::time::{Duration, Instant};
+
+use tribunal::world::process::{ProcessWorld, ToolEnv, try_own_disks};
+use tribunal_history::{
+    ClockEffect, Direction, DiskEffect, Fault, FolderEffect, FolderPart, LinkEffect, NodeId, Select,
+};
+use tribunal_nemesis::{Effect, Target as _};
+use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
+use tribunal_workload::{Call, Client as _, Failure, Response};
+
+use super::life::{Running, builtin, start_with};
+use super::{BOUND, tribunal};
+
+const N1: NodeId = NodeId(1);
+const N2: NodeId = NodeId(2);
+const ALL: [NodeId; 3] = [N1, N2, NodeId(3)];
+
+/// Time that a request gets while it must not succeed. Every delay here is far longer.
+const PATIENCE: Duration = Duration::from_millis(700);
+
+/// A placeholder: the tests pass the nodes of each fault themselves.
+const ANY: Select = Select::All;
+
+fn put(key: &'static str) -> Call {
+    Call::Put(PutRequest {
+        key: key.into(),
+        ..PutRequest::default()
+    })
+}
+
+fn get(key: &'static str, revision: i64) -> Call {
+    Call::Range(RangeRequest {
+        key: key.into(),
+        revision,
+        ..RangeRequest::default()
+    })
+}
+
+async fn start() -> Running {
+    let run = start_with(builtin(tribunal()), |_| ()).await;
+    run.succeeds(N1, put("k")).await;
+    run
+}
+
+impl Running {
+    async fn call(&self, node: NodeId, call: Call, within: Duration) -> Result<Response, Failure> {
+        let mut client = ProcessWorld::new(ToolEnv::new(0), &self.cluster).honest_client(0, node);
+        client.connect(within).await?;
+        client.call(call, within).await
+    }
+
+    /// Repeats a request until it succeeds.
+    async fn succeeds(&self, node: NodeId, call: Call) -> Response {
+        let deadline = Instant::now() + BOUND;
+        loop {
+            match self.call(node, call.clone(), Duration::from_secs(3)).await {
+                Ok(response) => return response,
+                Err(failure) => assert!(Instant::now() < deadline, "{node} does not serve: {failure:?}"),
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn has(&self, node: NodeId, key: &'static str) -> bool {
+        matches!(self.succeeds(node, get(key, 0)).await, Response::Range(range) if range.count == 1)
+    }
+
+    /// Asserts that puts through n1 fail until the fault is proved, and that one succeeds after its end.
+    async fn blocks_puts(&mut self, fault: Fault, nodes: &[NodeId]) {
+        let mut target = self.target.clone();
+        // A client writes meanwhile, so that copies of files get old.
+        let write = async {
+            loop {
+                self.succeeds(N1, put("k")).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            started = target.start(&fault, nodes) => started.expect("it begins"),
+            () = write => {}
+        }
+        let deadline = Instant::now() + BOUND;
+        loop {
+            let response = self.call(N1, put("k"), PATIENCE).await;
+            assert!(response.is_err(), "{fault}: {response:?}");
+            match target.effect(&fault, nodes).await {
+                Effect::Proved(_) => break,
+                effect => assert!(Instant::now() < deadline, "{fault}: {effect:?}"),
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        self.end(&fault, nodes).await;
+        self.succeeds(N1, put("k")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_down_or_cut_off_accepts_no_put_until_the_fault_ends() {
+    let mut run = start().await;
+    for fault in [
+        Fault::Kill { select: ANY },
+        Fault::Pause { select: ANY },
+        Fault::Split { select: ANY },
+    ] {
+        run.blocks_puts(fault, &[N1]).await;
+    }
+    for direction in [Direction::Both, Direction::Inbound, Direction::Outbound] {
+        run.blocks_puts(Fault::Isolate { select: ANY, direction }, &[N1]).await;
+        run.blocks_puts(Fault::CutClients { select: ANY, direction }, &[N1])
+            .await;
+    }
+    run.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_bad_links_accepts_no_put_until_the_fault_ends() {
+    let mut run = start().await;
+    for effect in [
+        LinkEffect::Delay {
+            min_ms: 5_000,
+            max_ms: 5_000,
+        },
+        LinkEffect::Loss { percent: 100 },
+        LinkEffect::Slow { bytes_per_second: 20 },
+        LinkEffect::Hold,
+        LinkEffect::Refuse,
+    ] {
+        let direction = Direction::Both;
+        run.blocks_puts(
+            Fault::Link {
+                select: ANY,
+                direction,
+                effect,
+            },
+            &[N1],
+        )
+        .await;
+    }
+    run.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_bad_disk_accepts_no_put_until_the_fault_ends() {
+    if let Err(reason) = try_own_disks(&tribunal()) {
+        println!("skipped: {reason}");
+        return;
+    }
+    let mut run = start_with(builtin(tribunal()), |config| {
+        (config.own_disks, config.nodes) = (true, 1)
+    })
+    .await;
+    for effect in [
+        DiskEffect::SlowSync {
+            min_ms: 4_000,
+            max_ms: 4_000,
+        },
+        DiskEffect::SyncError { percent: 100 },
+        DiskEffect::WriteError { percent: 100 },
+        DiskEffect::Full,
+        DiskEffect::LatentSector { sectors: 1_000 },
+    ] {
+        run.succeeds(N1, put("k")).await;
+        run.blocks_puts(Fault::Disk { select: ANY, effect }, &[N1]).await;
+    }
+    run.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_cut_or_older_log_accepts_no_put_until_it_has_its_own_again() {
+    let (mut run, part) = (start().await, FolderPart::Log);
+    for effect in [FolderEffect::Cut { part, percent: 0 }, FolderEffect::Restored { part }] {
+        run.blocks_puts(Fault::Folder { select: ANY, effect }, &[N1]).await;
+    }
+    run.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_of_responses_lets_a_put_through_and_a_cut_of_requests_delays_it() {
+    let mut run = start().await;
+    for (key, direction) in [("a", Direction::Outbound), ("b", Direction::Inbound)] {
+        let mut client = ProcessWorld::new(ToolEnv::new(0), &run.cluster).honest_client(0, N1);
+        client.connect(BOUND).await.expect("connected");
+        client.call(get(key, 0), BOUND).await.expect("answered");
+        let fault = Fault::CutClients { select: ANY, direction };
+        run.target.start(&fault, &[N1]).await.expect("it begins");
+        let pending = tokio::spawn(async move { client.call(put(key), BOUND).await });
+        run.proof(&fault, &[N1]).await;
+        let deadline = Instant::now() + BOUND;
+        while run.has(N2, key).await != (direction == Direction::Outbound) {
+            assert!(Instant::now() < deadline, "{fault}");
+        }
+        assert!(!pending.is_finished(), "{fault}");
+        run.end(&fault, &[N1]).await;
+        pending.await.expect("no panic").expect("answered after the cut");
+        assert!(run.has(N2, key).await);
+    }
+    run.close().await;
+}
+
+/// The times that a skewed process reads are tested in `world-process/src/vdso.rs`.
+#[cfg(target_arch = "x86_64")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
+    let mut run = start().await;
+    for (effect, is_restarted) in [
+        (ClockEffect::WallJump { by_ms: 60_000 }, false),
+        (ClockEffect::Drift { ppm: -300_000 }, false),
+        (ClockEffect::Drift { ppm: 300_000 }, true),
+        (ClockEffect::Jump { by_ms: 60_000 }, true),
+    ] {
+        let fault = Fault::Clock { select: ANY, effect };
+        let proof = run.begin(&fault, &[N1]).await;
+        run.succeeds(N1, put("k")).await;
+        run.end(&fault, &[N1]).await;
+        let pid = proof.rsplit(' ').next().expect("a pid");
+        assert_eq!(
+            std::fs::metadata(format!("/proc/{pid}")).is_err(),
+            is_restarted,
+            "{fault}"
+        );
+    }
+    run.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn maintenance_moves_the_leader_drops_revisions_and_writes_a_snapshot() {
+    let mut run = start().await;
+    run.succeeds(N1, put("k")).await;
+    run.succeeds(N1, get("k", 2)).await;
+    run.begin(&Fault::Compact { select: ANY, keep: 0 }, &[N1]).await;
+    let refused = run.call(N1, get("k", 2), BOUND).await;
+    assert!(format!("{refused:?}").contains("has been compacted"), "{refused:?}");
+
+    let folder = run.folder.path().join("nodes/n1/data/snap");
+    let snapshots = || std::fs::read_dir(&folder).map_or(0, Iterator::count);
+    assert_eq!(snapshots(), 0);
+    run.begin(&Fault::Snapshot { select: ANY }, &[N1]).await;
+    assert_eq!(snapshots(), 1);
+
+    let leader = run.target.leader().await;
+    let follower = ALL.into_iter().find(|node| Some(*node) != leader).expect("three nodes");
+    run.begin(&Fault::TransferLeader { select: ANY }, &[follower]).await;
+    run.target.wait_until_ready(BOUND).await.expect("all agree");
+    assert_eq!(run.target.leader().await, Some(follower));
+    run.close().await;
+}

@@ -1,0 +1,124 @@
+//! Cuts between clients and a node, made at the clients' sockets.
+//!
+//! During a cut, bytes wait and new connections hang. Afterwards the bytes are delivered, in order, so a node may get a
+//! request whose client has given up. A proxy would accept connections to a node that is down, and so make requests
+//! indeterminate that were never sent.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tonic::transport::Uri;
+use tribunal_history::{Direction, NodeId};
+
+/// The cuts in force. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientCuts(Arc<Mutex<BTreeMap<NodeId, Cut>>>);
+
+#[derive(Debug)]
+struct Cut {
+    /// The direction, seen from the node.
+    direction: Direction,
+    /// One waker for each connection that is held.
+    waiting: Vec<Waker>,
+}
+
+impl Drop for Cut {
+    fn drop(&mut self) {
+        self.waiting.drain(..).for_each(Waker::wake);
+    }
+}
+
+impl ClientCuts {
+    /// Cuts these nodes off from their clients.
+    pub(crate) fn cut(&self, nodes: &[NodeId], direction: Direction) {
+        for node in nodes {
+            let waiting = Vec::new();
+            self.lock().insert(*node, Cut { direction, waiting });
+        }
+    }
+
+    /// Ends the cuts of these nodes.
+    pub(crate) fn heal(&self, nodes: &[NodeId]) {
+        self.lock().retain(|node, _| !nodes.contains(node));
+    }
+
+    /// Returns the number of connections that the cuts of these nodes have held.
+    pub(crate) fn held(&self, nodes: &[NodeId]) -> usize {
+        let cuts = self.lock();
+        nodes
+            .iter()
+            .filter_map(|node| Some(cuts.get(node)?.waiting.len()))
+            .sum()
+    }
+
+    /// Connects to a node as soon as it is not cut off.
+    pub(super) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<Socket>> {
+        poll_fn(|context| self.poll_open(node, Direction::Both, context)).await;
+        let host = uri.host().unwrap_or_default();
+        let stream = TcpStream::connect(format!("{host}:{}", uri.port_u16().unwrap_or(80))).await?;
+        stream.set_nodelay(true)?;
+        Ok(TokioIo::new(Socket {
+            stream,
+            node,
+            cuts: self,
+        }))
+    }
+
+    fn poll_open(&self, node: NodeId, needed: Direction, context: &Context<'_>) -> Poll<()> {
+        let mut cuts = self.lock();
+        let blocks = |cut: &&mut Cut| cut.direction == needed || [cut.direction, needed].contains(&Direction::Both);
+        let Some(cut) = cuts.get_mut(&node).filter(blocks) else {
+            return Poll::Ready(());
+        };
+        if !cut.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
+            cut.waiting.push(context.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Cut>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection to a node that stalls while the node is cut off.
+pub(super) struct Socket {
+    stream: TcpStream,
+    node: NodeId,
+    cuts: ClientCuts,
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        // An idle connection does not count as held.
+        ready!(self.stream.poll_read_ready(context))?;
+        ready!(self.cuts.poll_open(self.node, Direction::Outbound, context));
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.cuts.poll_open(self.node, Direction::Inbound, context));
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,336 @@
+//! Skews the clocks of a single process, without changing the system's.
+//!
+//! Programs read the time with code that the kernel maps into each process (vdso(7)). A write to that memory gives the
+//! process its own copy, and a process that may trace another one can write to it through `/proc/PID/mem`. So the
+//! functions that return the time are made to jump to ones that ask the kernel and skew its answer. That works for
+//! programs in any language, linked statically or not, and needs no root for child processes.
+//!
+//! The kernel still wakes sleepers by the true clocks: a thread that sleeps until an absolute time of a clock that is
+//! ahead wakes late. Not covered: machines other than x86-64, and time stamps that the kernel makes.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
+
+use nix::time::ClockId;
+use tribunal_history::ClockEffect;
+
+use super::procfs::Process;
+
+/// True if this is supported on machines like this one.
+pub(crate) const IS_POSSIBLE: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"));
+
+/// The functions that are replaced, each with the offset of its replacement in [`CODE`].
+const FUNCTIONS: [(&str, usize); 2] = [("__vdso_clock_gettime", 0), ("__vdso_gettimeofday", 0x5a)];
+
+/// The replacements, followed in memory by their [`parameters`]. They return
+/// `time + offset + (time - origin) * ppm / 10^6` for each clock that has an origin.
+#[rustfmt::skip]
+const CODE: &[u8] = &[
+    0xb8, 0xe4, 0x00, 0x00, 0x00,             // clock_gettime: mov eax, SYS_clock_gettime
+    0x0f, 0x05,                               // syscall
+    0x85, 0xc0,                               // test eax, eax
+    0x75, 0x4e,                               // jne end
+    0x83, 0xff, 0x07,                         // cmp edi, 0x7
+    0x77, 0x49,                               // ja end
+    0x89, 0xff,                               // mov edi, edi
+    0x4c, 0x8d, 0x15, 0x6a, 0x00, 0x00, 0x00, // lea r10, [parameters]
+    0x4d, 0x8b, 0x44, 0xfa, 0x10,             // mov r8, [r10+rdi*8+0x10]
+    0x4d, 0x85, 0xc0,                         // test r8, r8
+    0x74, 0x36,                               // je end
+    0x4c, 0x69, 0x0e, 0x00, 0xca, 0x9a, 0x3b, // imul r9, [rsi], 10^9
+    0x4c, 0x03, 0x4e, 0x08,                   // add r9, [rsi+0x8]
+    0x4c, 0x89, 0xc8,                         // mov rax, r9
+    0x4c, 0x29, 0xc0,                         // sub rax, r8
+    0x49, 0xf7, 0x6a, 0x08,                   // imul [r10+0x8]
+    0xb9, 0x40, 0x42, 0x0f, 0x00,             // mov ecx, 10^6
+    0x48, 0xf7, 0xf9,                         // idiv rcx
+    0x4c, 0x01, 0xc8,                         // add rax, r9
+    0x49, 0x03, 0x02,                         // add rax, [r10]
+    0x48, 0x99,                               // cqo
+    0xb9, 0x00, 0xca, 0x9a, 0x3b,             // mov ecx, 10^9
+    0x48, 0xf7, 0xf9,                         // idiv rcx
+    0x48, 0x89, 0x06,                         // mov [rsi], rax
+    0x48, 0x89, 0x56, 0x08,                   // mov [rsi+0x8], rdx
+    0x31, 0xc0,                               // xor eax, eax
+    0xc3,                                     // end: ret
+    0xb8, 0x60, 0x00, 0x00, 0x00,             // gettimeofday: mov eax, SYS_gettimeofday
+    0x0f, 0x05,                               // syscall
+    0x48, 0x85, 0xff,                         // test rdi, rdi
+    0x74, 0xf3,                               // je end
+    0x48, 0x89, 0xfe,                         // mov rsi, rdi
+    0x31, 0xff,                               // xor edi, edi
+    0xe8, 0x90, 0xff, 0xff, 0xff,             // call clock_gettime
+    0x8b, 0x46, 0x08,                         // mov eax, [rsi+0x8]
+    0x31, 0xd2,                               // xor edx, edx
+    0xb9, 0xe8, 0x03, 0x00, 0x00,             // mov ecx, 1000
+    0xf7, 0xf1,                               // div ecx
+    0x48, 0x89, 0x46, 0x08,                   // mov [rsi+0x8], rax
+    0x31, 0xc0,                               // xor eax, eax
+    0xc3,                                     // ret
+];
+
+/// Length of a jump instruction. In many kernels a function of the vDSO is no longer than that.
+const JUMP_BYTES: usize = 5;
+
+/// A process with clocks of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Skewed {
+    pub(crate) process: Process,
+    pub(crate) effect: ClockEffect,
+    /// The address and the original bytes of each jump.
+    replaced: Vec<(u64, Vec<u8>)>,
+}
+
+/// Skews the clocks of a process that was sent SIGSTOP. Fails with `WouldBlock` if a thread is in the way.
+pub(crate) fn skew(process: Process, effect: ClockEffect) -> io::Result<Skewed> {
+    let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
+    // Symbols come from our own vDSO, since an earlier fault may have overwritten the end of the other one.
+    let own = vdso("self")?;
+    let mut image = vec![0; (own.end - own.start) as usize];
+    File::open("/proc/self/mem")?.read_exact_at(&mut image, own.start)?;
+    let mut header = [0; 64];
+    memory.read_exact_at(&mut header, start)?;
+    if !image.starts_with(&header) {
+        return Err(unusable("it is not a 64-bit program".to_owned()));
+    }
+    // The vDSO ends with section headers and padding, which no running program needs.
+    let code = [CODE, &parameters(effect)?].concat();
+    let code_at = image.len() - code.len();
+    let mut jumps = Vec::new();
+    for (name, offset) in FUNCTIONS {
+        let at = function(&image, name).ok_or_else(|| unusable(format!("the vDSO has no {name}")))? as usize;
+        jumps.push((at, (code_at + offset - at - JUMP_BYTES) as u32));
+    }
+    memory.write_all_at(&code, start + code_at as u64)?;
+    let mut replaced = Vec::new();
+    for (at, distance) in jumps {
+        memory.write_all_at(&[&[0xe9][..], &distance.to_le_bytes()].concat(), start + at as u64)?;
+        replaced.push((start + at as u64, image[at..at + JUMP_BYTES].to_vec()));
+    }
+    Ok(Skewed {
+        process,
+        effect,
+        replaced,
+    })
+}
+
+impl Skewed {
+    /// Returns whether the process still has clocks of its own.
+    pub(crate) fn acts(&self) -> bool {
+        let is_changed = |memory: &File, (address, before): &(u64, Vec<u8>)| {
+            let mut now = vec![0; before.len()];
+            memory.read_exact_at(&mut now, *address).is_ok() && now != *before
+        };
+        let memory = memory(self.process);
+        memory.is_ok_and(|memory| self.replaced.iter().all(|part| is_changed(&memory, part)))
+    }
+
+    /// Restores the clocks, under the same conditions as [`skew`].
+    pub(crate) fn undo(&self) -> io::Result<()> {
+        let memory = memory(self.process)?;
+        idle_vdso(self.process)?;
+        self.replaced
+            .iter()
+            .try_for_each(|(address, before)| memory.write_all_at(before, *address))
+    }
+}
+
+/// Returns the offset, the ppm, and the origins of clocks 0 to 7. Times are in nanoseconds.
+fn parameters(effect: ClockEffect) -> io::Result<Vec<u8>> {
+    // The ids of `CLOCK_REALTIME` and its coarse variant; and of all clocks but those of processor time.
+    const WALL: &[i32] = &[0, 5];
+    const ALL: &[i32] = &[0, 1, 4, 5, 6, 7];
+    let (offset_ms, ppm, clocks) = match effect {
+        ClockEffect::Drift { ppm } => (0, ppm.into(), ALL),
+        ClockEffect::Jump { by_ms } => (by_ms.cast_signed(), 0, ALL),
+        ClockEffect::WallJump { by_ms } => (by_ms, 0, WALL),
+    };
+    let mut origins = [0; 8];
+    for &clock in clocks {
+        origins[clock as usize] = Duration::from(ClockId::from_raw(clock).now()?).as_nanos() as i64;
+    }
+    let words = [offset_ms.saturating_mul(1_000_000), ppm].into_iter().chain(origins);
+    Ok(words.flat_map(i64::to_le_bytes).collect())
+}
+
+fn unusable(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, why)
+}
+
+fn memory(process: Process) -> io::Result<File> {
+    let memory = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(format!("/proc/{}/mem", process.pid))?;
+    // Checked after opening the file: from here on, a reuse of the pid does no harm.
+    if process.is_current() {
+        Ok(memory)
+    } else {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+/// Returns the address range of the vDSO.
+fn vdso(pid: &str) -> io::Result<Range<u64>> {
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
+    let range = maps.lines().find(|line| line.ends_with("[vdso]")).and_then(|line| {
+        let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        Some(number(start)?..number(end)?)
+    });
+    range.ok_or_else(|| unusable("the process has no vDSO".to_owned()))
+}
+
+/// Returns the address range of the vDSO, unless a thread runs or would continue within it.
+///
+/// A thread that waits in the kernel, such as for a disk whose process is stopped too, stops before it returns.
+fn idle_vdso(process: Process) -> io::Result<Range<u64>> {
+    let vdso = vdso(&process.pid.to_string())?;
+    for thread in fs::read_dir(format!("/proc/{}/task", process.pid))? {
+        // The last field is the program counter: `NUMBER ARGUMENTS… SP PC` in a system call, `-1 SP PC` otherwise.
+        let line = fs::read_to_string(thread?.path().join("syscall")).unwrap_or_default();
+        let counter = line.split_ascii_whitespace().next_back();
+        let counter = counter.and_then(|text| u64::from_str_radix(text.strip_prefix("0x")?, 16).ok());
+        if line.starts_with("running") || counter.is_some_and(|counter| vdso.contains(&counter)) {
+            return Err(io::Error::new(
+                io::ErrorKind::WouldBlock,
+                "a thread is reading the time",
+            ));
+        }
+    }
+    Ok(vdso)
+}
+
+/// Returns the offset of a function in a 64-bit ELF file, from its table of dynamic symbols; see elf(5).
+fn function(image: &[u8], name: &str) -> Option<u64> {
+    let number = |at: u64, bytes: usize| {
+        let at = usize::try_from(at).ok()?;
+        let part = image.get(at..at.checked_add(bytes)?)?;
+        Some(part.iter().rev().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
+    };
+    const DYNAMIC_SYMBOLS: u64 = 11;
+    let (sections, size, count) = (number(0x28, 8)?, number(0x3a, 2)?, number(0x3c, 2)?);
+    let section = |index: u64| sections.checked_add(index.checked_mul(size)?);
+    for index in 0..count {
+        let at = section(index)?;
+        if number(at + 4, 4)? != DYNAMIC_SYMBOLS {
+            continue;
+        }
+        let (symbols, length, strings) = (number(at + 0x18, 8)?, number(at + 0x20, 8)?, number(at + 0x28, 4)?);
+        let strings = number(section(strings)? + 0x18, 8)?;
+        for symbol in (symbols..symbols.checked_add(length)?).step_by(24) {
+            let called = image.get(usize::try_from(strings.checked_add(number(symbol, 4)?)?).ok()?..)?;
+            if called.starts_with(name.as_bytes()) && called.get(name.len()) == Some(&0) {
+                return number(symbol + 8, 8);
+            }
+        }
+    }
+    None
+}
+
+#[cfg(all(test, target_arch = "x86_64"))]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::process::{Child, ChildStderr, Command, Stdio};
+
+    use super::*;
+
+    const SECOND: i128 = 1_000_000_000;
+
+    /// Reads the wall clock and the monotonic clock, in nanoseconds.
+    fn clocks() -> [i128; 2] {
+        let read = |clock: ClockId| Duration::from(clock.now().expect("a clock")).as_nanos() as i128;
+        [ClockId::CLOCK_REALTIME, ClockId::CLOCK_MONOTONIC].map(read)
+    }
+
+    /// A child that prints its clocks for each line of input, and exits at the end of the input.
+    struct Reader(Child, BufReader<ChildStderr>);
+
+    impl Reader {
+        fn start(command: &mut Command) -> Self {
+            let command = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(Stdio::piped());
+            let mut child = command.spawn().expect("a child");
+            let output = BufReader::new(child.stderr.take().expect("piped"));
+            Self(child, output)
+        }
+
+        /// Asserts that each clock of the child is what `expected` makes of a true time during the question.
+        #[track_caller]
+        fn shows(&mut self, expected: impl Fn(usize, i128) -> [i128; 2]) {
+            let (before, mut line) = (clocks(), String::new());
+            writeln!(self.0.stdin.as_ref().expect("piped")).expect("written");
+            self.1.read_line(&mut line).expect("read");
+            let after = clocks();
+            for (clock, shown) in line.trim().split(' ').enumerate() {
+                let range = expected(clock, before[clock])[0] - 1_000..=expected(clock, after[clock])[1] + 1_000;
+                assert!(
+                    range.contains(&shown.parse().expect("a time")),
+                    "clock {clock}: {shown}, {range:?}"
+                );
+            }
+        }
+
+        /// Calls `act` once the child waits for input.
+        fn when_idle<T>(&self, act: impl Fn(Process) -> io::Result<T>) -> T {
+            let process = Process::with_pid(self.0.id()).expect("it runs");
+            for _ in 0..30_000 {
+                match act(process) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        std::thread::sleep(Duration::from_millis(1))
+                    }
+                    done => return done.expect("its memory is written"),
+                }
+            }
+            panic!("it never waits");
+        }
+    }
+
+    #[test]
+    fn another_process_reads_skewed_clocks_until_that_is_undone() {
+        if std::env::var_os("TRIBUNAL_CLOCK_READER").is_some() {
+            return io::stdin()
+                .lines()
+                .for_each(|_| eprintln!("{} {}", clocks()[0], clocks()[1]));
+        }
+        let mut this_test = Command::new(std::env::current_exe().expect("our program"));
+        this_test
+            .env("TRIBUNAL_CLOCK_READER", "1")
+            .args(["--nocapture", "another_process_reads_skewed_clocks"]);
+        // Bash reads the wall clock with `gettimeofday`.
+        let mut bash = Command::new("bash");
+        bash.args(["-c", "while read; do echo ${EPOCHREALTIME/[.,]/}000 >&2; done"]);
+        for mut reader in [&mut this_test, &mut bash].map(Reader::start) {
+            reader.shows(|_, time| [time; 2]);
+            for (effect, offsets, ppm) in [
+                (
+                    ClockEffect::WallJump { by_ms: -86_400_500 },
+                    [-86_400 * SECOND - SECOND / 2, 0],
+                    0,
+                ),
+                (ClockEffect::Jump { by_ms: 60_000 }, [60 * SECOND; 2], 0),
+                (ClockEffect::Drift { ppm: 300_000 }, [0; 2], 300_000),
+                (ClockEffect::Drift { ppm: -300_000 }, [0; 2], -300_000),
+            ] {
+                let earliest = clocks();
+                let skewed = reader.when_idle(|process| skew(process, effect));
+                let origins = [earliest, clocks()];
+                assert!(skewed.acts());
+                std::thread::sleep(Duration::from_millis(100));
+                reader.shows(|clock, time| {
+                    let [a, b] = origins.map(|origin| time + offsets[clock] + (time - origin[clock]) * ppm / 1_000_000);
+                    [a.min(b), a.max(b)]
+                });
+                reader.when_idle(|_| skewed.undo());
+                assert!(!skewed.acts());
+                reader.shows(|_, time| [time; 2]);
+            }
+            assert!(reader.0.wait().expect("it exits").success());
+        }
+    }
+}
