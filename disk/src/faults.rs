@@ -209,12 +209,12 @@ mod tests {
         assert_eq!((disk.of_sync(), disk.of_write()), (Ok(Duration::ZERO), Ok(())));
         assert_eq!(control.counts().expect("nothing yet"), Counts::default());
 
-        let told = Faults {
+        let faults = Faults {
             sync_errors_percent: 100,
             is_full: true,
             ..Faults::default()
         };
-        control.set(&told).expect("written");
+        control.set(&faults).expect("written");
         assert_eq!(disk.of_sync(), Err(()));
         assert_eq!(
             disk.of_write().map_err(|errno| errno.code()),

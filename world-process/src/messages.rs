@@ -84,7 +84,7 @@ struct Running {
     lines: Lines,
     log: PathBuf,
     /// The number of the last request.
-    asked: i64,
+    last_id: i64,
     /// The time at which it was sent, until it is answered.
     open: Option<Instant>,
     is_ready: bool,
@@ -143,8 +143,8 @@ impl MessageClient {
         let Some(mut running) = self.running.take() else {
             return Err(Failure::NotSent("the client does not run".to_owned()));
         };
-        running.asked += 1;
-        let message = Message::new(&*self.name, self.node.to_string(), body.with("msg_id", running.asked));
+        running.last_id += 1;
+        let message = Message::new(&*self.name, self.node.to_string(), body.with("msg_id", running.last_id));
         match tokio::time::timeout(within, running.input.write_all(message.to_line().as_bytes())).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => {
@@ -204,7 +204,7 @@ impl MessageClient {
             output,
             lines: Lines::default(),
             log,
-            asked: 0,
+            last_id: 0,
             open: None,
             is_ready: false,
         })
@@ -274,7 +274,7 @@ impl Running {
         loop {
             if let Some(line) = self.lines.next() {
                 let message = line?;
-                if self.open.is_some() && message.body.in_reply_to() == Some(self.asked) {
+                if self.open.is_some() && message.body.in_reply_to() == Some(self.last_id) {
                     self.open = None;
                     return Ok(message.body);
                 }
@@ -307,7 +307,7 @@ impl Running {
         let kind: String = kind.chars().take(40).flat_map(char::escape_debug).collect();
         Trouble::wrong(match message.body.in_reply_to() {
             None => format!("the client sent {kind}, which answers nothing: it has no in_reply_to"),
-            Some(reply) if (0..=self.asked).contains(&reply) => {
+            Some(reply) if (0..=self.last_id).contains(&reply) => {
                 format!("the client answered a request twice, by {kind}")
             }
             Some(_) => format!("the client answered a request that it was never sent, by {kind}"),

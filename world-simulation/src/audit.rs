@@ -85,13 +85,13 @@ impl Audit {
             time_ns: nanos(recorded.at),
             own_ns: recorded.stamped.time_ns,
         };
-        let mut witness = Simulated {
+        let mut logs = Simulated {
             simulator: &self.simulator,
             logs,
             wiped,
             aside,
         };
-        auditor.hear(moment, &recorded.stamped.evidence, &mut witness);
+        auditor.hear(moment, &recorded.stamped.evidence, &mut logs);
     }
 
     /// Reports a write that its client considers failed without effect.
@@ -102,13 +102,13 @@ impl Audit {
             wiped,
             aside,
         } = &mut *self.lock();
-        let mut witness = Simulated {
+        let mut logs = Simulated {
             simulator: &self.simulator,
             logs,
             wiped,
             aside,
         };
-        auditor.failed(operation, nanos(self.simulator.now()), &mut witness);
+        auditor.failed(operation, nanos(self.simulator.now()), &mut logs);
     }
 
     /// Returns whether a node's events can be held against it, because its disk has not lied.
@@ -139,7 +139,7 @@ impl Audit {
     /// Reports that a fault is about to modify the folder of a node that is down.
     pub fn set_aside(&self, node: NodeId) {
         let State { logs, wiped, aside, .. } = &mut *self.lock();
-        let mut witness = Simulated {
+        let mut logs = Simulated {
             simulator: &self.simulator,
             logs,
             wiped,
@@ -147,7 +147,7 @@ impl Audit {
         };
         // The log in its present state becomes the reference. There is none for a node whose disk has lied, which is
         // trusted.
-        if witness.log(node).is_some() {
+        if logs.log(node).is_some() {
             aside.insert(node);
         }
     }

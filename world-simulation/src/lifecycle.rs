@@ -114,14 +114,14 @@ impl Lifecycles {
         let lifecycles = Arc::clone(self);
         self.simulator.boot(node, move |env| {
             let settings = lifecycles.lock().settings.get(&node).cloned();
-            let settings = settings.unwrap_or_else(|| unreachable!("{node} was given settings before its first life"));
+            let settings = settings.unwrap_or_else(|| unreachable!("{node} was given settings before its first start"));
             program::live(env, node, settings, Arc::clone(&lifecycles))
         });
     }
 
     /// Starts the first incarnation of a new member. Returns false if the node still has a member.
     pub(super) fn join(self: &Arc<Self>, node: NodeId, settings: NodeSettings) -> bool {
-        match self.life(node) {
+        match self.lifecycle(node) {
             None => {
                 self.boot(node, settings);
                 true
@@ -213,12 +213,12 @@ impl Lifecycles {
     /// Starts the next incarnation of a node that is down. Returns false if the node is up or must not start again.
     pub(super) fn restart(self: &Arc<Self>, node: NodeId) -> bool {
         // A panic at this very instant may not be recorded yet.
-        if let Some(Lifecycle::Up { incarnation, .. }) = self.life(node)
+        if let Some(Lifecycle::Up { incarnation, .. }) = self.lifecycle(node)
             && !self.simulator.is_up(node)
         {
             self.ended(node, incarnation, PANICKED);
         }
-        let Some(Lifecycle::Down { incarnation, .. }) = self.life(node) else {
+        let Some(Lifecycle::Down { incarnation, .. }) = self.lifecycle(node) else {
             return false;
         };
         if self.is_lost(node) {
@@ -229,12 +229,12 @@ impl Lifecycles {
     }
 
     fn begins(self: &Arc<Self>, node: NodeId, incarnation: Incarnation) {
-        let life = Lifecycle::Up {
+        let lifecycle = Lifecycle::Up {
             incarnation,
             is_ready: false,
             is_paused: false,
         };
-        self.lock().nodes.insert(node, life);
+        self.lock().nodes.insert(node, lifecycle);
         self.recorder.node(node, incarnation, NodeState::Started, "");
         let lifecycles = Arc::clone(self);
         drop(self.simulator.spawn(Host::Harness, async move {
@@ -249,7 +249,7 @@ impl Lifecycles {
 
     /// Crashes a node in the given way. Returns false if it was down.
     pub(super) fn crash(&self, node: NodeId, crash: Crash, detail: &str) -> bool {
-        let incarnation = match self.life(node) {
+        let incarnation = match self.lifecycle(node) {
             Some(Lifecycle::Up { incarnation, .. }) if self.simulator.is_up(node) => incarnation,
             _ => return false,
         };
@@ -294,7 +294,7 @@ impl Lifecycles {
             Some(until) => *until != Duration::MAX && self.simulator.now() <= *until,
             None => false,
         };
-        let is_down = matches!(self.life(node), Some(Lifecycle::Down { incarnation, by_itself: true, .. }) if incarnation == ended);
+        let is_down = matches!(self.lifecycle(node), Some(Lifecycle::Down { incarnation, by_itself: true, .. }) if incarnation == ended);
         if is_pardoned && is_down {
             self.restart_machine(node);
         }
@@ -311,7 +311,7 @@ impl Lifecycles {
 
     /// Returns whether a node is up and paused.
     pub(super) fn is_paused(&self, node: NodeId) -> bool {
-        matches!(self.life(node), Some(Lifecycle::Up { is_paused: true, .. }))
+        matches!(self.lifecycle(node), Some(Lifecycle::Up { is_paused: true, .. }))
     }
 
     /// Pauses a node (SIGSTOP). Returns false if it does not run.
@@ -361,7 +361,7 @@ impl Lifecycles {
     pub(super) fn ended(&self, node: NodeId, incarnation: Incarnation, why: &str) {
         // If the node was restarted at the instant of its end, the task that waited for that end is only woken by the
         // next one, and must not consume the crash that is expected of the new incarnation.
-        if !matches!(self.life(node), Some(Lifecycle::Up { incarnation: current, .. }) if current == incarnation) {
+        if !matches!(self.lifecycle(node), Some(Lifecycle::Up { incarnation: current, .. }) if current == incarnation) {
             return;
         }
         if why == PANICKED
@@ -409,11 +409,11 @@ impl Lifecycles {
     fn goes_down(&self, node: NodeId, ending: Incarnation, by_us: bool) -> bool {
         let mut state = self.lock();
         match state.nodes.get_mut(&node) {
-            Some(life @ Lifecycle::Up { .. }) => {
-                if !matches!(*life, Lifecycle::Up { incarnation, .. } if incarnation == ending) {
+            Some(lifecycle @ Lifecycle::Up { .. }) => {
+                if !matches!(*lifecycle, Lifecycle::Up { incarnation, .. } if incarnation == ending) {
                     return false;
                 }
-                *life = Lifecycle::Down {
+                *lifecycle = Lifecycle::Down {
                     incarnation: ending,
                     by_us,
                     by_itself: false,
@@ -426,15 +426,16 @@ impl Lifecycles {
     }
 
     /// Returns the state of a node.
-    pub(super) fn life(&self, node: NodeId) -> Option<Lifecycle> {
+    pub(super) fn lifecycle(&self, node: NodeId) -> Option<Lifecycle> {
         self.lock().nodes.get(&node).copied()
     }
 
     /// Returns the nodes that do not serve requests.
     pub(super) fn not_ready(&self) -> Vec<NodeId> {
         let state = self.lock();
-        let is_ready = |life: &Lifecycle| matches!(life, Lifecycle::Up { is_ready: true, .. } | Lifecycle::Gone { .. });
-        let waiting = state.nodes.iter().filter(|(_, life)| !is_ready(life));
+        let is_ready =
+            |lifecycle: &Lifecycle| matches!(lifecycle, Lifecycle::Up { is_ready: true, .. } | Lifecycle::Gone { .. });
+        let waiting = state.nodes.iter().filter(|(_, lifecycle)| !is_ready(lifecycle));
         waiting.map(|(node, _)| *node).collect()
     }
 

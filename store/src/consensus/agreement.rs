@@ -116,7 +116,7 @@ impl<E: Env> Node<E> {
     /// Compares all members' state after an entry, and tells those that differ. `members` says who votes.
     async fn compare(&self, members: &[(u64, bool)], own: Mark) {
         let others = members.iter().filter(|(id, _)| *id != self.inner.own.0);
-        let asked = others.map(|(id, votes)| async move {
+        let requests = others.map(|(id, votes)| async move {
             let corrupt = self.corrupt().iter().copied().collect();
             let marks = vec![own];
             let comparison = Comparison {
@@ -126,7 +126,7 @@ impl<E: Env> Node<E> {
             };
             (*id, *votes, self.ask_to_compare(*id, &comparison).await)
         });
-        let answers: Vec<(u64, bool, Mark)> = join_all(asked).await.into_iter().filter_map(known).collect();
+        let answers: Vec<(u64, bool, Mark)> = join_all(requests).await.into_iter().filter_map(known).collect();
         let voters = members.iter().filter(|(_, votes)| *votes).count();
         let has = |mark: Mark| {
             answers

@@ -41,9 +41,9 @@ impl<E: Env> Node<E> {
     /// come first.
     fn least_capable(&self, wanted: u32) -> Option<(String, Option<u32>)> {
         let members = self.members().into_iter().filter(|member| member.id != self.id());
-        let cards = self.cards();
+        let known_details = self.known_details();
         let levels = members.map(|member| {
-            let level = cards.get(&member.id.0).map(|(_, level)| *level);
+            let level = known_details.get(&member.id.0).map(|(_, level)| *level);
             let name = if member.name.is_empty() {
                 member.id.to_string()
             } else {

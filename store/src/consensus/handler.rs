@@ -13,7 +13,8 @@ use super::machine::{as_snapshot, past_of};
 use super::node::Node;
 use super::types::Types;
 use super::wire::{
-    self, Card, Comparison, Forwarded, ForwardedChange, Install, Installed, Introduction, Piece, Proposed, Standing,
+    self, Comparison, Forwarded, ForwardedChange, Install, Installed, Introduction, MemberDetails, Piece, Proposed,
+    Standing,
 };
 use crate::auth::Caller;
 use crate::defect::Defect;
@@ -134,9 +135,10 @@ impl<E: Env> PeerHandler<E> {
                 ))
             }
             wire::MEET => {
-                let (card, level): (Card, u32) = wire::decode_both(method, &body).map_err(HandlerError::Refused)?;
-                self.node.keep(card, level);
-                Ok(wire::encode(&(self.node.card(), CAPABILITY)))
+                let (details, level): (MemberDetails, u32) =
+                    wire::decode_both(method, &body).map_err(HandlerError::Refused)?;
+                self.node.keep(details, level);
+                Ok(wire::encode(&(self.node.details(), CAPABILITY)))
             }
             wire::CHANGE => {
                 let forwarded: ForwardedChange = read(method, &body)?;

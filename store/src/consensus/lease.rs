@@ -106,9 +106,9 @@ impl<E: Env> Node<E> {
 
     /// Answers a question as the leader.
     pub(super) async fn answer_of_lease(&self, question: Question, deadline: Duration) -> Answer {
-        let asked = self.now();
+        let received = self.now();
         let context = Context {
-            deadline: Some(deadline.min(asked + self.inner.settings.election)),
+            deadline: Some(deadline.min(received + self.inner.settings.election)),
             forwarded: true,
             ..Context::default()
         };
@@ -125,7 +125,7 @@ impl<E: Env> Node<E> {
         if kept.term != Some(barrier.term.0) {
             return Answer::Later;
         }
-        let whole = asked + seconds(ttl);
+        let whole = received + seconds(ttl);
         let lease = kept.deadlines.entry(id).or_insert(Deadline {
             at: whole,
             is_over: false,
@@ -137,7 +137,7 @@ impl<E: Env> Node<E> {
                 Answer::Seconds(ttl)
             }
             Question::TimeLeft(_) => {
-                let left = lease.at.saturating_sub(asked);
+                let left = lease.at.saturating_sub(received);
                 Answer::Seconds(i64::try_from(left.as_secs()).unwrap_or(i64::MAX).min(ttl))
             }
         }

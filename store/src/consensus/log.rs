@@ -51,7 +51,7 @@ struct Memory {
     /// The first entries of the latest terms, even if they are purged.
     beginnings: Vec<Position>,
     /// Entries that the newest snapshot lists.
-    told: Vec<Position>,
+    inherited: Vec<Position>,
 }
 
 /// Number of terms whose first entries are kept: enough for each snapshot to list its own, although terms have begun
@@ -82,7 +82,7 @@ impl<E: Env> LogStore<E> {
             entries: VecDeque::new(),
             snapshot: None,
             beginnings: Vec::new(),
-            told: Vec::new(),
+            inherited: Vec::new(),
         };
         let mut before = memory.purged.map(|purged| purged.term);
         for (_, position) in &entries {
@@ -164,7 +164,7 @@ impl<E: Env> LogStore<E> {
             entries,
         } = milestones;
         beginnings.extend(memory.beginnings.iter().filter(|beginning| beginning.index > last));
-        (memory.beginnings, memory.told) = (beginnings, entries);
+        (memory.beginnings, memory.inherited) = (beginnings, entries);
     }
 
     /// Returns the first of these entries, named by the leader of term `under`, that contradicts a committed one here.
@@ -311,12 +311,15 @@ impl Memory {
 
     /// Returns the position of an entry, from the log or the newest snapshot.
     fn known(&self, index: LogIndex) -> Option<Position> {
-        self.position(index.0).or_else(|| self.told(index))
+        self.position(index.0).or_else(|| self.inherited(index))
     }
 
-    fn told(&self, index: LogIndex) -> Option<Position> {
-        let at = self.told.binary_search_by_key(&index, |told| told.index).ok()?;
-        Some(self.told[at])
+    fn inherited(&self, index: LogIndex) -> Option<Position> {
+        let at = self
+            .inherited
+            .binary_search_by_key(&index, |inherited| inherited.index)
+            .ok()?;
+        Some(self.inherited[at])
     }
 
     /// Like `known`, for a committed entry. A snapshot from the leader takes precedence until the log is truncated,
@@ -332,7 +335,7 @@ impl Memory {
         }
         Some(snapshot)
             .filter(|_| index == snapshot.index)
-            .or_else(|| self.told(index))
+            .or_else(|| self.inherited(index))
     }
 
     fn position(&self, index: u64) -> Option<Position> {

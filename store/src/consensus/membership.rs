@@ -34,7 +34,7 @@ use super::capability::CAPABILITY;
 use super::identity::joined_id;
 use super::node::Node;
 use super::types::{Member, Membership, Payload, StoredMembership, Types};
-use super::wire::{self, Card, ForwardedChange, ProposedChange, Standing};
+use super::wire::{self, ForwardedChange, MemberDetails, ProposedChange, Standing};
 use crate::service::{ApiError, ChangedMembers, Code, Consensus as _, Context, MemberChange};
 
 /// Maximum number of learners that wait to be promoted on request: etcd's default.
@@ -324,13 +324,15 @@ impl<E: Env> Node<E> {
 
     /// Sends this member's info to members whose info is missing, and receives theirs.
     async fn meet(&self, members: impl Iterator<Item = &u64>) {
-        let own = wire::encode(&(self.card(), CAPABILITY));
+        let own = wire::encode(&(self.details(), CAPABILITY));
         for id in members.filter(|id| !self.has_met(std::iter::once(*id))) {
             let within = self.inner.settings.election;
             let transport = self.env().transport();
             let answer = transport.call(MemberId(*id), wire::MEET, own.clone(), within).await;
-            if let Ok(Ok((card, level))) = answer.map(|bytes| wire::decode_both::<Card, u32>(wire::MEET, &bytes)) {
-                self.keep(card, level);
+            if let Ok(Ok((details, level))) =
+                answer.map(|bytes| wire::decode_both::<MemberDetails, u32>(wire::MEET, &bytes))
+            {
+                self.keep(details, level);
             }
         }
     }

@@ -27,7 +27,7 @@ use super::opening::Opened;
 use super::past::Apart;
 use super::read::Reads;
 use super::types::{Member, Types};
-use super::wire::{Card, Introduction, Welcome};
+use super::wire::{Introduction, MemberDetails, Welcome};
 use crate::bolt::Pages;
 use crate::defect::{Defect, Defects};
 use crate::folder::{Folder, OpenError, Unfit};
@@ -136,7 +136,7 @@ pub(super) struct Inner<E: Env> {
     pub(super) waiting: Waiting,
     pub(super) settings: Arc<NodeSettings>,
     /// The info that other members sent about themselves, and their capability levels.
-    cards: Mutex<BTreeMap<u64, (Card, u32)>>,
+    known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
@@ -276,7 +276,7 @@ impl<E: Env> Node<E> {
                 reads,
                 waiting: Waiting::default(),
                 settings,
-                cards: Mutex::default(),
+                known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
                 incoming: Mutex::default(),
                 folder,
@@ -459,8 +459,8 @@ impl<E: Env> Node<E> {
     }
 
     /// The info that this member sends about itself.
-    pub(super) fn card(&self) -> Card {
-        Card {
+    pub(super) fn details(&self) -> MemberDetails {
+        MemberDetails {
             member: self.inner.own.0,
             name: self.inner.settings.name.clone(),
             client_urls: self.inner.settings.client_urls.clone(),
@@ -468,22 +468,22 @@ impl<E: Env> Node<E> {
     }
 
     /// Keeps the info that another member sent about itself.
-    pub(super) fn keep(&self, card: Card, level: u32) {
-        self.cards().insert(card.member, (card, level));
+    pub(super) fn keep(&self, details: MemberDetails, level: u32) {
+        self.known_details().insert(details.member, (details, level));
     }
 
     pub(super) fn forget(&self, member: u64) {
-        self.cards().remove(&member);
+        self.known_details().remove(&member);
     }
 
     /// Returns whether all of these members have sent their info.
     pub(super) fn has_met<'a>(&self, mut members: impl Iterator<Item = &'a u64>) -> bool {
-        let cards = self.cards();
-        members.all(|member| cards.contains_key(member))
+        let known_details = self.known_details();
+        members.all(|member| known_details.contains_key(member))
     }
 
-    pub(super) fn cards(&self) -> MutexGuard<'_, BTreeMap<u64, (Card, u32)>> {
-        self.inner.cards.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn known_details(&self) -> MutexGuard<'_, BTreeMap<u64, (MemberDetails, u32)>> {
+        self.inner.known_details.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Answers a request for the member with these peer URLs.
@@ -651,15 +651,15 @@ impl<E: Env> Consensus for Node<E> {
             (*metrics.membership_config).clone()
         });
         let voters: Vec<u64> = membership.voter_ids().collect();
-        let cards = self.cards();
-        let own = self.card();
+        let known_details = self.known_details();
+        let own = self.details();
         let mut members: Vec<_> = membership
             .nodes()
             .map(|(id, member)| {
-                let card = if *id == own.member {
+                let details = if *id == own.member {
                     Some(&own)
                 } else {
-                    cards.get(id).map(|(card, _)| card)
+                    known_details.get(id).map(|(details, _)| details)
                 };
                 let reported = |name: &String| {
                     if name.is_empty() {
@@ -670,9 +670,9 @@ impl<E: Env> Consensus for Node<E> {
                 };
                 MemberInfo {
                     id: MemberId(*id),
-                    name: card.map_or_else(|| member.name.to_string(), |card| reported(&card.name)),
+                    name: details.map_or_else(|| member.name.to_string(), |details| reported(&details.name)),
                     peer_urls: member.peer_urls.to_vec(),
-                    client_urls: card.map(|card| card.client_urls.clone()).unwrap_or_default(),
+                    client_urls: details.map(|details| details.client_urls.clone()).unwrap_or_default(),
                     is_learner: !voters.contains(id),
                 }
             })

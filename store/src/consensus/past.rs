@@ -61,11 +61,11 @@ impl Past {
             return false;
         };
         let shared = own.index.min(their.index);
-        let mut told = other.milestones.entries.iter().chain(&other.last);
+        let mut listed = other.milestones.entries.iter().chain(&other.last);
         let differs = |position: &Position| {
             position.index <= shared && chain_at(position.index).is_some_and(|chain| chain != position.chain)
         };
-        told.any(differs) || self.lacks_term(other, shared) || other.lacks_term(self, shared)
+        listed.any(differs) || self.lacks_term(other, shared) || other.lacks_term(self, shared)
     }
 
     /// Returns true if the other log begins a term that this one should contain and does not.
@@ -74,9 +74,9 @@ impl Past {
         let Some(first) = own.first() else {
             return false;
         };
-        let told = first.index..=shared;
+        let listed = first.index..=shared;
         let mut beginnings = other.milestones.beginnings.iter();
-        beginnings.any(|beginning| told.contains(&beginning.index) && !own.contains(beginning))
+        beginnings.any(|beginning| listed.contains(&beginning.index) && !own.contains(beginning))
     }
 }
 
@@ -135,11 +135,11 @@ mod tests {
         let is_first = |at: &usize| *at == 0 || log[at - 1].term != log[*at].term;
         let beginnings: Vec<Position> = (0..log.len()).filter(is_first).map(|at| log[at]).collect();
         let last = log.last().copied();
-        let told = last.map(|last| places(last.index)).unwrap_or_default();
+        let listed = last.map(|last| places(last.index)).unwrap_or_default();
         Past {
             milestones: Milestones {
                 beginnings: beginnings[beginnings.len().saturating_sub(kept)..].to_vec(),
-                entries: told.into_iter().map(|index| log[index.0 as usize]).collect(),
+                entries: listed.into_iter().map(|index| log[index.0 as usize]).collect(),
             },
             last,
         }
@@ -187,8 +187,8 @@ mod tests {
     fn later_milestones_are_among_earlier_ones_or_behind_them() {
         for (earlier, later) in [(5, 7), (40, 90), (1_000, 5_000), (40_000, 40_001)] {
             let known = places(LogIndex(earlier));
-            let told = places(LogIndex(later));
-            assert!(told.iter().all(|place| place.0 > earlier || known.contains(place)));
+            let listed = places(LogIndex(later));
+            assert!(listed.iter().all(|place| place.0 > earlier || known.contains(place)));
         }
     }
 

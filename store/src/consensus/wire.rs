@@ -122,7 +122,7 @@ pub(super) enum Installed<A> {
 /// The info that members exchange when they meet. Their [`CAPABILITY`](super::capability::CAPABILITY) follows, except
 /// from versions without users.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Card {
+pub(super) struct MemberDetails {
     /// The member's id.
     pub member: u64,
     /// The member's name.

@@ -60,10 +60,10 @@ impl Calls {
         let answered = Arc::clone(&waiting);
         let reader = tokio::spawn(async move {
             while let Ok(Some(PeerMessage { seq, method, body, .. })) = incoming.message().await {
-                let asked = lock(&answered).as_mut().and_then(|waiting| waiting.remove(&seq));
+                let caller = lock(&answered).as_mut().and_then(|waiting| waiting.remove(&seq));
                 // A call that was given up has no receiver.
-                if let Some(asked) = asked {
-                    let _ = asked.send(read(&method, body));
+                if let Some(caller) = caller {
+                    let _ = caller.send(read(&method, body));
                 }
             }
             lock(&answered).take();

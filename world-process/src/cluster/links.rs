@@ -168,12 +168,12 @@ fn sum(blocked: impl Iterator<Item = Blocked>) -> Blocked {
     })
 }
 
-/// Formatted for people: `512 bytes and 3 dials`.
+/// Formatted for people: `512 bytes and 3 connection attempts`.
 struct Felt(Blocked);
 
 impl fmt::Display for Felt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Blocked { bytes, dials } = self.0;
-        write!(f, "{bytes} bytes and {dials} dials")
+        write!(f, "{bytes} bytes and {dials} connection attempts")
     }
 }

@@ -11,9 +11,9 @@ use tribunal_nemesis::{Effect, FaultError, Target};
 
 use super::admin::ProcessAdmin;
 use super::damage::is_damage;
-use super::life;
 use super::links;
 use super::node::{Lifecycle, UnexpectedExit};
+use super::restarts;
 use super::shared::{Shared, State};
 use super::status::{NodeStatus, ask};
 use crate::error::WorldError;
@@ -268,7 +268,7 @@ impl Target for ClusterTarget {
             Fault::Kill { .. } => self.kill(nodes).await,
             Fault::Pause { .. } => self.pause(nodes),
             Fault::Slow { percent, .. } => {
-                life::slow(&self.shared, fault, *percent, nodes);
+                restarts::slow(&self.shared, fault, *percent, nodes);
                 Ok(())
             }
             Fault::Restart { .. } => self.shared.renew(fault, nodes).await,

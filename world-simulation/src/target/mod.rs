@@ -194,7 +194,7 @@ impl SimTarget {
             {
                 continue;
             }
-            match self.lifecycles.life(node) {
+            match self.lifecycles.lifecycle(node) {
                 // Its disk failed: the machine reboots, so that its page cache does not show data that is not durable.
                 Some(Lifecycle::Down {
                     by_us: true,

@@ -200,7 +200,7 @@ impl<H: AdminApi> Work<'_, H> {
             }
         }
         admin.set_leaving(node, true);
-        let mut in_doubt = false;
+        let mut is_indeterminate = false;
         for attempt in 0.. {
             let request = MemberRemoveRequest { id: member.0 };
             let answer: Result<MemberRemoveResponse, Refusal> = self.ask(attempt, method::MEMBER_REMOVE, request).await;
@@ -212,11 +212,11 @@ impl<H: AdminApi> Work<'_, H> {
                 // The removal may be appended but not committed; the linearizable member list tells.
                 match self.list(attempt).await {
                     Ok(members) if members.iter().all(|known| known.id != member.0) => break,
-                    _ => in_doubt = true,
+                    _ => is_indeterminate = true,
                 }
             }
-            in_doubt |= !refusal.is_certain();
-            if self.pause("the removal", &refusal, in_doubt).await.is_err() {
+            is_indeterminate |= !refusal.is_certain();
+            if self.pause("the removal", &refusal, is_indeterminate).await.is_err() {
                 admin.set_leaving(node, false);
                 return Err(GivenUp(format!("{node} was not removed: {refusal}")));
             }
@@ -268,7 +268,7 @@ impl<H: AdminApi> Work<'_, H> {
     async fn introduce(&self, node: NodeId, is_learner: bool, may_give_up: bool) -> Result<MemberId, GivenUp> {
         let urls = self.admin.peer_urls(node);
         let is_it = |known: &&Member| known.peer_ur_ls == urls;
-        let mut in_doubt = !may_give_up;
+        let mut is_indeterminate = !may_give_up;
         for attempt in 0.. {
             let request = MemberAddRequest {
                 peer_ur_ls: urls.clone(),
@@ -284,15 +284,15 @@ impl<H: AdminApi> Work<'_, H> {
             };
             if refusal.is(&ApiError::peer_url_exists()) {
                 // An earlier attempt was appended after all; its id is known once it is committed.
-                in_doubt = true;
+                is_indeterminate = true;
                 if let Ok(members) = self.list(attempt).await
                     && let Some(added) = members.iter().find(is_it)
                 {
                     return Ok(MemberId(added.id));
                 }
             }
-            in_doubt |= !refusal.is_certain();
-            if self.pause("the addition", &refusal, in_doubt).await.is_err() {
+            is_indeterminate |= !refusal.is_certain();
+            if self.pause("the addition", &refusal, is_indeterminate).await.is_err() {
                 return Err(GivenUp(format!("{node} was not added: {refusal}")));
             }
         }
@@ -328,11 +328,16 @@ impl<H: AdminApi> Work<'_, H> {
 
     /// Waits before the next attempt. Returns an error if the cluster has been taken down, or if the change was
     /// cancelled and it is certain that no attempt had an effect.
-    async fn pause(&self, what: &str, why: &(impl std::fmt::Display + Sync), in_doubt: bool) -> Result<(), GivenUp> {
+    async fn pause(
+        &self,
+        what: &str,
+        why: &(impl std::fmt::Display + Sync),
+        is_indeterminate: bool,
+    ) -> Result<(), GivenUp> {
         let text = format!("{what}: {why}");
         self.order.answer.set(Effect::NotYet(text.clone()));
         *self.operator.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = text.clone();
-        if self.admin.is_closed() || self.order.is_over() && !in_doubt {
+        if self.admin.is_closed() || self.order.is_over() && !is_indeterminate {
             return Err(GivenUp(text));
         }
         self.admin.sleep(PAUSE).await;
