@@ -140,9 +140,10 @@ impl Skewed {
 
 /// Returns the offset, the ppm, and the origins of clocks 0 to 7. Times are in nanoseconds.
 fn parameters(effect: ClockEffect) -> io::Result<Vec<u8>> {
-    // The ids of `CLOCK_REALTIME` and its coarse variant; and of all clocks but those of processor time.
+    // The ids of `CLOCK_REALTIME` and its coarse variant; and of these and the monotonic clocks.
+    // `CLOCK_BOOTTIME` stays true, so that the evidence of different nodes can be ordered.
     const WALL: &[i32] = &[0, 5];
-    const ALL: &[i32] = &[0, 1, 4, 5, 6, 7];
+    const ALL: &[i32] = &[0, 1, 4, 5, 6];
     let (offset_ms, ppm, clocks) = match effect {
         ClockEffect::Drift { ppm } => (0, ppm.into(), ALL),
         ClockEffect::Jump { by_ms } => (by_ms.cast_signed(), 0, ALL),

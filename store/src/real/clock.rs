@@ -1,5 +1,6 @@
 //! Clocks of the operating system.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
@@ -19,14 +20,30 @@ impl RealClock {
 
 impl Clock for RealClock {
     fn monotonic(&self) -> Duration {
-        clock_gettime(ClockId::CLOCK_MONOTONIC)
-            .expect("the system has a monotonic clock")
-            .into()
+        read(ClockId::CLOCK_MONOTONIC)
     }
 
     fn wall(&self) -> Duration {
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
+}
+
+/// Returns the machine's monotonic time even while a fault skews this process, by way of the one clock that such faults
+/// leave alone.
+pub(super) fn unskewed() -> Duration {
+    static SUSPENDED: LazyLock<Duration> = LazyLock::new(|| {
+        let difference = |_| {
+            let monotonic = read(ClockId::CLOCK_MONOTONIC);
+            read(ClockId::CLOCK_BOOTTIME).saturating_sub(monotonic)
+        };
+        // The thread may be preempted between the two readings.
+        (0..5).map(difference).min().unwrap_or_default()
+    });
+    read(ClockId::CLOCK_BOOTTIME).saturating_sub(*SUSPENDED)
+}
+
+fn read(clock: ClockId) -> Duration {
+    clock_gettime(clock).expect("Linux has this clock").into()
 }
 
 #[cfg(test)]

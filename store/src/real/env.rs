@@ -87,7 +87,7 @@ impl Env for RealEnv {
 
     fn record(&self, evidence: Evidence) {
         if let Some(file) = &self.inner.evidence {
-            let time_ns = u64::try_from(self.inner.clock.monotonic().as_nanos()).unwrap_or(u64::MAX);
+            let time_ns = u64::try_from(super::clock::unskewed().as_nanos()).unwrap_or(u64::MAX);
             file.record(&Stamped { time_ns, evidence });
         }
     }

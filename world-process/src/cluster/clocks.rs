@@ -14,6 +14,9 @@ use crate::vdso::{Skewed, skew};
 /// Time for all threads of a node to stop, and to leave the code that is replaced.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
+/// Time for one attempt. A node does not stop while the thread that got the signal waits for its disk, which is stopped.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
 /// Interval between checks whether a node has stopped.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -92,12 +95,13 @@ impl Shared {
             };
             let mut processes = vec![leader];
             processes.extend(followers(&[leader.pid].into()).into_iter().map(|(_, process)| process));
-            while !processes.iter().all(Process::is_halted) && Instant::now() < deadline {
+            let retry_at = Instant::now() + RETRY_AFTER;
+            while !processes.iter().all(Process::is_halted) && Instant::now() < retry_at {
                 tokio::time::sleep(LOOK).await;
             }
             let done = match processes.iter().all(Process::is_halted) {
                 true => processes.iter().copied().try_for_each(&mut act),
-                false => Err(io::Error::new(io::ErrorKind::TimedOut, "it does not stop")),
+                false => Err(io::Error::new(io::ErrorKind::WouldBlock, "it does not stop")),
             };
             self.signal_running(node, Signal::SIGCONT)?;
             match done {
