@@ -22,6 +22,7 @@ pub mod error;
 pub mod link;
 pub mod messages;
 mod procfs;
+mod sock_diag;
 pub mod system;
 mod vdso;
 mod world;

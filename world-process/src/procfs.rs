@@ -7,6 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use crate::sock_diag;
+
 /// A process, identified by pid and start time, since pids are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
@@ -130,6 +132,10 @@ pub(super) fn followers(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
 
 /// Returns the inodes of the TCP sockets with these local and remote addresses, in this network namespace.
 pub(super) fn socket_inodes(ends: &BTreeSet<(SocketAddr, SocketAddr)>) -> BTreeMap<(SocketAddr, SocketAddr), u64> {
+    if sock_diag::is_supported() && ends.iter().all(|(local, _)| local.is_ipv4()) {
+        let find = |&(local, remote)| Some(((local, remote), sock_diag::inode(local, remote)?));
+        return ends.iter().filter_map(find).collect();
+    }
     let mut found = BTreeMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         if found.len() < ends.len()

@@ -1,11 +1,11 @@
 //! Identifies the dialler of a connection: the node whose process has the socket at the other end.
 //!
-//! `/proc/net/tcp` has the inode of the socket at the dialler's address and port, and `/proc/PID/fd` tells which
+//! The kernel knows the inode of the socket at the dialler's address and port, and `/proc/PID/fd` tells which
 //! process has it. This needs no cooperation of the system under test (etcd identifies itself on some of its
 //! connections only).
 //!
-//! Scanning these tables takes some milliseconds to some tens of milliseconds, depending on the number of sockets on
-//! the machine, and nodes that reach nobody dial many times per second. So one scan serves all pending requests, and it
+//! Where the kernel lists sockets only in `/proc/net/tcp`, a scan takes up to tens of milliseconds,
+//! and nodes that reach nobody dial many times per second. So one scan serves all pending requests, and it
 //! does not run on the thread that forwards. One scan for each connection would be too slow for five nodes: diallers
 //! would give up before their connection is forwarded and dial again, and no connection would ever succeed.
 //!
@@ -53,16 +53,17 @@ impl Desk {
 
 /// Answers requests until all handles are dropped; one scan serves all that are pending.
 pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedReceiver<Question>) {
-    let mut waiting = Vec::new();
+    let (mut waiting, mut known) = (Vec::new(), Vec::new());
     while questions.recv_many(&mut waiting, usize::MAX).await > 0 {
         let ends: BTreeSet<Ends> = waiting.iter().map(|question| question.ends).collect();
         let of_look = Arc::clone(&shared);
         let look = tokio::task::spawn_blocking(move || {
             let processes = of_look.processes().clone();
-            diallers(&ends, &processes)
+            (diallers(&ends, &processes, &mut known), known)
         });
         // If the scan panicked, no dialler is identified.
-        let found = look.await.unwrap_or_default();
+        let found;
+        (found, known) = look.await.unwrap_or_default();
         for Question { ends, answer } in waiting.drain(..) {
             // The requester may be gone.
             let _ = answer.send(found.get(&ends).copied());
@@ -70,21 +71,33 @@ pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedRe
     }
 }
 
-/// Returns the diallers of these connections, as far as they are known.
-fn diallers(ends: &BTreeSet<Ends>, processes: &BTreeMap<NodeId, Process>) -> BTreeMap<Ends, NodeId> {
+/// Returns the diallers of these connections, as far as they are known. `known` has the other processes in the groups
+/// of nodes; it is renewed only if a socket belongs to none of them.
+fn diallers(
+    ends: &BTreeSet<Ends>,
+    processes: &BTreeMap<NodeId, Process>,
+    known: &mut Vec<(u32, Process)>,
+) -> BTreeMap<Ends, NodeId> {
     let inodes = socket_inodes(ends);
-    let mut holders = BTreeMap::new();
-    for (node, process) in processes {
-        let sockets = process.sockets();
-        if process.is_current() {
-            holders.extend(sockets.into_iter().map(|inode| (inode, *node)));
+    let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
+    let scan = |known: &[(u32, Process)]| {
+        let mut holders = BTreeMap::new();
+        let leaders = processes.values().map(|process| (process.pid, *process));
+        for (leader, process) in known.iter().copied().chain(leaders) {
+            let sockets = process.sockets();
+            if let Some(node) = nodes.get(&leader).filter(|_| process.is_current()) {
+                holders.extend(sockets.into_iter().map(|inode| (inode, *node)));
+            }
+            if inodes.values().all(|inode| holders.contains_key(inode)) {
+                break;
+            }
         }
-    }
+        holders
+    };
+    let mut holders = scan(known);
     if inodes.values().any(|inode| !holders.contains_key(inode)) {
-        let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
-        for (leader, process) in followers(&nodes.keys().copied().collect()) {
-            holders.extend(process.sockets().into_iter().map(|inode| (inode, nodes[&leader])));
-        }
+        *known = followers(&nodes.keys().copied().collect());
+        holders = scan(known);
     }
     let holder = |(ends, inode): (Ends, u64)| holders.get(&inode).map(|node| (ends, *node));
     inodes.into_iter().filter_map(holder).collect()
