@@ -190,6 +190,7 @@ impl Shared {
         }
         self.wait_until_reaped(&[id]).await?;
         let mut state = self.lock();
+        state.damaged.remove(&id);
         let node = state.node(id);
         node.lifecycle = Lifecycle::Gone;
         node.leaving = false;

@@ -21,6 +21,7 @@ use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{DiskEffect, Fault, FaultKind, FolderEffect, NodeId};
 use tribunal_nemesis::Effect;
 
+use super::node::Lifecycle;
 use super::shared::Shared;
 use crate::error::WorldError;
 
@@ -202,9 +203,8 @@ pub(super) fn is_damage(fault: &Fault) -> bool {
 }
 
 impl Shared {
-    /// Copies the files of running nodes, and terminates the nodes a little later, as an operator would before
-    /// restoring a backup.
-    pub(super) async fn copy_and_stop(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+    /// Copies the files of running nodes, and lets the copies get old.
+    pub(super) async fn copy_files(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
         for &node in nodes {
             for path in matching(&self.data(node), &self.config.system.files_to_damage()) {
                 match copy(&path, &self.older_copy(node, &path)) {
@@ -213,7 +213,6 @@ impl Shared {
                 }
             }
             tokio::time::sleep(COPY_AGE).await;
-            self.terminate(node).await?;
         }
         Ok(())
     }
@@ -305,10 +304,16 @@ impl Shared {
         let damaged: Vec<NodeId> = nodes.iter().copied().filter(is_damaged).collect();
         self.wait_for_described(&damaged).await;
         for &node in &damaged {
+            self.wait_until_serving(node).await;
             {
                 let mut state = self.lock();
                 self.reap(&mut state);
                 if state.node(node).up().is_some_and(|up| up.ready) {
+                    // Etcd and the bundled store read their logs at the start. If they accept a shorter one, they go on
+                    // from there, and its old end would be new damage.
+                    if let (None, Some(damage)) = (self.config.system.file(), state.damaged.get_mut(&node)) {
+                        damage.changes.retain(|change| matches!(change, Change::Flipped { .. }));
+                    }
                     continue;
                 }
                 self.signal(&mut state, &[node], Signal::SIGKILL, |up| up.killed = true)?;
@@ -325,7 +330,10 @@ impl Shared {
                     _ => {}
                 }
             }
-            self.start_node(&mut state, node)?;
+            // A node whose member was removed meanwhile stays down.
+            if self.membership.member(node).is_some() && matches!(state.node(node).lifecycle, Lifecycle::Down { .. }) {
+                self.start_node(&mut state, node)?;
+            }
         }
         self.wait_for_described(&damaged).await;
         Ok(())

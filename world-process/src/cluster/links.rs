@@ -174,6 +174,10 @@ struct Felt(Blocked);
 impl fmt::Display for Felt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Blocked { bytes, dials } = self.0;
-        write!(f, "{bytes} bytes and {dials} connection attempts")
+        match dials {
+            0 => write!(f, "{bytes} bytes"),
+            1 => write!(f, "{bytes} bytes and 1 connection attempt"),
+            _ => write!(f, "{bytes} bytes and {dials} connection attempts"),
+        }
     }
 }

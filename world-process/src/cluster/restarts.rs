@@ -237,12 +237,18 @@ impl Shared {
             }
             self.start_node(&mut state, node)?;
         }
+        self.wait_until_serving(node).await;
+        Ok(Some(took))
+    }
+
+    /// Waits a while for a node that is starting, and returns whether it is ready.
+    pub(super) async fn wait_until_serving(&self, node: NodeId) -> bool {
         let started = Instant::now();
-        let serves = || self.lock().node(node).up().is_none_or(|up| up.ready);
-        while !serves() && started.elapsed() < SERVE_WITHIN {
+        let serves = || self.lock().node(node).up().map(|up| up.ready);
+        while serves() == Some(false) && started.elapsed() < SERVE_WITHIN {
             tokio::time::sleep(LOOK).await;
         }
-        Ok(Some(took))
+        serves() == Some(true)
     }
 
     fn process(&self, node: NodeId) -> Option<Process> {

@@ -17,6 +17,7 @@ use super::restarts;
 use super::shared::{Shared, State};
 use super::status::{NodeStatus, ask};
 use crate::error::WorldError;
+use crate::system::System;
 use crate::vdso::IS_POSSIBLE;
 use tribunal_world::operator::{Answer, Change, Operator, Order};
 
@@ -79,6 +80,23 @@ impl ClusterTarget {
         };
         reached_some(&reached, nodes)?;
         self.shared.wait_until_reaped(&reached).await.map_err(failed)
+    }
+
+    /// Stops nodes of the bundled store so that they record how far their logs go. After a power failure, a log without
+    /// its end cannot be told from one whose end was never written.
+    async fn stop_cleanly(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
+        for &node in nodes {
+            if !self.shared.wait_until_serving(node).await {
+                return Err(FaultError(format!("{node} does not serve")));
+            }
+            self.shared.terminate(node).await.map_err(failed)?;
+            let mut state = self.shared.lock();
+            if !matches!(&state.node(node).lifecycle, Lifecycle::Down { ending, .. } if ending.code() == Some(0)) {
+                self.restart(&mut state, nodes, true)?;
+                return Err(FaultError(format!("{node} did not stop cleanly")));
+            }
+        }
+        Ok(())
     }
 
     fn pause(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
@@ -281,7 +299,10 @@ impl Target for ClusterTarget {
             }
             damage if is_damage(damage) => {
                 if damage.kind() == FaultKind::OldFiles {
-                    self.shared.copy_and_stop(nodes).await.map_err(failed)?;
+                    self.shared.copy_files(nodes).await.map_err(failed)?;
+                }
+                if damage.kind() != FaultKind::BitRot && matches!(self.shared.config.system, System::Builtin(_)) {
+                    self.stop_cleanly(nodes).await?;
                 } else {
                     self.kill(nodes).await?;
                 }

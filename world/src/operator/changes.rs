@@ -155,6 +155,9 @@ struct Work<'a, H> {
 impl<H: AdminApi> Work<'_, H> {
     async fn change(&self, change: Change, node: NodeId) -> Result<String, GivenUp> {
         let membership = self.admin.membership();
+        if self.order.is_over() && change != Change::ReplaceLost {
+            return Err(GivenUp("earlier changes took all of its time".to_owned()));
+        }
         match change {
             Change::Grow => {
                 if membership.member(node).is_some() {
