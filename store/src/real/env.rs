@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use openraft_rt_tokio::TokioRuntime;
 use rand_chacha::ChaCha8Rng;
-use tribunal_env::{Clock as _, Env, Stream, seeded};
+use tribunal_env::{Env, Stream, seeded};
 use tribunal_history::Evidence;
 use tribunal_history::evidence::Stamped;
 
