@@ -5,12 +5,16 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 use tribunal_disk::{Control, Counts, Faults};
 use tribunal_history::{DiskEffect, Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::shared::Shared;
+
+/// Time for a node to exit after its disk failed in the last moment of a fault.
+const EXIT_WITHIN: Duration = Duration::from_secs(2);
 
 /// A disk fault in force.
 #[derive(Debug)]
@@ -114,13 +118,21 @@ impl Shared {
     }
 
     /// Restores the normal settings after a fault. The caller starts nodes that have exited.
-    pub(super) fn end_disk_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let mut state = self.lock();
-        // Nodes that exited because of the fault must be reaped while it is still recorded.
-        self.reap(&mut state);
-        state.disk_faults.retain(|active| !active.is(fault, nodes));
-        drop(state);
-        self.set_disks(nodes, &USUAL)
+    pub(super) async fn end_disk_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let restored = self.set_disks(nodes, &USUAL);
+        let has_struck = matches!(self.disk_effect(fault, nodes), Effect::Proved(_));
+        // Nodes that exit because of the fault must be reaped while it is still recorded.
+        let may_exit = |node: &NodeId| {
+            let mut state = self.lock();
+            self.reap(&mut state);
+            has_struck && state.node(*node).is_up() && state.disk_faults.iter().any(|active| active.may_end(*node))
+        };
+        let deadline = Instant::now() + EXIT_WITHIN;
+        while nodes.iter().any(may_exit) && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.lock().disk_faults.retain(|active| !active.is(fault, nodes));
+        restored
     }
 
     /// Restores the normal settings of all disks.

@@ -117,9 +117,28 @@ pub fn log_tail(log: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
+/// Returns the last line of a log, or the message before the stack trace with which a program in Go ends.
+pub(super) fn last_message(log: &Path) -> String {
+    let tail = log_tail(log, 200);
+    let last = tail.lines().last().unwrap_or_default();
+    let is_message = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let message = tail.lines().rfind(is_message).filter(|_| last.starts_with('\t'));
+    message.unwrap_or(last).to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stack_trace_is_skipped_only_at_the_end_of_a_log() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let panic = "panic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
+        for (more, message) in [("", "panic: out of range"), ("disk full\n", "disk full")] {
+            std::fs::write(file.path(), [panic, more].concat()).expect("written");
+            assert_eq!(last_message(file.path()), message);
+        }
+    }
 
     #[test]
     fn the_tail_of_a_log_is_its_last_lines_whatever_they_hold() {

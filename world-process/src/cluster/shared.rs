@@ -23,7 +23,7 @@ use super::disks::{DiskFault, USUAL};
 use super::leaders::{Claim, Leaders};
 use super::links::LinkFault;
 use super::named::NamedLeaders;
-use super::node::{Lifecycle, Node, UnexpectedExit, Up, log_tail};
+use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
 use super::restarts::{Renewed, Slowed};
 use super::status::{NodeStatus, ask, channel};
 use super::target::PendingRequest;
@@ -391,7 +391,7 @@ impl Shared {
                     node: node.id,
                     incarnation: node.incarnation,
                     ending,
-                    last_line: log_tail(&log, 1),
+                    last_line: last_message(&log),
                     log,
                 };
                 let detail = match exit.last_line.as_str() {

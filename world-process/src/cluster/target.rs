@@ -390,7 +390,7 @@ impl Target for ClusterTarget {
                 if matches!(effect, DiskEffect::SyncError { .. } | DiskEffect::LatentSector { .. }) {
                     let _ = self.kill(nodes).await;
                 }
-                let ended = self.shared.end_disk_fault(fault, nodes);
+                let ended = self.shared.end_disk_fault(fault, nodes).await;
                 let restarted = self.restart(&mut self.shared.lock(), nodes, true);
                 self.shared.wait_for_described(nodes).await;
                 ended.and(restarted)
