@@ -3,50 +3,34 @@
 use std::fmt;
 use std::str::FromStr;
 
+use tribunal_history::named_enum;
+
 use crate::defect::Defect;
 use crate::state::{ENTRIES_MAX, NODES_MAX, TERMS_MAX};
 
-/// Part of the protocol that is explored together. Each has its own bounds, since everything at once could only be
-/// explored superficially.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Layer {
-    /// Elections, replication and commits, with disks that sync at once and messages that carry all entries. Each of
-    /// its steps can be replayed on the store.
-    Basic,
-    /// With writes of clients, slow disks and answers, and messages that carry a part of the entries.
-    Core,
-    /// With linearizable reads and leadership transfers.
-    Reads,
-    /// With membership changes.
-    Members,
-    /// With snapshots that replace the beginning of the log.
-    Snapshots,
+named_enum! {
+    /// Part of the protocol that is explored together. Each has its own bounds, since everything at once could only be
+    /// explored superficially.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Layer: &'static str {
+        /// Elections, replication and commits, with disks that sync at once and messages that carry all entries. Each
+        /// of its steps can be replayed on the store.
+        Basic = "basic" => "elections with pre-vote, replication, commits and crashes",
+        /// With writes of clients, slow disks and answers, and messages that carry a part of the entries.
+        Core = "core" => "the same with writes, un-synced entries, lost answers and messages that carry a part",
+        /// With linearizable reads and leadership transfers.
+        Reads = "reads" => "linearizable reads and transfers of leadership",
+        /// With membership changes.
+        Members = "members" => "members that get a vote or lose it, one at a time",
+        /// With snapshots that replace the beginning of the log.
+        Snapshots = "snapshots" => "snapshots that are made, sent and installed in place of a log",
+    }
 }
 
 impl Layer {
-    /// Every layer, the smallest first.
-    pub const ALL: [Self; 5] = [Self::Basic, Self::Core, Self::Reads, Self::Members, Self::Snapshots];
-
-    /// Returns the name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Basic => "basic",
-            Self::Core => "core",
-            Self::Reads => "reads",
-            Self::Members => "members",
-            Self::Snapshots => "snapshots",
-        }
-    }
-
     /// Returns a short description.
     pub fn summary(self) -> &'static str {
-        match self {
-            Self::Basic => "elections with pre-vote, replication, commits and crashes",
-            Self::Core => "the same with writes, un-synced entries, lost answers and messages that carry a part",
-            Self::Reads => "linearizable reads and transfers of leadership",
-            Self::Members => "members that get a vote or lose it, one at a time",
-            Self::Snapshots => "snapshots that are made, sent and installed in place of a log",
-        }
+        self.details()
     }
 
     /// Returns the usual bounds.
@@ -95,12 +79,6 @@ impl Layer {
                 ..basic
             },
         }
-    }
-}
-
-impl fmt::Display for Layer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
     }
 }
 

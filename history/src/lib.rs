@@ -22,6 +22,7 @@ pub mod id;
 pub mod import;
 pub mod jsonl;
 pub mod manifest;
+mod named;
 pub mod operation;
 pub mod picture;
 pub mod record;

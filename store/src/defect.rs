@@ -5,132 +5,235 @@
 //! could well have: most do no harm until a fault occurs at the right moment.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
-/// A planted defect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Defect {
-    /// A node that believes it leads answers linearizable reads, its own and forwarded ones, without confirming with a
-    /// quorum that it still leads. Acts in `consensus::read`, before ReadIndex.
-    ReadWithoutQuorum,
-    /// The leader answers a put or a delete once its own log holds it durably, before a quorum does, as if that alone
-    /// committed it. Transactions wait for their commit, and reads for everything that the leader acknowledged. So
-    /// nothing is wrong until a leader is deposed, killed or partitioned while only it has an entry: the acknowledged
-    /// write is lost. Acts in `consensus::write`, in place of waiting for the commit.
-    AckBeforeQuorum,
-    /// Every node reports log entries as durable before they are; the sync follows within 250 ms. Votes and truncations
-    /// are synced correctly. Acts in the writer of the log (`wal::writer`). Killing a node shows it only with `--disk
-    /// volatile`, since the page cache outlives a process.
-    AckBeforeSync,
-    /// A follower answers the leader before the entries are durable, and syncs them within 250 ms; the leader itself
-    /// syncs correctly. A follower that loses power in between forgets entries that the leader has counted it for. Acts
-    /// in the writer of the log (`wal::writer`).
-    CountUnsyncedFollower,
-    /// A vote is written to the log but not synced: the next sync covers it, at the latest after 250 ms. A node that
-    /// loses power in between has forgotten its vote, and may vote again in the same term. Acts in the writer of the
-    /// log (`wal::writer`).
-    VoteNotSynced,
-    /// A follower that knows a leader answers linearizable reads from its own state, as if they were serializable. Acts
-    /// in `consensus::read`, in place of asking the leader.
-    FollowerServesLinearizableRead,
-    /// A read waits for the leader's confirmation, but not until the read index is applied locally. Acts in
-    /// `consensus::read`, after the confirmation.
-    ReadBeforeApply,
-    /// The leader answers linearizable reads without a quorum for as long as, by its own clock, no follower can have
-    /// stood for election since a quorum last answered: one and a half election timeouts, with no margin for clocks
-    /// that run at different speeds. Acts in `consensus::read`, before ReadIndex.
-    LeaseRead,
-    /// openraft's option `enable_leader_restore` is on (its default): a leader that restarts before anybody stood for
-    /// election continues to lead in its old term, with a state that lags behind what it had acknowledged, and answers
-    /// linearizable reads from it. Acts where openraft is configured (`consensus::node`).
-    LeaderRestore,
-    /// A follower whose forwarded write is not answered within an election timeout sends it again, although the first
-    /// one may still take effect. Acts in `consensus::write`, where writes are forwarded.
-    ForwardTwice,
-    /// A follower that gets no answer to a forwarded write, because the leader died or time ran out, tells the client
-    /// that the write was refused (`too many requests`), although it may take effect. Acts in `consensus::write`, where
-    /// writes are forwarded.
-    LostAnswerTakenForRefusal,
-    /// A transaction's conditions are evaluated when it is proposed, against the leader's state at that moment, and
-    /// only the chosen branch goes through the log: concurrent writes in between are ignored. Acts in
-    /// `consensus::write`, before the proposal.
-    TxnNotAtomic,
-    /// The metadata of a snapshot is taken when it is saved, its state when it is begun: the metadata covers entries
-    /// that were applied meanwhile, but the state lacks them. A member that starts from the snapshot never gets them.
-    /// Acts in `consensus::machine`, where snapshots are built.
-    SnapshotWithoutLogTail,
-    /// A snapshot is labelled with the entry before the last one in its state. A member that starts from it, after a
-    /// restart or because it lagged, applies that entry a second time. Acts in `consensus::machine`, where the state is
-    /// frozen.
-    ApplyTwiceAfterRestart,
-    /// A snapshot sent by another member is installed even if the local state is newer: a duplicate or late message
-    /// reverts the state, and later entries are applied to the old one. Acts in `consensus::handler`, where snapshots
-    /// arrive.
-    StaleSnapshotInstalled,
-    /// A state loaded from a snapshot omits deleted keys, and takes its revision from the remaining ones. If the last
-    /// change before the snapshot was a delete, revisions are reused. Acts in `consensus::machine`, where a snapshot is
-    /// loaded.
-    ReusedRevision,
-    /// The folder is not synced when the log starts a new segment: a node that loses power loses the whole segment,
-    /// however often the file itself was synced. Acts in the writer of the log (`wal::writer`), where segments are
-    /// created.
-    LostDirectorySync,
-    /// Recovery ignores the checksums of the last batch's records, so that a batch torn by a crash is accepted with
-    /// whatever it contains. Acts in `wal::recovery`, at the end of the last segment.
-    TornRecordAccepted,
-    /// Recovery takes damage in the last segment for the end of the log: everything after it is dropped, although it
-    /// was durable and others rely on it. Acts in `wal::recovery`.
-    DamageTakenForTheEnd,
-    /// A truncation happens in memory but is not written. Entries appended afterwards replace the truncated ones with
-    /// the same index, and the rest of the old tail returns after a restart. Acts in the writer of the log
-    /// (`wal::writer`) and, in the same way, in recovery.
-    TruncationNotLogged,
-    /// The leader counts removed members as if they had acknowledged every entry: if it and they would make a majority
-    /// of the voters, it answers a put or a delete once its own log holds it. Without a removal nothing is wrong. Acts
-    /// in `consensus::write`, in place of waiting for the commit.
-    RemovedNodeStillCounted,
-    /// A member starts from its folder without checking it. If the folder was emptied, or its log was truncated or
-    /// replaced by an older copy, the member votes and acknowledges as if it had never promised anything else. Acts in
-    /// `consensus::node`, where the folder is opened.
-    FolderNotChecked,
-    /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
-    /// effects: from then on the members differ. This requires folders that were replaced by older copies. Acts in
-    /// `consensus::log`, where a leader's entries are compared with the committed ones.
-    OtherPastKept,
-    /// A transaction that reads a compacted or future revision is refused by the member that answers it. The others,
-    /// which need not answer, omit the reads and apply the rest: from then on the members differ. etcd up to 3.6 has
-    /// this bug (issue 18667). Acts where commands are applied (`consensus::planted`).
-    RefusedByOneMember,
-    /// A compaction removes the states before its revision, but the revision is not recorded: a read at an earlier
-    /// revision is answered from the remaining data instead of being refused. Acts where commands are applied
-    /// (`consensus::planted`).
-    CompactedReadAnswered,
-    /// A watch that begins at a future revision receives all events from now on. etcd up to 3.5.21 has a bug of this
-    /// kind (issue 20221). Acts in `service::watch`, where watches are created.
-    FutureWatchBeginsNow,
-    /// The last event of each watch response is sent again in a separate response. Acts in `service::planted`, where
-    /// events are sent.
-    LastEventToldTwice,
-    /// The events of a response are ordered by key instead of by revision. Acts in `service::planted`.
-    EventsByKey,
-    /// Each event of a watch is sent in a separate response, even those of one revision. Acts in `service::planted`.
-    RevisionSplit,
-    /// A watch from the compacted revision on does not receive deletes at that revision. etcd up to 3.5.15 has this bug
-    /// (issue 18089). Acts in `service::planted`.
-    CompactedDeleteNotTold,
-    /// Of several changes to one key in a response, a watch receives only the last one. Acts in `service::planted`.
-    EventsCoalesced,
-    /// A progress request is answered at once, although some watches of the stream have not received all events up to
-    /// that revision. etcd up to 3.5.7 has this bug (issue 15220). Acts in `service::watch`.
-    ProgressAhead,
-    /// The previous key-value pair of an event is the current one. Acts in `service::planted`.
-    PreviousIsCurrent,
-    /// A lock or an election does not wait until older claims are gone, so several clients hold it. Acts in
-    /// `service::claim`.
-    LockHeldTwice,
-    /// A new leader ends all leases instead of renewing them. Acts in `consensus::lease`, where deadlines are kept.
-    NewLeaderEndsLeases,
+use tribunal_history::named_enum;
+
+named_enum! {
+    /// A planted defect.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Defect: (&'static str, &'static [&'static str]) {
+        /// A node that believes it leads answers linearizable reads, its own and forwarded ones, without confirming
+        /// with a quorum that it still leads. Acts in `consensus::read`, before ReadIndex.
+        ReadWithoutQuorum = "read-without-quorum" => (
+            "a deposed leader that has not noticed answers linearizable reads",
+            &[PROCESS, SIMULATION],
+        ),
+        /// The leader answers a put or a delete once its own log holds it durably, before a quorum does, as if that
+        /// alone committed it. Transactions wait for their commit, and reads for everything that the leader
+        /// acknowledged. So nothing is wrong until a leader is deposed, killed or partitioned while only it has an
+        /// entry: the acknowledged write is lost. Acts in `consensus::write`, in place of waiting for the commit.
+        AckBeforeQuorum = "ack-before-quorum" => (
+            "the leader acknowledges a put before a quorum has it",
+            &[PROCESS, SIMULATION],
+        ),
+        /// Every node reports log entries as durable before they are; the sync follows within 250 ms. Votes and
+        /// truncations are synced correctly. Acts in the writer of the log (`wal::writer`). Killing a node shows it
+        /// only with `--disk volatile`, since the page cache outlives a process.
+        AckBeforeSync = "ack-before-sync" => (
+            "log entries are acknowledged up to 250 ms before they are durable",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A follower answers the leader before the entries are durable, and syncs them within 250 ms; the leader
+        /// itself syncs correctly. A follower that loses power in between forgets entries that the leader has counted
+        /// it for. Acts in the writer of the log (`wal::writer`).
+        CountUnsyncedFollower = "count-unsynced-follower" => (
+            "a follower answers the leader up to 250 ms before entries are durable",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A vote is written to the log but not synced: the next sync covers it, at the latest after 250 ms. A node
+        /// that loses power in between has forgotten its vote, and may vote again in the same term. Acts in the writer
+        /// of the log (`wal::writer`).
+        VoteNotSynced = "vote-not-synced" => ("a vote is answered up to 250 ms before it is durable", &[SIMULATION]),
+        /// A follower that knows a leader answers linearizable reads from its own state, as if they were serializable.
+        /// Acts in `consensus::read`, in place of asking the leader.
+        FollowerServesLinearizableRead = "follower-serves-linearizable-read" => (
+            "a follower answers linearizable reads from its own state",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A read waits for the leader's confirmation, but not until the read index is applied locally. Acts in
+        /// `consensus::read`, after the confirmation.
+        ReadBeforeApply = "read-before-apply" => (
+            "a confirmed read does not wait until what it must see is applied",
+            &[SIMULATION],
+        ),
+        /// The leader answers linearizable reads without a quorum for as long as, by its own clock, no follower can
+        /// have stood for election since a quorum last answered: one and a half election timeouts, with no margin for
+        /// clocks that run at different speeds. Acts in `consensus::read`, before ReadIndex.
+        LeaseRead = "lease-read" => (
+            "the leader reads by a lease that has no margin for clocks of different speed",
+            &[SIMULATION],
+        ),
+        /// openraft's option `enable_leader_restore` is on (its default): a leader that restarts before anybody stood
+        /// for election continues to lead in its old term, with a state that lags behind what it had acknowledged, and
+        /// answers linearizable reads from it. Acts where openraft is configured (`consensus::node`).
+        LeaderRestore = "leader-restore" => (
+            "a leader that restarts leads on in its term, with a state that is behind",
+            &[SIMULATION],
+        ),
+        /// A follower whose forwarded write is not answered within an election timeout sends it again, although the
+        /// first one may still take effect. Acts in `consensus::write`, where writes are forwarded.
+        ForwardTwice = "forward-twice" => ("a follower sends an unanswered write to the leader again", &[SIMULATION]),
+        /// A follower that gets no answer to a forwarded write, because the leader died or time ran out, tells the
+        /// client that the write was refused (`too many requests`), although it may take effect. Acts in
+        /// `consensus::write`, where writes are forwarded.
+        LostAnswerTakenForRefusal = "lost-answer-taken-for-refusal" => (
+            "a forwarded write whose answer is lost is called refused",
+            &[SIMULATION],
+        ),
+        /// A transaction's conditions are evaluated when it is proposed, against the leader's state at that moment, and
+        /// only the chosen branch goes through the log: concurrent writes in between are ignored. Acts in
+        /// `consensus::write`, before the proposal.
+        TxnNotAtomic = "txn-not-atomic" => (
+            "a transaction's conditions are decided before it has its place among other writes",
+            &[SIMULATION],
+        ),
+        /// The metadata of a snapshot is taken when it is saved, its state when it is begun: the metadata covers
+        /// entries that were applied meanwhile, but the state lacks them. A member that starts from the snapshot never
+        /// gets them. Acts in `consensus::machine`, where snapshots are built.
+        SnapshotWithoutLogTail = "snapshot-without-log-tail" => (
+            "a snapshot names a later entry than its state has",
+            &[SIMULATION],
+        ),
+        /// A snapshot is labelled with the entry before the last one in its state. A member that starts from it, after
+        /// a restart or because it lagged, applies that entry a second time. Acts in `consensus::machine`, where the
+        /// state is frozen.
+        ApplyTwiceAfterRestart = "apply-twice-after-restart" => (
+            "a snapshot names an earlier entry than its state has, which is then applied again",
+            &[SIMULATION],
+        ),
+        /// A snapshot sent by another member is installed even if the local state is newer: a duplicate or late message
+        /// reverts the state, and later entries are applied to the old one. Acts in `consensus::handler`, where
+        /// snapshots arrive.
+        StaleSnapshotInstalled = "stale-snapshot-installed" => (
+            "a late snapshot takes a newer state back",
+            &[SIMULATION],
+        ),
+        /// A state loaded from a snapshot omits deleted keys, and takes its revision from the remaining ones. If the
+        /// last change before the snapshot was a delete, revisions are reused. Acts in `consensus::machine`, where a
+        /// snapshot is loaded.
+        ReusedRevision = "reused-revision" => (
+            "after loading a snapshot a revision is given a second time",
+            &[SIMULATION],
+        ),
+        /// The folder is not synced when the log starts a new segment: a node that loses power loses the whole segment,
+        /// however often the file itself was synced. Acts in the writer of the log (`wal::writer`), where segments are
+        /// created.
+        LostDirectorySync = "lost-directory-sync" => (
+            "a new segment's entry in its folder is not synced",
+            &[SIMULATION],
+        ),
+        /// Recovery ignores the checksums of the last batch's records, so that a batch torn by a crash is accepted with
+        /// whatever it contains. Acts in `wal::recovery`, at the end of the last segment.
+        TornRecordAccepted = "torn-record-accepted" => (
+            "recovery accepts the last batch of the log although it was cut",
+            &[SIMULATION],
+        ),
+        /// Recovery takes damage in the last segment for the end of the log: everything after it is dropped, although
+        /// it was durable and others rely on it. Acts in `wal::recovery`.
+        DamageTakenForTheEnd = "damage-taken-for-the-end" => (
+            "recovery forgets what comes after a damaged batch",
+            &[SIMULATION],
+        ),
+        /// A truncation happens in memory but is not written. Entries appended afterwards replace the truncated ones
+        /// with the same index, and the rest of the old tail returns after a restart. Acts in the writer of the log
+        /// (`wal::writer`) and, in the same way, in recovery.
+        TruncationNotLogged = "truncation-not-logged" => (
+            "a tail that was cut off the log comes back after a restart",
+            &[SIMULATION],
+        ),
+        /// The leader counts removed members as if they had acknowledged every entry: if it and they would make a
+        /// majority of the voters, it answers a put or a delete once its own log holds it. Without a removal nothing is
+        /// wrong. Acts in `consensus::write`, in place of waiting for the commit.
+        RemovedNodeStillCounted = "removed-node-still-counted" => (
+            "a member that was removed still counts toward the quorum of a write",
+            &[SIMULATION],
+        ),
+        /// A member starts from its folder without checking it. If the folder was emptied, or its log was truncated or
+        /// replaced by an older copy, the member votes and acknowledges as if it had never promised anything else. Acts
+        /// in `consensus::node`, where the folder is opened.
+        FolderNotChecked = "folder-not-checked" => (
+            "a member starts from whatever its folder holds, emptied, cut or old",
+            &[SIMULATION],
+        ),
+        /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
+        /// effects: from then on the members differ. This requires folders that were replaced by older copies. Acts in
+        /// `consensus::log`, where a leader's entries are compared with the committed ones.
+        OtherPastKept = "other-past-kept" => (
+            "a member that has applied other entries than its leader goes on with what they did",
+            &[SIMULATION],
+        ),
+        /// A transaction that reads a compacted or future revision is refused by the member that answers it. The
+        /// others, which need not answer, omit the reads and apply the rest: from then on the members differ. etcd up
+        /// to 3.6 has this bug (issue 18667). Acts where commands are applied (`consensus::planted`).
+        RefusedByOneMember = "refused-by-one-member" => (
+            "the member that refuses a transaction does nothing, and the others apply it",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A compaction removes the states before its revision, but the revision is not recorded: a read at an earlier
+        /// revision is answered from the remaining data instead of being refused. Acts where commands are applied
+        /// (`consensus::planted`).
+        CompactedReadAnswered = "compacted-read-answered" => (
+            "a read at a compacted revision is answered from what is left",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A watch that begins at a future revision receives all events from now on. etcd up to 3.5.21 has a bug of
+        /// this kind (issue 20221). Acts in `service::watch`, where watches are created.
+        FutureWatchBeginsNow = "future-watch-begins-now" => (
+            "a watch that begins at a later revision is told of all that comes before it",
+            &[PROCESS, SIMULATION],
+        ),
+        /// The last event of each watch response is sent again in a separate response. Acts in `service::planted`,
+        /// where events are sent.
+        LastEventToldTwice = "last-event-told-twice" => (
+            "a watch is told of the last change of each response again",
+            &[PROCESS, SIMULATION],
+        ),
+        /// The events of a response are ordered by key instead of by revision. Acts in `service::planted`.
+        EventsByKey = "events-by-key" => (
+            "a watch that has several changes to hear of hears of them in the order of their keys",
+            &[PROCESS, SIMULATION],
+        ),
+        /// Each event of a watch is sent in a separate response, even those of one revision. Acts in
+        /// `service::planted`.
+        RevisionSplit = "revision-split" => (
+            "a watch is told of the changes of one transaction one by one",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A watch from the compacted revision on does not receive deletes at that revision. etcd up to 3.5.15 has this
+        /// bug (issue 18089). Acts in `service::planted`.
+        CompactedDeleteNotTold = "compacted-delete-not-told" => (
+            "a watch that begins at the compacted revision is not told of what that deleted",
+            &[PROCESS, SIMULATION],
+        ),
+        /// Of several changes to one key in a response, a watch receives only the last one. Acts in `service::planted`.
+        EventsCoalesced = "events-coalesced" => (
+            "a watch that has several changes of a key to hear of hears of the last one only",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A progress request is answered at once, although some watches of the stream have not received all events up
+        /// to that revision. etcd up to 3.5.7 has this bug (issue 15220). Acts in `service::watch`.
+        ProgressAhead = "progress-ahead" => (
+            "a watch that has yet to catch up is told that it is up to date",
+            &[PROCESS, SIMULATION],
+        ),
+        /// The previous key-value pair of an event is the current one. Acts in `service::planted`.
+        PreviousIsCurrent = "previous-is-current" => (
+            "an event has the new value of its key where the previous one belongs",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A lock or an election does not wait until older claims are gone, so several clients hold it. Acts in
+        /// `service::claim`.
+        LockHeldTwice = "lock-held-twice" => (
+            "a lock is given to each client that asks for it",
+            &[PROCESS, SIMULATION],
+        ),
+        /// A new leader ends all leases instead of renewing them. Acts in `consensus::lease`, where deadlines are kept.
+        NewLeaderEndsLeases = "new-leader-ends-leases" => (
+            "a new leader ends leases that were renewed with the one before it",
+            &[PROCESS, SIMULATION],
+        ),
+    }
 }
 
 /// The planted defects of a node.
@@ -141,53 +244,7 @@ const PROCESS: &str = "process";
 /// The name of runs in virtual time.
 const SIMULATION: &str = "simulation";
 
-/// The description of a defect.
-struct Entry {
-    name: &'static str,
-    summary: &'static str,
-    worlds: &'static [&'static str],
-}
-
 impl Defect {
-    /// All defects.
-    pub const ALL: [Self; 35] = [
-        Self::ReadWithoutQuorum,
-        Self::AckBeforeQuorum,
-        Self::AckBeforeSync,
-        Self::CountUnsyncedFollower,
-        Self::VoteNotSynced,
-        Self::FollowerServesLinearizableRead,
-        Self::ReadBeforeApply,
-        Self::LeaseRead,
-        Self::LeaderRestore,
-        Self::ForwardTwice,
-        Self::LostAnswerTakenForRefusal,
-        Self::TxnNotAtomic,
-        Self::SnapshotWithoutLogTail,
-        Self::ApplyTwiceAfterRestart,
-        Self::StaleSnapshotInstalled,
-        Self::ReusedRevision,
-        Self::LostDirectorySync,
-        Self::TornRecordAccepted,
-        Self::DamageTakenForTheEnd,
-        Self::TruncationNotLogged,
-        Self::RemovedNodeStillCounted,
-        Self::FolderNotChecked,
-        Self::OtherPastKept,
-        Self::RefusedByOneMember,
-        Self::CompactedReadAnswered,
-        Self::FutureWatchBeginsNow,
-        Self::LastEventToldTwice,
-        Self::EventsByKey,
-        Self::RevisionSplit,
-        Self::CompactedDeleteNotTold,
-        Self::EventsCoalesced,
-        Self::ProgressAhead,
-        Self::PreviousIsCurrent,
-        Self::LockHeldTwice,
-        Self::NewLeaderEndsLeases,
-    ];
-
     /// Returns true if the defect makes a member forget durable data, or others rely on data that was never durable. A
     /// member that checks its log against its watermark would refuse to start, and the bug would not show.
     pub(crate) fn hides_losses(self) -> bool {
@@ -204,19 +261,14 @@ impl Defect {
         )
     }
 
-    /// Returns the defect's name on the command line.
-    pub fn name(self) -> &'static str {
-        self.entry().name
-    }
-
     /// Describes the defect in one sentence.
     pub fn summary(self) -> &'static str {
-        self.entry().summary
+        self.details().0
     }
 
     /// Returns the names of the worlds in which the defect can show (`docs/internals/architecture.md`).
     pub fn worlds(self) -> &'static [&'static str] {
-        self.entry().worlds
+        self.details().1
     }
 
     /// Returns the name of the workload that shows the defect, or `None` if registers do.
@@ -243,194 +295,6 @@ impl Defect {
             Self::ReusedRevision => Some("-w requests --snapshot-count 100 --snapshot-catchup-entries 20"),
             _ => None,
         }
-    }
-
-    #[expect(clippy::too_many_lines, reason = "one arm per defect, read as a table")]
-    fn entry(self) -> Entry {
-        let (name, summary, worlds): (_, _, &[&str]) = match self {
-            Self::ReadWithoutQuorum => (
-                "read-without-quorum",
-                "a deposed leader that has not noticed answers linearizable reads",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::AckBeforeQuorum => (
-                "ack-before-quorum",
-                "the leader acknowledges a put before a quorum has it",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::AckBeforeSync => (
-                "ack-before-sync",
-                "log entries are acknowledged up to 250 ms before they are durable",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::CountUnsyncedFollower => (
-                "count-unsynced-follower",
-                "a follower answers the leader up to 250 ms before entries are durable",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::VoteNotSynced => (
-                "vote-not-synced",
-                "a vote is answered up to 250 ms before it is durable",
-                &[SIMULATION],
-            ),
-            Self::FollowerServesLinearizableRead => (
-                "follower-serves-linearizable-read",
-                "a follower answers linearizable reads from its own state",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::ReadBeforeApply => (
-                "read-before-apply",
-                "a confirmed read does not wait until what it must see is applied",
-                &[SIMULATION],
-            ),
-            Self::LeaseRead => (
-                "lease-read",
-                "the leader reads by a lease that has no margin for clocks of different speed",
-                &[SIMULATION],
-            ),
-            Self::LeaderRestore => (
-                "leader-restore",
-                "a leader that restarts leads on in its term, with a state that is behind",
-                &[SIMULATION],
-            ),
-            Self::ForwardTwice => (
-                "forward-twice",
-                "a follower sends an unanswered write to the leader again",
-                &[SIMULATION],
-            ),
-            Self::LostAnswerTakenForRefusal => (
-                "lost-answer-taken-for-refusal",
-                "a forwarded write whose answer is lost is called refused",
-                &[SIMULATION],
-            ),
-            Self::TxnNotAtomic => (
-                "txn-not-atomic",
-                "a transaction's conditions are decided before it has its place among other writes",
-                &[SIMULATION],
-            ),
-            Self::SnapshotWithoutLogTail => (
-                "snapshot-without-log-tail",
-                "a snapshot names a later entry than its state has",
-                &[SIMULATION],
-            ),
-            Self::ApplyTwiceAfterRestart => (
-                "apply-twice-after-restart",
-                "a snapshot names an earlier entry than its state has, which is then applied again",
-                &[SIMULATION],
-            ),
-            Self::StaleSnapshotInstalled => (
-                "stale-snapshot-installed",
-                "a late snapshot takes a newer state back",
-                &[SIMULATION],
-            ),
-            Self::ReusedRevision => (
-                "reused-revision",
-                "after loading a snapshot a revision is given a second time",
-                &[SIMULATION],
-            ),
-            Self::LostDirectorySync => (
-                "lost-directory-sync",
-                "a new segment's entry in its folder is not synced",
-                &[SIMULATION],
-            ),
-            Self::TornRecordAccepted => (
-                "torn-record-accepted",
-                "recovery accepts the last batch of the log although it was cut",
-                &[SIMULATION],
-            ),
-            Self::DamageTakenForTheEnd => (
-                "damage-taken-for-the-end",
-                "recovery forgets what comes after a damaged batch",
-                &[SIMULATION],
-            ),
-            Self::TruncationNotLogged => (
-                "truncation-not-logged",
-                "a tail that was cut off the log comes back after a restart",
-                &[SIMULATION],
-            ),
-            Self::RemovedNodeStillCounted => (
-                "removed-node-still-counted",
-                "a member that was removed still counts toward the quorum of a write",
-                &[SIMULATION],
-            ),
-            Self::FolderNotChecked => (
-                "folder-not-checked",
-                "a member starts from whatever its folder holds, emptied, cut or old",
-                &[SIMULATION],
-            ),
-            Self::OtherPastKept => (
-                "other-past-kept",
-                "a member that has applied other entries than its leader goes on with what they did",
-                &[SIMULATION],
-            ),
-            Self::RefusedByOneMember => (
-                "refused-by-one-member",
-                "the member that refuses a transaction does nothing, and the others apply it",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::CompactedReadAnswered => (
-                "compacted-read-answered",
-                "a read at a compacted revision is answered from what is left",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::FutureWatchBeginsNow => (
-                "future-watch-begins-now",
-                "a watch that begins at a later revision is told of all that comes before it",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::LastEventToldTwice => (
-                "last-event-told-twice",
-                "a watch is told of the last change of each response again",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::EventsByKey => (
-                "events-by-key",
-                "a watch that has several changes to hear of hears of them in the order of their keys",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::RevisionSplit => (
-                "revision-split",
-                "a watch is told of the changes of one transaction one by one",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::CompactedDeleteNotTold => (
-                "compacted-delete-not-told",
-                "a watch that begins at the compacted revision is not told of what that deleted",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::EventsCoalesced => (
-                "events-coalesced",
-                "a watch that has several changes of a key to hear of hears of the last one only",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::ProgressAhead => (
-                "progress-ahead",
-                "a watch that has yet to catch up is told that it is up to date",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::PreviousIsCurrent => (
-                "previous-is-current",
-                "an event has the new value of its key where the previous one belongs",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::LockHeldTwice => (
-                "lock-held-twice",
-                "a lock is given to each client that asks for it",
-                &[PROCESS, SIMULATION],
-            ),
-            Self::NewLeaderEndsLeases => (
-                "new-leader-ends-leases",
-                "a new leader ends leases that were renewed with the one before it",
-                &[PROCESS, SIMULATION],
-            ),
-        };
-        Entry { name, summary, worlds }
-    }
-}
-
-impl fmt::Display for Defect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
     }
 }
 

@@ -1,10 +1,9 @@
 //! The interface of a workload's generator, and the list of workloads.
 
-use std::fmt;
 use std::str::FromStr;
 
 use rand_chacha::ChaCha8Rng;
-use tribunal_history::{Cause, Value};
+use tribunal_history::{Cause, Value, named_enum};
 use tribunal_proto::etcdserverpb as pb;
 
 use crate::append::{Append, AppendSettings};
@@ -125,92 +124,45 @@ pub struct Lane {
     pub count: u32,
 }
 
-/// The workloads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Workload {
-    /// Independent registers: read, write, compare-and-set.
-    Register,
-    /// Transactions over append-only lists.
-    Append,
-    /// Arbitrary requests of the key-value API.
-    Requests,
-    /// Leases that are renewed, and leases that are left to expire.
-    Lease,
-    /// Changes of a few keys, and watches of them.
-    Watch,
-    /// Locks, and changes of the keys that they guard.
-    Lock,
-    /// Lists, watches and guarded updates, like those of Kubernetes.
-    Kubernetes,
-    /// A grow-only set.
-    Set,
-    /// A counter.
-    Counter,
-    /// A queue that must not lose elements.
-    Queue,
-    /// Unique id generation.
-    UniqueIds,
-    /// Bank accounts with a constant total.
-    Bank,
+named_enum! {
+    /// The workloads.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Workload: &'static str {
+        /// Independent registers: read, write, compare-and-set.
+        Register = "register" => "reads, writes and compare-and-sets of unique values on independent keys",
+        /// Transactions over append-only lists.
+        Append = "append" => "transactions that append to lists and read them, several keys at once",
+        /// Arbitrary requests of the key-value API.
+        Requests = "requests"
+            => "whatever the key-value API allows, odd requests too: every answer is compared with a model of the whole API",
+        /// Leases that are renewed, and leases that are left to expire.
+        Lease = "lease" => "leases that are renewed and leases that are left to end, while the leader is paused",
+        /// Changes of a few keys, and watches of them.
+        Watch = "watch"
+            => "changes of a few keys, and watches from past, present, future and compacted revisions: does one miss an event?",
+        /// Locks, and changes of the keys that they guard.
+        Lock = "lock" => "clients take a lock and change what it guards: do two holders ever both change it?",
+        /// Lists, watches and guarded updates, like those of Kubernetes.
+        Kubernetes = "kubernetes"
+            => "lists, watches from there, guarded updates and compactions, as Kubernetes makes them",
+        /// A grow-only set.
+        Set = "set" => "adds unique elements to a set and reads it: is any lost? (with a system file)",
+        /// A counter.
+        Counter = "counter" => "increments a counter and reads it (with a system file)",
+        /// A queue that must not lose elements.
+        Queue = "queue"
+            => "puts unique values in a queue, takes them out, and drains it at the end (with a system file)",
+        /// Unique id generation.
+        UniqueIds = "unique-ids" => "asks for ids, none of which may come twice (with a system file)",
+        /// Bank accounts with a constant total.
+        Bank = "bank" => "moves money between accounts and reads them all: the total stays (with a system file)",
+    }
 }
 
 impl Workload {
-    /// Every workload.
-    pub const ALL: [Self; 12] = [
-        Self::Register,
-        Self::Append,
-        Self::Requests,
-        Self::Lease,
-        Self::Watch,
-        Self::Lock,
-        Self::Kubernetes,
-        Self::Set,
-        Self::Counter,
-        Self::Queue,
-        Self::UniqueIds,
-        Self::Bank,
-    ];
-
-    /// Returns the name in flags and files.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Register => "register",
-            Self::Append => "append",
-            Self::Requests => "requests",
-            Self::Lease => "lease",
-            Self::Watch => "watch",
-            Self::Lock => "lock",
-            Self::Kubernetes => "kubernetes",
-            Self::Set => "set",
-            Self::Counter => "counter",
-            Self::Queue => "queue",
-            Self::UniqueIds => "unique-ids",
-            Self::Bank => "bank",
-        }
-    }
-
     /// Returns a one-line description.
     pub fn about(self) -> &'static str {
-        match self {
-            Self::Register => "reads, writes and compare-and-sets of unique values on independent keys",
-            Self::Append => "transactions that append to lists and read them, several keys at once",
-            Self::Requests => {
-                "whatever the key-value API allows, odd requests too: every answer is compared with a model of the whole API"
-            }
-            Self::Lease => "leases that are renewed and leases that are left to end, while the leader is paused",
-            Self::Watch => {
-                "changes of a few keys, and watches from past, present, future and compacted revisions: does one miss an event?"
-            }
-            Self::Lock => "clients take a lock and change what it guards: do two holders ever both change it?",
-            Self::Kubernetes => "lists, watches from there, guarded updates and compactions, as Kubernetes makes them",
-            Self::Set => "adds unique elements to a set and reads it: is any lost? (with a system file)",
-            Self::Counter => "increments a counter and reads it (with a system file)",
-            Self::Queue => {
-                "puts unique values in a queue, takes them out, and drains it at the end (with a system file)"
-            }
-            Self::UniqueIds => "asks for ids, none of which may come twice (with a system file)",
-            Self::Bank => "moves money between accounts and reads them all: the total stays (with a system file)",
-        }
+        self.details()
     }
 
     /// Returns the name by which the checker knows the workload's specification.
@@ -259,12 +211,6 @@ impl Workload {
                 Box::new(Messages::new(self, MessageSettings::default(), lane))
             }
         }
-    }
-}
-
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
     }
 }
 

@@ -4,11 +4,10 @@
 //! acknowledgement of a write that was never sent.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
 
@@ -21,31 +20,14 @@ const EVERY: u64 = 20;
 /// Maximum number of different reads whose answers are remembered.
 const READS_MAX: usize = 10_000;
 
-/// The kind of wrong answer that a client injects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lie {
-    /// A read returns the result of an earlier one, though a newer state has been read since.
-    StaleRead,
-    /// A write is acknowledged but was never sent.
-    LostWrite,
-}
-
-impl Lie {
-    /// All kinds.
-    pub const ALL: [Self; 2] = [Self::StaleRead, Self::LostWrite];
-
-    /// Returns the name in flags.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::StaleRead => "stale-read",
-            Self::LostWrite => "lost-write",
-        }
-    }
-}
-
-impl fmt::Display for Lie {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
+named_enum! {
+    /// The kind of wrong answer that a client injects.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Lie {
+        /// A read returns the result of an earlier one, though a newer state has been read since.
+        StaleRead = "stale-read",
+        /// A write is acknowledged but was never sent.
+        LostWrite = "lost-write",
     }
 }
 

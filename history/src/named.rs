@@ -1,0 +1,50 @@
+//! Enums whose variants have names in flags, files and reports.
+
+/// Declares an enum as a table, with the constant `ALL`, the method `name`, and `Display`.
+///
+/// A row is `Variant = "name",`. If a type follows the enum's name, a row is `Variant = "name" => value,` and the
+/// private method `details` returns the value.
+///
+/// For Tribunal's own crates; not part of the stable API.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! named_enum {
+    ($(#[$meta:meta])* pub enum $enum:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }) => {
+        $(#[$meta])*
+        pub enum $enum {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl $enum {
+            /// All variants, in the order of their declaration.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+
+            /// Returns the name in flags, files and reports.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+
+        impl ::std::fmt::Display for $enum {
+            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                f.pad(self.name())
+            }
+        }
+    };
+    (
+        $(#[$meta:meta])*
+        pub enum $enum:ident: $type:ty { $($(#[$doc:meta])* $variant:ident = $name:literal => $details:expr,)* }
+    ) => {
+        $crate::named_enum! { $(#[$meta])* pub enum $enum { $($(#[$doc])* $variant = $name,)* } }
+
+        impl $enum {
+            fn details(self) -> $type {
+                match self {
+                    $(Self::$variant => $details,)*
+                }
+            }
+        }
+    };
+}
