@@ -7,25 +7,13 @@ use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::auth_server::Auth;
 use tribunal_proto::peer::auth_change::Change;
 
-use super::gate::Gate;
+use super::adapter::{Adapter, Reply};
 use super::status;
 use super::users::Credentials;
 use crate::auth::Caller;
 use crate::service::{ApiError, AuthService, Code, Consensus, Context};
 
-pub(super) struct Adapter<C> {
-    gate: Gate<C>,
-    service: AuthService<C>,
-}
-
-impl<C: Consensus> Adapter<C> {
-    pub fn new(gate: Gate<C>) -> Self {
-        Self {
-            service: AuthService::new(gate.consensus.clone()),
-            gate,
-        }
-    }
-
+impl<C: Consensus> Adapter<C, AuthService<C>> {
     /// Makes a change; the response consists of a header only.
     async fn change<R>(
         &self,
@@ -93,21 +81,15 @@ impl<C: Consensus> Adapter<C> {
 }
 
 #[tonic::async_trait]
-impl<C: Consensus> Auth for Adapter<C> {
-    async fn auth_enable(
-        &self,
-        request: Request<pb::AuthEnableRequest>,
-    ) -> Result<Response<pb::AuthEnableResponse>, Status> {
+impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
+    async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Reply<pb::AuthEnableResponse> {
         let (context, _) = self.gate.enter(request).await?;
         let key = self.credentials().map_err(status)?.draw_key();
         let enabled = self.service.enable(context, key).await;
         enabled.map(Response::new).map_err(status)
     }
 
-    async fn authenticate(
-        &self,
-        request: Request<pb::AuthenticateRequest>,
-    ) -> Result<Response<pb::AuthenticateResponse>, Status> {
+    async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> Reply<pb::AuthenticateResponse> {
         // A client that requests a new token may send an expired one.
         let (context, pb::AuthenticateRequest { name, password }) = self.gate.enter_unknown(request)?;
         let token = self.token(context, &name, password).await.map_err(status)?;
@@ -117,18 +99,12 @@ impl<C: Consensus> Auth for Adapter<C> {
         }))
     }
 
-    async fn auth_status(
-        &self,
-        request: Request<pb::AuthStatusRequest>,
-    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
+    async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Reply<pb::AuthStatusResponse> {
         let (context, _) = self.gate.enter(request).await?;
         self.service.status(context).await.map(Response::new).map_err(status)
     }
 
-    async fn user_add(
-        &self,
-        request: Request<pb::AuthUserAddRequest>,
-    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
+    async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Reply<pb::AuthUserAddResponse> {
         let (context, mut request) = self.gate.enter(request).await?;
         let password = std::mem::take(&mut request.password);
         request.hashed_password = if request.options.is_some_and(|options| options.no_password) {
@@ -144,7 +120,7 @@ impl<C: Consensus> Auth for Adapter<C> {
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
+    ) -> Reply<pb::AuthUserChangePasswordResponse> {
         let (context, mut request) = self.gate.enter(request).await?;
         let password = std::mem::take(&mut request.password);
         request.hashed_password = self.hash(context, password).await.map_err(status)?;
@@ -153,52 +129,30 @@ impl<C: Consensus> Auth for Adapter<C> {
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_get(
-        &self,
-        request: Request<pb::AuthUserGetRequest>,
-    ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        let (context, request) = self.gate.enter(request).await?;
-        let user = self.service.user_get(context, request).await;
-        user.map(Response::new).map_err(status)
+    async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Reply<pb::AuthUserGetResponse> {
+        self.unary(request, AuthService::user_get).await
     }
 
-    async fn user_list(
-        &self,
-        request: Request<pb::AuthUserListRequest>,
-    ) -> Result<Response<pb::AuthUserListResponse>, Status> {
+    async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Reply<pb::AuthUserListResponse> {
         let (context, _) = self.gate.enter(request).await?;
         self.service.user_list(context).await.map(Response::new).map_err(status)
     }
 
-    async fn role_get(
-        &self,
-        request: Request<pb::AuthRoleGetRequest>,
-    ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        let (context, request) = self.gate.enter(request).await?;
-        let role = self.service.role_get(context, request).await;
-        role.map(Response::new).map_err(status)
+    async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Reply<pb::AuthRoleGetResponse> {
+        self.unary(request, AuthService::role_get).await
     }
 
-    async fn role_list(
-        &self,
-        request: Request<pb::AuthRoleListRequest>,
-    ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
+    async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Reply<pb::AuthRoleListResponse> {
         let (context, _) = self.gate.enter(request).await?;
         self.service.role_list(context).await.map(Response::new).map_err(status)
     }
 
-    async fn auth_disable(
-        &self,
-        request: Request<pb::AuthDisableRequest>,
-    ) -> Result<Response<pb::AuthDisableResponse>, Status> {
+    async fn auth_disable(&self, request: Request<pb::AuthDisableRequest>) -> Reply<pb::AuthDisableResponse> {
         let header = self.change(request, Change::Disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    async fn user_delete(
-        &self,
-        request: Request<pb::AuthUserDeleteRequest>,
-    ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
+    async fn user_delete(&self, request: Request<pb::AuthUserDeleteRequest>) -> Reply<pb::AuthUserDeleteResponse> {
         let header = self.change(request, Change::UserDelete).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
@@ -206,7 +160,7 @@ impl<C: Consensus> Auth for Adapter<C> {
     async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
-    ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
+    ) -> Reply<pb::AuthUserGrantRoleResponse> {
         let header = self.change(request, Change::UserGrantRole).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
@@ -214,23 +168,17 @@ impl<C: Consensus> Auth for Adapter<C> {
     async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
-    ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
+    ) -> Reply<pb::AuthUserRevokeRoleResponse> {
         let header = self.change(request, Change::UserRevokeRole).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(
-        &self,
-        request: Request<pb::AuthRoleAddRequest>,
-    ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
+    async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Reply<pb::AuthRoleAddResponse> {
         let header = self.change(request, Change::RoleAdd).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
-    async fn role_delete(
-        &self,
-        request: Request<pb::AuthRoleDeleteRequest>,
-    ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
+    async fn role_delete(&self, request: Request<pb::AuthRoleDeleteRequest>) -> Reply<pb::AuthRoleDeleteResponse> {
         let header = self.change(request, Change::RoleDelete).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
@@ -238,7 +186,7 @@ impl<C: Consensus> Auth for Adapter<C> {
     async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
+    ) -> Reply<pb::AuthRoleGrantPermissionResponse> {
         let header = self.change(request, Change::RoleGrantPermission).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
@@ -246,7 +194,7 @@ impl<C: Consensus> Auth for Adapter<C> {
     async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
+    ) -> Reply<pb::AuthRoleRevokePermissionResponse> {
         let header = self.change(request, Change::RoleRevokePermission).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }

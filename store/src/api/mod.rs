@@ -6,6 +6,7 @@
 //! becomes the deadline; `hasleader` requests a refusal while the member knows no leader (etcd's `WithRequireLeader`);
 //! `token` identifies the user (`users`).
 
+mod adapter;
 mod auth;
 mod claim;
 mod cluster;
@@ -33,11 +34,15 @@ use tribunal_proto::etcdserverpb::watch_server::WatchServer;
 use tribunal_proto::v3electionpb::election_server::ElectionServer;
 use tribunal_proto::v3lockpb::lock_server::LockServer;
 
-use crate::service::{ApiError, Consensus, WatchSettings};
+use crate::service::{
+    ApiError, AuthService, ClaimService, ClusterService, Consensus, KvService, LeaseService, MaintenanceService,
+    WatchSettings,
+};
 
 pub use gate::{CertificateName, OPERATION_KEY};
 pub use users::{Credentials, Later, TOKEN_TTL, UserSettings};
 
+use adapter::Adapter;
 use depth::Bounded;
 use gate::Gate;
 
@@ -58,23 +63,22 @@ pub fn router_with<C: Consensus>(
     users: UserSettings,
 ) -> Routes {
     let gate = Gate::new(consensus.clone(), now, users);
-    let kv = KvServer::new(kv::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let routes = Routes::new(Bounded(kv))
-        .add_service(AuthServer::new(auth::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(
-            ClusterServer::new(cluster::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        )
-        .add_service(LockServer::new(claim::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(
-            ElectionServer::new(claim::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        )
-        .add_service(LeaseServer::new(lease::Adapter::new(gate.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(
-            WatchServer::new(watch::Adapter::new(gate.clone(), watches)).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        )
-        .add_service(
-            MaintenanceServer::new(maintenance::Adapter::new(gate)).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        );
+    let kv = KvServer::new(Adapter::new(&gate, KvService::new));
+    let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
+    let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
+    let lock = LockServer::new(Adapter::new(&gate, ClaimService::new));
+    let election = ElectionServer::new(Adapter::new(&gate, ClaimService::new));
+    let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
+    let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
+    let watch = WatchServer::new(watch::Adapter::new(gate, watches));
+    let routes = Routes::new(Bounded(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)))
+        .add_service(auth.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(cluster.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(lock.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(election.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(lease.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(watch.max_decoding_message_size(MESSAGE_BYTES_MAX));
     Routes::from(http::add_to(routes.into_axum_router(), consensus).fallback(unknown))
 }
 
@@ -93,8 +97,4 @@ async fn unknown(uri: Uri, headers: HeaderMap) -> Response<Body> {
 /// Converts an error to tonic's; code and message stay the same.
 fn status(error: ApiError) -> tonic::Status {
     tonic::Status::new(tonic::Code::from_i32(error.code as i32), error.text)
-}
-
-fn unimplemented<T>(method: &str) -> Result<tonic::Response<T>, tonic::Status> {
-    Err(status(ApiError::unimplemented(method)))
 }

@@ -126,8 +126,12 @@ impl GatewayError {
         }
     }
 
-    fn invalid(message: impl Into<String>) -> Self {
-        Self::new(Code::InvalidArgument as u32, message)
+    fn invalid(why: impl ToString) -> Self {
+        Self::new(Code::InvalidArgument as u32, why.to_string())
+    }
+
+    fn internal(why: impl ToString) -> Self {
+        Self::new(Code::Internal as u32, why.to_string())
     }
 
     /// Returns the error in a call's headers or trailers, if there is one.
@@ -208,9 +212,7 @@ async fn call(
             request = request.header(name, value);
         }
     }
-    let request = request
-        .body(body)
-        .map_err(|error| GatewayError::new(Code::Internal as u32, error.to_string()))?;
+    let request = request.body(body).map_err(GatewayError::internal)?;
     let answer = grpc.oneshot(request).await.unwrap_or_else(|never| match never {});
     if let Some(error) = GatewayError::of(answer.headers()) {
         return Err(error);
@@ -219,7 +221,7 @@ async fn call(
         return Ok(lines(found.output(), answer.into_body()));
     }
     let collected = answer.into_body().collect().await;
-    let collected = collected.map_err(|error| GatewayError::new(Code::Internal as u32, error.to_string()))?;
+    let collected = collected.map_err(GatewayError::internal)?;
     if let Some(error) = collected.trailers().and_then(GatewayError::of) {
         return Err(error);
     }
@@ -241,12 +243,11 @@ fn frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
         frames.extend(length.to_be_bytes());
         frames.extend(message.encode_to_vec());
     };
-    let mut values = serde_json::Deserializer::from_slice(body).into_iter::<serde_json::Value>();
     let mut is_empty = true;
-    for value in &mut values {
-        let value = value.map_err(|error| GatewayError::invalid(error.to_string()))?;
+    for value in serde_json::Deserializer::from_slice(body).into_iter::<serde_json::Value>() {
+        let value = value.map_err(GatewayError::invalid)?;
         let message = DynamicMessage::deserialize(of.clone(), value);
-        add(message.map_err(|error| GatewayError::invalid(error.to_string()))?);
+        add(message.map_err(GatewayError::invalid)?);
         is_empty = false;
     }
     if is_empty {
@@ -266,14 +267,13 @@ fn next(bytes: &mut Bytes) -> Option<Bytes> {
 }
 
 fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
-    let internal = |error: String| GatewayError::new(Code::Internal as u32, error);
-    let message = DynamicMessage::decode(of.clone(), message).map_err(|error| internal(error.to_string()))?;
+    let message = DynamicMessage::decode(of.clone(), message).map_err(GatewayError::internal)?;
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut text = Vec::new();
     let mut serializer = serde_json::Serializer::new(&mut text);
     let written = message.serialize_with_options(&mut serializer, &options);
-    written.map_err(|error| internal(error.to_string()))?;
-    String::from_utf8(text).map_err(|error| internal(error.to_string()))
+    written.map_err(GatewayError::internal)?;
+    String::from_utf8(text).map_err(GatewayError::internal)
 }
 
 /// Answers with one line per message, as it arrives: `{"result":…}`, and possibly `{"error":…}` at the end.
@@ -292,9 +292,7 @@ fn lines(of: MessageDescriptor, body: Body) -> Response<Body> {
                 }
                 let frame = match body.frame().await? {
                     Ok(frame) => frame,
-                    Err(error) => {
-                        return Some((last(&GatewayError::new(Code::Internal as u32, error.to_string())), None));
-                    }
+                    Err(error) => return Some((last(&GatewayError::internal(error)), None)),
                 };
                 match frame.into_data() {
                     Ok(data) => arrived = [arrived, data].concat().into(),

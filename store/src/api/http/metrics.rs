@@ -10,22 +10,14 @@ use axum::http::{Response, StatusCode};
 use crate::service::{Consensus, ETCD_VERSION};
 
 pub(super) fn page(consensus: &impl Consensus) -> Response<Body> {
-    super::page(
-        StatusCode::OK,
-        "text/plain; version=0.0.4; charset=utf-8",
-        text(consensus),
-    )
-}
-
-fn text(consensus: &impl Consensus) -> String {
     let status = consensus.status();
     let (revision, compacted, in_use) = consensus.with_state(|kv| (kv.revision().0, kv.compacted(), kv.size_bytes()));
     let mut text = String::new();
-    let mut add = |name: &str, kind: &str, help: &str, labels: &str, value: &dyn Display| {
+    let mut add = |name: &str, help: &str, labels: &str, value: &dyn Display| {
         // Writing to a string does not fail.
         let _ = writeln!(
             text,
-            "# HELP {name} {help}\n# TYPE {name} {kind}\n{name}{labels} {value}"
+            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{labels} {value}"
         );
     };
     let flag = u8::from;
@@ -79,21 +71,19 @@ fn text(consensus: &impl Consensus) -> String {
         ("tribunal_raft_term", "The term of consensus.", &status.term.0),
     ];
     for (name, help, value) in gauges {
-        add(name, "gauge", help, "", value);
+        add(name, help, "", value);
     }
     add(
         "etcd_server_version",
-        "gauge",
         "Which version is running. 1 for 'server_version' label with current version.",
         &format!(r#"{{server_version="{ETCD_VERSION}"}}"#),
         &1,
     );
     add(
         "etcd_server_id",
-        "gauge",
         "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
         &format!(r#"{{server_id="{:x}"}}"#, status.member.0),
         &1,
     );
-    text
+    super::page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
 }

@@ -1,0 +1,35 @@
+//! The part that the adapters of gRPC services share.
+
+use tonic::{Request, Response, Status};
+
+use super::gate::Gate;
+use super::status;
+use crate::service::{ApiError, Consensus, Context};
+
+/// The result of a gRPC method.
+pub(super) type Reply<T> = Result<Response<T>, Status>;
+
+/// Implements a gRPC service with the service `S` of [`crate::service`].
+pub(super) struct Adapter<C, S> {
+    pub gate: Gate<C>,
+    pub service: S,
+}
+
+impl<C: Consensus, S> Adapter<C, S> {
+    pub fn new(gate: &Gate<C>, service: fn(C) -> S) -> Self {
+        Self {
+            gate: gate.clone(),
+            service: service(gate.consensus.clone()),
+        }
+    }
+
+    /// Passes a request through the gate, and answers it with a method of the service.
+    pub async fn unary<'a, T, R, F>(&'a self, request: Request<T>, method: fn(&'a S, Context, T) -> F) -> Reply<R>
+    where
+        F: Future<Output = Result<R, ApiError>>,
+    {
+        let (context, request) = self.gate.enter(request).await?;
+        let response = method(&self.service, context, request).await;
+        response.map(Response::new).map_err(status)
+    }
+}
