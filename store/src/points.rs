@@ -54,11 +54,8 @@ const fn point(name: &'static str, leaves: &'static str) -> Point {
 
 const fn lingering(name: &'static str, leaves: &'static str) -> Point {
     Point {
-        name,
         lingers: true,
-        is_rare: false,
-        is_of_recovery: false,
-        leaves,
+        ..point(name, leaves)
     }
 }
 

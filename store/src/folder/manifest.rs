@@ -14,6 +14,7 @@ use tribunal_history::MemberId;
 use super::FOLDER;
 use crate::consensus::Identity;
 use crate::wal::WalError;
+use crate::wal::record::{take, take_u64};
 
 /// Path of the file.
 pub const PATH: &str = "member/identity";
@@ -161,16 +162,6 @@ fn second_version(rest: &mut &[u8]) -> Option<Manifest> {
         manifest.others.insert(take_u64(rest)?, take_u64(rest)?);
     }
     Some(manifest)
-}
-
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    let (head, tail) = rest.split_first_chunk::<N>()?;
-    *rest = tail;
-    Some(*head)
-}
-
-fn take_u64(rest: &mut &[u8]) -> Option<u64> {
-    take(rest).map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

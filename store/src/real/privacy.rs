@@ -3,7 +3,6 @@
 //! Everything is created with these permissions. An existing folder may come from an earlier version, or from its user:
 //! the member's own files in it are restricted, and the folder itself unless it contains anything else.
 
-use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -55,11 +54,8 @@ pub(super) fn tighten(path: &Path) -> Vec<String> {
         )),
     };
     let names = names_in(path);
-    let ours = names.iter().filter(|name| {
-        OURS.iter()
-            .any(|ours| OsStr::new(ours) == name.file_name().unwrap_or_default())
-    });
-    for entry in ours {
+    let is_ours = |path: &PathBuf| OURS.iter().any(|name| path.ends_with(name));
+    for entry in names.iter().filter(|path| is_ours(path)) {
         if entry.is_dir() {
             names_in(entry)
                 .iter()
@@ -70,10 +66,7 @@ pub(super) fn tighten(path: &Path) -> Vec<String> {
             change(entry, FILE_MODE);
         }
     }
-    let is_ours = |name: &PathBuf| {
-        OURS.iter()
-            .any(|ours| OsStr::new(ours) == name.file_name().unwrap_or_default())
-    };
+
     if names.iter().all(is_ours) {
         change(path, FOLDER_MODE);
     } else if mode_of(path).is_ok_and(|mode| mode & OTHERS != 0) {

@@ -229,8 +229,7 @@ impl Database {
         }
         let mut stored = [0; HASH_BYTES as usize];
         self.file.read_exact_at(&mut stored, self.length)?;
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok((hex(&stored), hex(&hash.finalize())))
+        Ok((hex::encode(stored), hex::encode(hash.finalize())))
     }
 }
 

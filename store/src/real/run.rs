@@ -402,13 +402,8 @@ async fn listen(
         let listener = TcpListener::bind(&address)
             .await
             .map_err(|source| match source.kind() {
-                io::ErrorKind::AddrInUse => NodeError::AddressInUse {
-                    address: address.clone(),
-                },
-                _ => NodeError::Listen {
-                    address: address.clone(),
-                    source,
-                },
+                io::ErrorKind::AddrInUse => NodeError::AddressInUse { address },
+                _ => NodeError::Listen { address, source },
             })?;
         listeners.push((listener, acceptor.filter(|_| is_secure(url)).cloned()));
     }

@@ -274,10 +274,7 @@ impl From<KvError> for peer::Error {
 
 impl From<peer::Error> for ApiError {
     fn from(error: peer::Error) -> Self {
-        Self {
-            code: Code::from_number(error.code),
-            text: error.text,
-        }
+        Self::new(Code::from_number(error.code), error.text)
     }
 }
 

@@ -8,13 +8,13 @@ use crate::defect::Defect;
 
 /// Returns the events of a response, as one response or several.
 pub(super) fn told(consensus: &impl Consensus, mut events: Vec<Event>) -> Vec<Vec<Event>> {
+    let key = |event: &Event| event.kv.as_ref().map(|kv| kv.key.clone());
     let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
     if consensus.has_defect(Defect::CompactedDeleteNotTold) {
         let compacted = consensus.with_state(|kv| kv.compacted());
         events.retain(|event| event.r#type == EventType::Put as i32 || revision(event) != compacted);
     }
     if consensus.has_defect(Defect::EventsCoalesced) {
-        let key = |event: &Event| event.kv.as_ref().map(|kv| kv.key.clone());
         let keys: Vec<_> = events.iter().map(key).collect();
         let mut index = 0;
         events.retain(|event| {
@@ -23,12 +23,7 @@ pub(super) fn told(consensus: &impl Consensus, mut events: Vec<Event>) -> Vec<Ve
         });
     }
     if consensus.has_defect(Defect::EventsByKey) {
-        events.sort_by(|one, other| {
-            one.kv
-                .as_ref()
-                .map(|kv| &kv.key)
-                .cmp(&other.kv.as_ref().map(|kv| &kv.key))
-        });
+        events.sort_by_key(key);
     }
     if consensus.has_defect(Defect::PreviousIsCurrent) {
         for event in &mut events {

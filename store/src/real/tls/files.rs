@@ -124,7 +124,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|source| unreadable(path, source))
 }
 
-fn unreadable(path: &Path, source: io::Error) -> TlsError {
+pub(super) fn unreadable(path: &Path, source: io::Error) -> TlsError {
     TlsError::Read {
         path: path.to_owned(),
         source,

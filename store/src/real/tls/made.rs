@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 
-use super::files::{TlsError, unusable};
+use super::files::{TlsError, unreadable, unusable};
 use crate::real::privacy;
 
 /// Returns the certificate and key in a folder, generated for these hosts if missing.
@@ -37,9 +37,6 @@ pub(super) fn certificate(folder: &Path, hosts: impl Iterator<Item = String>) ->
         }
         Ok(())
     };
-    write().map_err(|source| TlsError::Read {
-        path: folder.to_owned(),
-        source,
-    })?;
+    write().map_err(|source| unreadable(folder, source))?;
     Ok((cert, key))
 }

@@ -59,11 +59,6 @@ impl TlsFiles {
     pub(super) fn names_any(&self) -> bool {
         self.auto || self.client_cert_auth || self.cert_file.is_some() || self.trusted_ca_file.is_some()
     }
-
-    /// Returns true if the other side needs a certificate. Authorities alone require one, as in etcd.
-    fn asks_for_certificate(&self) -> bool {
-        self.client_cert_auth || self.trusted_ca_file.is_some()
-    }
 }
 
 /// The connections that certificates are for: those of clients or those of members.
@@ -110,11 +105,8 @@ impl Acceptor {
             None => return Err(TlsError::NoCertificate { flags: side.prefix() }),
         };
         let authorities = files.trusted_ca_file.clone();
-        if files.asks_for_certificate() && authorities.is_none() {
-            return Err(TlsError::NoAuthority { flags: side.prefix() });
-        }
         let revoked = files.crl_file.clone();
-        if revoked.is_some() && authorities.is_none() {
+        if (files.client_cert_auth || revoked.is_some()) && authorities.is_none() {
             return Err(TlsError::NoAuthority { flags: side.prefix() });
         }
         let paths = [Some(&cert), Some(&key), authorities.as_ref(), revoked.as_ref()];
@@ -126,6 +118,7 @@ impl Acceptor {
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(versions)
                 .map_err(|error| files::unusable(&cert, &error))?;
+            // Authorities alone make a certificate mandatory, as in etcd.
             let builder = match &authorities {
                 None => builder.with_no_client_auth(),
                 Some(path) => {
