@@ -302,3 +302,20 @@ pub enum Phase {
     /// Nothing more is recorded.
     End,
 }
+
+/// Returns the event for a completion.
+pub(crate) fn ended(ending: Ending, completion: Completion) -> Event {
+    match ending {
+        Ending::Ok => Event::Ok(completion),
+        Ending::Fail => Event::Fail(completion),
+        Ending::Info => Event::Info(completion),
+    }
+}
+
+/// Returns the invocations among `events`.
+pub(crate) fn invocations(events: &[Event]) -> impl Iterator<Item = &Invocation> {
+    events.iter().filter_map(|event| match event {
+        Event::Invoke(invocation) => Some(invocation),
+        _ => None,
+    })
+}

@@ -1,6 +1,6 @@
 //! Events that are read together into reused memory.
 
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::flat::{Span, Store};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::view::{CompletionView, EventView, InvocationView};
@@ -155,11 +155,7 @@ impl Batch {
                         text: text(words),
                     }),
                 };
-                match ending {
-                    Ending::Ok => Event::Ok(completion),
-                    Ending::Fail => Event::Fail(completion),
-                    Ending::Info => Event::Info(completion),
-                }
+                ended(ending, completion)
             }
             Head::Other(index) => self.others[index as usize].clone(),
         }

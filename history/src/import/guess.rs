@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::event::{Event, Invocation};
+use crate::event::{Event, Invocation, invocations};
 use crate::id::ProcessId;
 use crate::value::Value;
 
@@ -215,27 +215,18 @@ pub fn guess_own(events: &[Event]) -> Guess {
 }
 
 fn has_keys(events: &[Event]) -> bool {
-    events.iter().all(|event| match event {
-        Event::Invoke(invocation) => {
-            let is_plain = !matches!(
-                invocation.input.get("value"),
-                Some(Value::List(_) | Value::Set(_) | Value::Map(_) | Value::Bool(_))
-            );
-            invocation.input.get("key").is_some() && is_plain
-        }
-        _ => true,
+    invocations(events).all(|invocation| {
+        let is_plain = !matches!(
+            invocation.input.get("value"),
+            Some(Value::List(_) | Value::Set(_) | Value::Map(_) | Value::Bool(_))
+        );
+        invocation.input.get("key").is_some() && is_plain
     })
 }
 
 /// Distinguishes registers with deletes from requests to etcd.
 fn of_etcd(events: &[Event]) -> Guess {
-    let is_of = |known: &[&str]| {
-        let mut invocations = events.iter().filter_map(|event| match event {
-            Event::Invoke(invocation) => Some(invocation.function.as_str()),
-            _ => None,
-        });
-        invocations.all(|function| known.contains(&function))
-    };
+    let is_of = |known: &[&str]| invocations(events).all(|invocation| known.contains(&invocation.function.as_str()));
     if is_of(&["read", "write", "cas", "delete"]) {
         Guess::Certain("register")
     } else if is_of(&[

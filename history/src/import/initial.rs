@@ -5,54 +5,29 @@
 
 use std::collections::BTreeSet;
 
-use crate::event::{Completion, Event, Invocation};
+use crate::event::{Completion, Event, Invocation, invocations};
 use crate::id::{NodeId, ProcessId, Revision, Seq};
 use crate::value::Value;
 
 /// Inserts an operation `function` that writes `value` to each key before all `events`. Returns the number by which
 /// their sequence numbers grew.
 pub fn put_first(events: &mut Vec<Event>, function: &str, value: &Value) -> u64 {
-    let mut keys: BTreeSet<Option<Value>> = BTreeSet::new();
-    let mut last = ProcessId(0);
-    for event in events.iter() {
-        if let Event::Invoke(invocation) = event {
-            keys.insert(invocation.input.get("key").cloned());
-            last = last.max(invocation.process);
-        }
-    }
-    let grown = 2 * keys.len() as u64;
-    for event in events.iter_mut() {
-        event.seq_mut().0 += grown;
-    }
-    // A process that is not in the history.
-    let process = ProcessId(last.0.saturating_add(1));
-    let first = (0..).step_by(2).map(Seq).zip(keys).flat_map(|(seq, key)| {
-        let key = key.map(|key| ("key".to_owned(), key));
-        let input = key.into_iter().chain([("value".to_owned(), value.clone())]);
-        let begin = Event::Invoke(Invocation {
-            seq,
-            time_ns: 0,
-            process,
-            node: NodeId::UNKNOWN,
-            function: function.to_owned(),
-            input: Value::Map(input.collect()),
-        });
-        let end = Event::Ok(Completion::new(Seq(seq.0 + 1), 0, process));
-        [begin, end]
+    let keys = invocations(events).map(|invocation| invocation.input.get("key").cloned());
+    let keys: BTreeSet<Option<Value>> = keys.collect();
+    let writes = keys.into_iter().map(|key| {
+        let input = key
+            .map(|key| ("key", key))
+            .into_iter()
+            .chain([("value", value.clone())]);
+        (Value::Map(input.collect()), Value::Null, None)
     });
-    events.splice(0..0, first.collect::<Vec<Event>>());
-    grown
+    prepend(events, function, writes)
 }
 
 /// Makes a history of `etcd-kv` begin with an empty store at `revision`, for stores that write internal data before
 /// their first client connects. Each of these revisions comes from a transaction that leaves no keys behind. Returns
 /// the number by which the sequence numbers of the events grew.
 pub fn begin_at(events: &mut Vec<Event>, revision: u32) -> u64 {
-    let processes = events.iter().filter_map(|event| match event {
-        Event::Invoke(invocation) => Some(invocation.process),
-        _ => None,
-    });
-    let process = ProcessId(processes.max().map_or(0, |last| last.0.saturating_add(1)));
     let key = || Value::map([("key", "before the history".into())]);
     let put = Value::map([("key", "before the history".into()), ("value", 1.into())]);
     let requests = vec![Value::map([("put", put)]), Value::map([("delete", key())])];
@@ -60,30 +35,42 @@ pub fn begin_at(events: &mut Vec<Event>, revision: u32) -> u64 {
     let responses = Value::List(vec![Value::Null, Value::map([("deleted", 1.into())])]);
     let output = Value::map([("responses", responses), ("succeeded", true.into())]);
     // A new store is at revision 1.
-    let revisions = 2..=u64::from(revision);
-    let grown = 2 * u64::from(revision.saturating_sub(1));
-    for event in events.iter_mut() {
-        event.seq_mut().0 += grown;
-    }
-    let first = revisions.flat_map(|revision| {
-        let seq = 2 * (revision - 2);
-        let begin = Event::Invoke(Invocation {
+    let revisions = (2..=i64::from(revision)).map(Revision);
+    let transactions = revisions.map(|revision| (input.clone(), output.clone(), Some(revision)));
+    prepend(events, "txn", transactions)
+}
+
+/// Inserts successful operations of a new process before all `events`, each given by input, output and revision.
+/// Returns the number of inserted events.
+fn prepend(
+    events: &mut Vec<Event>,
+    function: &str,
+    operations: impl Iterator<Item = (Value, Value, Option<Revision>)>,
+) -> u64 {
+    let last = invocations(events).map(|invocation| invocation.process).max();
+    let process = ProcessId(last.map_or(0, |last| last.0.saturating_add(1)));
+    let mut first = Vec::new();
+    for (seq, (input, output, revision)) in (0..).step_by(2).zip(operations) {
+        first.push(Event::Invoke(Invocation {
             seq: Seq(seq),
             time_ns: 0,
             process,
             node: NodeId::UNKNOWN,
-            function: "txn".to_owned(),
-            input: input.clone(),
-        });
-        let end = Event::Ok(Completion {
-            output: output.clone(),
-            revision: Some(Revision(revision as i64)),
+            function: function.to_owned(),
+            input,
+        }));
+        first.push(Event::Ok(Completion {
+            output,
+            revision,
             ..Completion::new(Seq(seq + 1), 0, process)
-        });
-        [begin, end]
-    });
-    events.splice(0..0, first.collect::<Vec<Event>>());
-    grown
+        }));
+    }
+    let inserted = first.len() as u64;
+    for event in events.iter_mut() {
+        event.seq_mut().0 += inserted;
+    }
+    events.splice(0..0, first);
+    inserted
 }
 
 #[cfg(test)]

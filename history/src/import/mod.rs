@@ -128,6 +128,13 @@ pub enum ImportError {
     },
 }
 
+impl ImportError {
+    fn io(path: &Path, source: io::Error) -> Self {
+        let path = path.to_owned();
+        Self::Io { path, source }
+    }
+}
+
 /// Returns the format of a file that begins with `head`; `None` if it is unknown.
 pub fn recognise(head: &[u8]) -> Option<Format> {
     if head.starts_with(&binary::MAGIC) {
@@ -237,7 +244,7 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
 }
 
 /// Passes on the events of a foreign history, and returns notes for the user. Other formats have no rows.
-fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Result<Vec<String>, Wrong> {
+fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Result<Vec<String>, RowsError> {
     let mut rows = Rows::default();
     let mut notes = match format {
         Format::Edn => jepsen::each_row(edn::Reader::new(source), |taken| rows.take(taken))?,
@@ -253,34 +260,15 @@ fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Resu
     Ok(notes)
 }
 
-/// An error in a foreign history, without its path.
-enum Wrong {
-    Io(io::Error),
-    Foreign(Position, String),
-}
-
-impl Wrong {
+impl RowsError {
+    /// Adds the path of the file to the error.
     fn at(self, path: &Path) -> ImportError {
         let path = path.to_owned();
         match self {
-            Self::Io(source) => ImportError::Io { path, source },
-            Self::Foreign(at, what) => ImportError::Foreign { path, at, what },
-        }
-    }
-}
-
-impl From<RowError> for Wrong {
-    fn from(error: RowError) -> Self {
-        Self::Foreign(error.at, error.what)
-    }
-}
-
-impl From<RowsError> for Wrong {
-    fn from(error: RowsError) -> Self {
-        match error {
-            RowsError::Edn(EdnError::Io(error)) => Self::Io(error),
-            RowsError::Edn(EdnError::Syntax { at, what }) => Self::Foreign(at, what),
-            RowsError::Row(error) => error.into(),
+            Self::Edn(EdnError::Io(source)) => ImportError::Io { path, source },
+            Self::Edn(EdnError::Syntax { at, what }) | Self::Row(RowError { at, what }) => {
+                ImportError::Foreign { path, at, what }
+            }
         }
     }
 }

@@ -31,10 +31,7 @@ enum Events {
 impl Stream {
     /// Opens the history at `path`, plain or compressed.
     pub fn open(path: &Path) -> Result<Self, ImportError> {
-        let file = File::open(path).map_err(|source| ImportError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
+        let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
         Self::new(path, file)
     }
 
@@ -80,10 +77,7 @@ impl Stream {
         format: Format,
         read: impl FnOnce(&mut Holding) -> Result<Vec<String>, ImportError>,
     ) -> Result<Self, ImportError> {
-        let failed = |source| ImportError::Io {
-            path: path.to_owned(),
-            source,
-        };
+        let failed = |source| ImportError::io(path, source);
         let mut holding = Holding::new().map_err(failed)?;
         let notes = read(&mut holding)?;
         let (held, guess) = holding.finish().map_err(failed)?;
@@ -191,10 +185,7 @@ pub(super) fn opened(
     source: impl Read + Send + 'static,
 ) -> Result<(Format, impl BufRead + Send + 'static), ImportError> {
     let mut source = text::open(path, source)?;
-    let head = head(&mut source).map_err(|source| ImportError::Io {
-        path: path.to_owned(),
-        source,
-    })?;
+    let head = head(&mut source).map_err(|source| ImportError::io(path, source))?;
     let format = recognise(&head).ok_or_else(|| {
         let path = path.to_owned();
         match head.trim_ascii() {

@@ -47,10 +47,7 @@ const FOREIGN: [(&[u8], &str); 8] = [
 
 /// Opens a source in any supported compression and encoding; `path` is for messages.
 pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<Source, ImportError> {
-    let failed = |source| ImportError::Io {
-        path: path.to_owned(),
-        source,
-    };
+    let failed = |source| ImportError::io(path, source);
     let unreadable = |what: &str| ImportError::Unreadable {
         path: path.to_owned(),
         what: what.to_owned(),

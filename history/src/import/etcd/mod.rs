@@ -86,10 +86,7 @@ pub fn read_watches(path: &Path) -> Result<Vec<Event>, ImportError> {
     if path.is_dir() {
         each_file(path, Watches::Whole, &mut recorded)?;
     } else {
-        let file = File::open(path).map_err(|source| ImportError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
+        let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
         lines(path, text::open(path, file)?, Watches::Whole, &mut recorded)?;
     }
     let mut events = Vec::new();
@@ -128,10 +125,7 @@ fn each_file(folder: &Path, watches: Watches, recorded: &mut Operations) -> Resu
         let inside = within(folder, path.strip_prefix(folder).unwrap_or(&path));
         let file = inside
             .and_then(|_| File::open(&path))
-            .map_err(|source| ImportError::Io {
-                path: path.clone(),
-                source,
-            })?;
+            .map_err(|source| ImportError::io(&path, source))?;
         lines(&path, text::open(&path, file)?, watches, recorded)?;
     }
     Ok(())
@@ -167,10 +161,9 @@ fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Ope
     let mut objects = Objects::new(source);
     let mut text = Vec::new();
     loop {
-        let found = objects.next(&mut text).map_err(|source| ImportError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
+        let found = objects
+            .next(&mut text)
+            .map_err(|source| ImportError::io(path, source))?;
         let begun = match found {
             Found::Object(line) => line,
             Found::Other(line) => return Err(foreign(path, line, 1, "expected an object of JSON")),
@@ -315,18 +308,13 @@ fn request(request: Request) -> Result<Option<(&'static str, Value, Branches)>, 
                 [vec![RequestKind::Range { keys_only }], Vec::new()],
             )
         }
-        "leaseGrant" | "leaseRevoke" => {
-            let is_grant = request.r#type == "leaseGrant";
-            let lease = if is_grant {
-                request.lease_grant
-            } else {
-                request.lease_revoke
-            };
-            let id = lease
-                .ok_or_else(|| format!("a request of type {:?} without its content", request.r#type))?
-                .id;
-            let function = if is_grant { "lease-grant" } else { "lease-revoke" };
-            (function, Value::map([("lease", id.into())]), no_branches)
+        "leaseGrant" => {
+            let id = request.lease_grant.ok_or_else(missing)?.id;
+            ("lease-grant", Value::map([("lease", id.into())]), no_branches)
+        }
+        "leaseRevoke" => {
+            let id = request.lease_revoke.ok_or_else(missing)?.id;
+            ("lease-revoke", Value::map([("lease", id.into())]), no_branches)
         }
         "compact" => {
             let revision = request.compact.ok_or_else(missing)?.revision;
@@ -419,36 +407,31 @@ fn operation(operation: Operation) -> Result<(Value, RequestKind), String> {
 
 /// Converts an operation to the nested form. Until 2023, the fields of all types were side by side.
 fn nested(mut operation: Operation) -> Operation {
-    let name = match operation.r#type.as_str() {
-        "range" => "range-operation",
-        "put" => "put-operation",
-        "delete" => "delete-operation",
-        _ => return operation,
-    };
-    operation.r#type = name.to_owned();
     let key = std::mem::take(&mut operation.key);
-    match name {
-        "put-operation" => {
+    match operation.r#type.as_str() {
+        "put" => {
             operation.put = wire::Put {
                 key,
                 value: std::mem::take(&mut operation.value),
                 lease: operation.lease,
             };
         }
-        "delete-operation" => operation.delete.key = key,
-        _ => {
+        "delete" => operation.delete.key = key,
+        "range" => {
             if operation.with_prefix {
-                operation.range.end = behind(&key);
+                operation.range.end = prefix_end(&key);
             }
             operation.range.start = key;
             operation.range.limit = operation.limit;
         }
+        _ => return operation,
     }
+    operation.r#type.push_str("-operation");
     operation
 }
 
 /// Returns the first key after all keys with a prefix; empty if there is none.
-fn behind(prefix: &str) -> String {
+fn prefix_end(prefix: &str) -> String {
     let mut end = prefix.as_bytes().to_vec();
     while let Some(last) = end.pop() {
         if last < 0x7f {

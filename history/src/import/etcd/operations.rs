@@ -6,9 +6,9 @@ use std::mem;
 
 use serde::de::IgnoredAny;
 
-use super::super::reading::{Clients, Mark, Processes, Times, ended, timed};
+use super::super::reading::{Clients, Mark, Processes, Times, timed};
 use super::{Client, Each, Ended, Recorded};
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::id::{NodeId, Revision, Seq};
 use crate::value::Value;
 

@@ -1,7 +1,7 @@
 //! Converts watches of the robustness tests to the form of the workload `watch`.
 
 use super::wire::{Watch, WatchAnswer, WatchEvent};
-use super::{Client, Ended, Recorded, behind, content};
+use super::{Client, Ended, Recorded, content, prefix_end};
 use crate::fields::Fields;
 use crate::value::Value;
 
@@ -25,7 +25,7 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
         Some(events) if !events.is_empty() => Some(events[0].revision - 1),
         _ => response.is_progress_notify.then_some(response.revision),
     });
-    let mut told = vec![Value::map([
+    let mut recorded = vec![Value::map([
         ("watch", 1.into()),
         ("revision", first.unwrap_or(0).into()),
         ("created", true.into()),
@@ -44,10 +44,10 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
             // The end of the watch, or an error.
             continue;
         }
-        told.push(Value::Map(fields));
+        recorded.push(Value::Map(fields));
     }
     let end_of_range = if request.with_prefix {
-        match behind(&request.key) {
+        match prefix_end(&request.key) {
             end if end.is_empty() => "\0".to_owned(),
             end => end,
         }
@@ -66,7 +66,7 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
         function: "watch",
         input: Value::map([("watches", Value::List(vec![watch]))]),
         ended: Ended::Ok {
-            output: Value::map([("responses", Value::List(told))]),
+            output: Value::map([("responses", Value::List(recorded))]),
             revision: None,
         },
     })

@@ -39,9 +39,8 @@ pub struct At {
     pub revision: i64,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-#[derive(Default)]
 pub struct Range {
     pub start: String,
     pub end: String,
@@ -161,9 +160,8 @@ pub struct Kv {
     pub version: i64,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-#[derive(Default)]
 pub struct Watch {
     pub key: String,
     pub revision: i64,

@@ -32,7 +32,7 @@ pub use values::value_of;
 
 pub(super) use clients::Clients;
 pub(super) use keys::has_key;
-pub(super) use operations::{Processes, Times, ended};
+pub(super) use operations::{Processes, Times};
 pub(super) use order::{Mark, timed};
 pub(super) use rows::Rows;
 pub(super) use values::{carries, gives, is_transaction, of_json, request, with_whole_steps};

@@ -17,7 +17,7 @@ use super::keys::Keys;
 use super::rows::{Head, Party, Rows};
 use super::values::{Begun, asked, input, is_transaction, output};
 use super::{Each, Row, RowError, Who, faults, wrong};
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::time::untimed;
 
@@ -181,15 +181,6 @@ impl Together<'_> {
             });
         }
         Ok(vec![ended(ending, completion)])
-    }
-}
-
-/// Returns the event for a completion.
-pub(in super::super) fn ended(ending: Ending, completion: Completion) -> Event {
-    match ending {
-        Ending::Ok => Event::Ok(completion),
-        Ending::Fail => Event::Fail(completion),
-        Ending::Info => Event::Info(completion),
     }
 }
 
