@@ -23,11 +23,14 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Cause, CauseCode, Value};
 use tribunal_proto::etcdserverpb as pb;
+use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::mvccpb;
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::generator::{BadReply, Generator, Lane, Next, Op};
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 
 /// Settings of the workload.
@@ -65,11 +68,9 @@ impl Default for AppendSettings {
 #[derive(Clone, Debug)]
 pub struct Append {
     settings: AppendSettings,
-    lane: Lane,
     /// Number of transactions made by [`Generator::next`].
     made: u64,
-    /// Number of elements used.
-    elements: i64,
+    values: UniqueValues,
 }
 
 /// A step of a transaction.
@@ -81,7 +82,7 @@ enum Step<'a> {
 
 /// The state of a key in the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Held {
+struct KeyState {
     value: String,
     /// 0 for an absent key, as in etcd.
     mod_revision: i64,
@@ -90,20 +91,11 @@ struct Held {
 impl Append {
     /// Creates the generator of one lane.
     pub fn new(settings: AppendSettings, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             settings,
-            lane,
             made: 0,
-            elements: 0,
+            values: UniqueValues::new(lane),
         }
-    }
-
-    /// Returns an element that no other call and no other lane uses.
-    fn fresh_element(&mut self) -> i64 {
-        let element = 1 + i64::from(self.lane.index) + self.elements * i64::from(self.lane.count);
-        self.elements += 1;
-        element
     }
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
@@ -122,81 +114,45 @@ impl Append {
         let keys = keys_of(&input);
         // A single key is read with a plain range request, which most clients use.
         let call = match keys.as_slice() {
-            [key] => Call::Range(self.range(key)),
-            keys => Call::Txn(pb::TxnRequest {
-                success: self.ranges(keys),
-                ..pb::TxnRequest::default()
-            }),
+            [key] => Call::Range(etcd::get(self.wire_key(key))),
+            keys => etcd::txn([], self.ranges(keys), []),
         };
-        Op {
-            function: "txn",
-            key: keys.first().map_or_else(String::new, |key| (*key).to_owned()),
-            access: Access::Read,
-            call,
-            input,
-        }
+        let key = keys.first().map_or_else(String::new, |key| (*key).to_owned());
+        Op::new("txn", key, input, call)
     }
 
-    fn range(&self, key: &str) -> pb::RangeRequest {
-        pb::RangeRequest {
-            key: self.wire_key(key),
-            ..pb::RangeRequest::default()
-        }
+    fn ranges(&self, keys: &[&str]) -> impl Iterator<Item = Request> {
+        let ranges = keys.iter().map(|key| etcd::get(self.wire_key(key)));
+        ranges.map(Request::RequestRange)
     }
 
-    fn ranges(&self, keys: &[&str]) -> Vec<pb::RequestOp> {
-        keys.iter()
-            .map(|key| pb::RequestOp {
-                request: Some(pb::request_op::Request::RequestRange(self.range(key))),
-            })
-            .collect()
-    }
-
-    /// Puts the lists that result from `held`, on the condition that the keys have not changed since.
-    fn guarded(&self, input: &Value, keys: &[&str], held: &BTreeMap<&str, Held>) -> Call {
+    /// Puts the lists that result from `states`, on the condition that the keys have not changed since.
+    fn guarded(&self, input: &Value, keys: &[&str], states: &BTreeMap<&str, KeyState>) -> Call {
         let mut lists: BTreeMap<&str, String> = BTreeMap::new();
         for step in steps_of(input) {
             if let Step::Append(key, element) = step {
                 let list = lists
                     .entry(key)
-                    .or_insert_with(|| held.get(key).map_or_else(String::new, |held| held.value.clone()));
+                    .or_insert_with(|| states.get(key).map_or_else(String::new, |state| state.value.clone()));
                 if !list.is_empty() {
                     list.push(' ');
                 }
                 list.push_str(&element.to_string());
             }
         }
-        let compare = keys.iter().map(|key| pb::Compare {
-            result: pb::compare::CompareResult::Equal as i32,
-            target: pb::compare::CompareTarget::Mod as i32,
-            key: self.wire_key(key),
-            target_union: Some(pb::compare::TargetUnion::ModRevision(
-                held.get(key).map_or(0, |held| held.mod_revision),
-            )),
-            ..pb::Compare::default()
+        let unchanged = keys.iter().map(|key| {
+            let revision = TargetUnion::ModRevision(states.get(key).map_or(0, |state| state.mod_revision));
+            etcd::compare(self.wire_key(key), CompareResult::Equal, revision)
         });
-        let puts = lists.iter().map(|(key, list)| pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
-                key: self.wire_key(key),
-                value: list.clone().into(),
-                ..pb::PutRequest::default()
-            })),
-        });
-        Call::Txn(pb::TxnRequest {
-            compare: compare.collect(),
-            success: puts.collect(),
-            failure: self.ranges(keys),
-        })
+        let puts = lists.into_iter().map(|(key, list)| etcd::put(self.wire_key(key), list));
+        etcd::txn(unchanged, puts.map(Request::RequestPut), self.ranges(keys))
     }
 
     /// Returns the state of the keys that a response shows.
-    fn held<'k>(&self, keys: &[&'k str], response: &Response) -> Result<BTreeMap<&'k str, Held>, BadReply> {
+    fn states<'k>(&self, keys: &[&'k str], response: &Response) -> Result<BTreeMap<&'k str, KeyState>, BadReply> {
         use pb::response_op::Response as Part;
         match response {
-            Response::Range(range) if keys.len() == 1 => {
-                let held = self.held_of(keys[0], &range.kvs)?;
-                Ok([(keys[0], held)].into())
-            }
+            Response::Range(range) if keys.len() == 1 => Ok([(keys[0], self.state_of(keys[0], &range.kvs)?)].into()),
             Response::Txn(txn) => {
                 if txn.responses.len() != keys.len() {
                     return Err(BadReply(format!(
@@ -206,29 +162,22 @@ impl Append {
                     )));
                 }
                 let parts = keys.iter().zip(&txn.responses);
-                let held = parts.map(|(key, part)| match &part.response {
-                    Some(Part::ResponseRange(range)) => Ok((*key, self.held_of(key, &range.kvs)?)),
+                let states = parts.map(|(key, part)| match &part.response {
+                    Some(Part::ResponseRange(range)) => Ok((*key, self.state_of(key, &range.kvs)?)),
                     _ => Err(BadReply(format!("the answer to the read of {key} is none"))),
                 });
-                held.collect()
+                states.collect()
             }
-            _ => Err(BadReply("the answer is of another kind than what was asked".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
-    fn held_of(&self, key: &str, kvs: &[mvccpb::KeyValue]) -> Result<Held, BadReply> {
-        match kvs {
-            [] => Ok(Held::default()),
-            [kv] if kv.key == self.wire_key(key) => Ok(Held {
-                value: String::from_utf8_lossy(&kv.value).into_owned(),
-                mod_revision: kv.mod_revision,
-            }),
-            [kv] => Err(BadReply(format!(
-                "asked for {key:?}, the answer has {:?}",
-                String::from_utf8_lossy(&kv.key)
-            ))),
-            _ => Err(BadReply(format!("asked for one key, the answer has {}", kvs.len()))),
-        }
+    fn state_of(&self, key: &str, kvs: &[mvccpb::KeyValue]) -> Result<KeyState, BadReply> {
+        let kv = etcd::single(&self.settings.prefix, key, kvs)?;
+        Ok(kv.map_or_else(KeyState::default, |kv| KeyState {
+            value: String::from_utf8_lossy(&kv.value).into_owned(),
+            mod_revision: kv.mod_revision,
+        }))
     }
 }
 
@@ -239,7 +188,7 @@ impl Generator for Append {
         for _ in 0..count {
             let key = self.any_key(rng);
             if rng.random_bool(0.5) {
-                steps.push(append(&key, self.fresh_element()));
+                steps.push(append(&key, self.values.fresh()));
             } else {
                 steps.push(read(&key));
             }
@@ -253,14 +202,14 @@ impl Generator for Append {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let element = self.fresh_element();
+        let element = self.values.fresh();
         self.txn(&[append(key, element)])
     }
 
     /// Only for transactions that just read; [`Generator::proceed`] handles all.
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         let keys = keys_of(&op.input);
-        Ok(output(&op.input, &self.held(&keys, response)?))
+        Ok(output(&op.input, &self.states(&keys, response)?))
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
@@ -273,11 +222,11 @@ impl Generator for Append {
         if let (Some(read), Response::Txn(txn)) = (before.last(), last)
             && txn.succeeded
         {
-            return Ok(Next::Done(output(&op.input, &self.held(&keys, read)?)));
+            return Ok(Next::Done(output(&op.input, &self.states(&keys, read)?)));
         }
-        let held = self.held(&keys, last)?;
+        let states = self.states(&keys, last)?;
         if !appends {
-            return Ok(Next::Done(output(&op.input, &held)));
+            return Ok(Next::Done(output(&op.input, &states)));
         }
         if before.len() as u64 >= u64::from(self.settings.attempts_max.get()) {
             return Ok(Next::Failed(Cause {
@@ -285,7 +234,7 @@ impl Generator for Append {
                 text: format!("a key that was read had changed at each of {} attempts", before.len()),
             }));
         }
-        Ok(Next::Ask(self.guarded(&op.input, &keys, &held), Access::Write))
+        Ok(Next::Ask(self.guarded(&op.input, &keys, &states), Access::Write))
     }
 
     fn observe(&mut self, _op: &Op, _completion: &Completion) {}
@@ -297,10 +246,6 @@ impl Generator for Append {
     fn touched(&self, op: &Op) -> Vec<String> {
         keys_of(&op.input).into_iter().map(str::to_owned).collect()
     }
-}
-
-fn key_name(number: u64) -> String {
-    format!("k{number}")
 }
 
 fn append(key: &str, element: i64) -> Value {
@@ -342,8 +287,11 @@ fn keys_of(input: &Value) -> Vec<&str> {
 }
 
 /// Returns the steps of an input with the results of its reads, applied to the given state of the keys.
-fn output(input: &Value, held: &BTreeMap<&str, Held>) -> Value {
-    let mut lists: BTreeMap<&str, Vec<Value>> = held.iter().map(|(key, held)| (*key, elements(&held.value))).collect();
+fn output(input: &Value, states: &BTreeMap<&str, KeyState>) -> Value {
+    let mut lists: BTreeMap<&str, Vec<Value>> = states
+        .iter()
+        .map(|(key, state)| (*key, elements(&state.value)))
+        .collect();
     let steps = steps_of(input).map(|step| match step {
         Step::Append(key, element) => {
             lists.entry(key).or_default().push(element.into());
@@ -438,13 +386,13 @@ mod tests {
             .iter()
             .map(|compare| compare.target_union.clone())
             .collect();
-        use pb::compare::TargetUnion::ModRevision;
+        use TargetUnion::ModRevision;
         assert_eq!(guards, [Some(ModRevision(17)), Some(ModRevision(0))]);
         let [put_op] = second.success.as_slice() else {
             panic!("one put")
         };
         assert!(
-            matches!(&put_op.request, Some(pb::request_op::Request::RequestPut(put)) if put.value == "3 5 9"),
+            matches!(&put_op.request, Some(Request::RequestPut(put)) if put.value == "3 5 9"),
             "{put_op:?}"
         );
         assert_eq!(second.failure.len(), 2);
@@ -474,7 +422,7 @@ mod tests {
             };
             assert_eq!(
                 request.compare[0].target_union,
-                Some(pb::compare::TargetUnion::ModRevision(revision))
+                Some(TargetUnion::ModRevision(revision))
             );
         }
         answers.push(read(6));

@@ -1,5 +1,6 @@
 //! The interface of a workload's generator, and the list of workloads.
 
+use std::fmt::Display;
 use std::str::FromStr;
 
 use rand_chacha::ChaCha8Rng;
@@ -9,6 +10,7 @@ use tribunal_proto::etcdserverpb as pb;
 use crate::append::{Append, AppendSettings};
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
+use crate::etcd::access;
 use crate::kubernetes::Kubernetes;
 use crate::lease::Leases;
 use crate::lock::Locks;
@@ -34,6 +36,22 @@ pub struct Op {
 }
 
 impl Op {
+    /// Makes an operation of the key-value API; its access follows from the request.
+    pub(crate) fn new(function: &'static str, key: impl Into<String>, input: Value, call: Call) -> Self {
+        Self {
+            function,
+            input,
+            key: key.into(),
+            access: access(&call),
+            call,
+        }
+    }
+
+    /// Like [`Op::new`], for an operation whose only argument is its key.
+    pub(crate) fn on_key(function: &'static str, key: &str, call: Call) -> Self {
+        Self::new(function, key, Value::map([("key", key.into())]), call)
+    }
+
     /// Makes an operation that sends a [`service`](Generator::service) request. Its call is never sent.
     pub(crate) fn of_service(function: &'static str, input: Value, access: Access) -> Self {
         Self {
@@ -114,6 +132,12 @@ pub trait Generator: Send + 'static {
 #[error("{0}")]
 pub struct BadReply(pub String);
 
+impl BadReply {
+    pub(crate) fn wrong_kind() -> Self {
+        Self("the answer is of another kind than the request".to_owned())
+    }
+}
+
 /// The index of one generator among those of a run. Generators share nothing; the lane keeps values unique across the
 /// run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +146,32 @@ pub struct Lane {
     pub index: u32,
     /// The number of lanes in the run, including those of the liveness phase. Greater than `index`.
     pub count: u32,
+}
+
+/// A source of values that no other lane uses: 1 + index, and then every `count`-th number.
+#[derive(Clone, Debug)]
+pub(crate) struct UniqueValues {
+    lane: Lane,
+    used: i64,
+}
+
+impl UniqueValues {
+    pub(crate) fn new(lane: Lane) -> Self {
+        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
+        Self { lane, used: 0 }
+    }
+
+    /// Returns the next value.
+    pub(crate) fn fresh(&mut self) -> i64 {
+        let value = 1 + i64::from(self.lane.index) + self.used * i64::from(self.lane.count);
+        self.used += 1;
+        value
+    }
+}
+
+/// Returns the name of a numbered key.
+pub(crate) fn key_name(number: impl Display) -> String {
+    format!("k{number}")
 }
 
 named_enum! {

@@ -17,15 +17,16 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_proto::etcdserverpb as pb;
-use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
-use crate::generator::{BadReply, Generator, Lane, Op};
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function};
-use crate::requests::{END, key_name, op};
+use crate::requests::{END, list, op};
 use crate::watch::recorded::{Plan, WATCH};
 use crate::watch::{self, delete, last_revision, responses};
 
@@ -39,9 +40,7 @@ const KEPT: i64 = 40;
 #[derive(Clone, Debug)]
 pub struct Kubernetes {
     keys: NonZeroU32,
-    lane: Lane,
-    /// Number of values used.
-    values: i64,
+    values: UniqueValues,
     /// The revision up to which the view is complete; none before the first list.
     revision: Option<i64>,
     /// The mod revision of each existing key, as far as the client knows.
@@ -51,54 +50,35 @@ pub struct Kubernetes {
 impl Kubernetes {
     /// Creates the generator of one lane, for this number of keys.
     pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             keys,
-            lane,
-            values: 0,
+            values: UniqueValues::new(lane),
             revision: None,
             view: BTreeMap::new(),
         }
     }
 
     fn put(&mut self, key: &str) -> pb::PutRequest {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
-        pb::PutRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            value: value.to_string().into(),
-            ..pb::PutRequest::default()
-        }
+        etcd::put(key.to_owned(), self.values.fresh().to_string())
     }
 
     /// Changes a key if it is unchanged since the client last saw it, and reads it otherwise.
     fn guarded(&mut self, key: &str, deletes: bool) -> Call {
         let known = self.view.get(key).copied().unwrap_or(0);
-        let is_as_seen = pb::Compare {
-            result: CompareResult::Equal as i32,
-            target: CompareTarget::Mod as i32,
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            target_union: Some(TargetUnion::ModRevision(known)),
-            ..pb::Compare::default()
-        };
+        let is_as_seen = etcd::compare(key.to_owned(), CompareResult::Equal, TargetUnion::ModRevision(known));
         let change = if deletes && known > 0 {
             Request::RequestDeleteRange(delete(Bytes::copy_from_slice(key.as_bytes()), Bytes::new()))
         } else {
             Request::RequestPut(self.put(key))
         };
-        let part = |request| pb::RequestOp { request: Some(request) };
-        Call::Txn(pb::TxnRequest {
-            compare: vec![is_as_seen],
-            success: vec![part(change)],
-            failure: vec![part(Request::RequestRange(range(key, "")))],
-        })
+        let read = Request::RequestRange(etcd::get(key.to_owned()));
+        etcd::txn([is_as_seen], [change], [read])
     }
 
     /// Updates the view with the events of a watch.
     fn heard(&mut self, responses: &[Value]) {
         for response in responses {
-            let number = |name| response.get(name).and_then(Value::as_int).unwrap_or(0);
-            if response.get("canceled").is_some() || number("compacted") > 0 {
+            if response.get("canceled").is_some() || requests::number(response, "compacted") > 0 {
                 self.revision = None;
                 return;
             }
@@ -136,7 +116,7 @@ impl Generator for Kubernetes {
         let key = key_name(rng.random_range(0..self.keys.get()));
         let (what, listens) = (rng.random_range(0..100), rng.random_range(LISTENS_MS));
         let Some(revision) = self.revision else {
-            return op(String::new(), Call::Range(range(&key_name(0), END)));
+            return op(String::new(), list());
         };
         let call = match what {
             0..30 => {
@@ -160,14 +140,14 @@ impl Generator for Kubernetes {
                 return Op::of_service(function::COMPACT, input, Access::Write);
             }
             // Lists again now and then, like a process that restarts.
-            32..40 => Call::Range(range(&key_name(0), END)),
+            32..40 => list(),
             _ => self.guarded(&key, what < 60),
         };
         op(String::new(), call)
     }
 
     fn read(&self, key: &str) -> Op {
-        op(key.to_owned(), Call::Range(range(key, "")))
+        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
@@ -210,14 +190,6 @@ impl Generator for Kubernetes {
 
     fn keys(&self) -> Vec<String> {
         (0..self.keys.get()).map(key_name).collect()
-    }
-}
-
-fn range(key: &str, end: &str) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        range_end: Bytes::copy_from_slice(end.as_bytes()),
-        ..pb::RangeRequest::default()
     }
 }
 

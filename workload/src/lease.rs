@@ -16,7 +16,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
@@ -24,6 +23,7 @@ use tribunal_proto::etcdserverpb as pb;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
+use crate::etcd;
 use crate::generator::{BadReply, Generator, Op};
 use crate::recorder::Completion;
 
@@ -43,7 +43,7 @@ const OF_LEASE: &str = "lease-";
 
 /// A lease of this client.
 #[derive(Clone, Debug)]
-struct Held {
+struct GrantedLease {
     lease: i64,
     key: String,
     is_attached: bool,
@@ -57,21 +57,17 @@ struct Held {
 #[derive(Clone, Debug, Default)]
 pub struct Leases {
     /// The leases that are renewed; the first is next.
-    held: VecDeque<Held>,
+    held: VecDeque<GrantedLease>,
     /// The leases that were abandoned and not yet seen to be expired.
-    left: VecDeque<Held>,
+    left: VecDeque<GrantedLease>,
     /// Number of renewals planned for the lease that was requested last.
     renewals: u32,
 }
 
 impl Leases {
-    /// The generator of one client.
+    /// Creates the generator of one client.
     pub fn new() -> Self {
-        Self {
-            held: VecDeque::new(),
-            left: VecDeque::new(),
-            renewals: 0,
-        }
+        Self::default()
     }
 
     fn turn(&mut self) -> Option<Op> {
@@ -121,42 +117,24 @@ impl Generator for Leases {
         if let Some(lease) = lease.and_then(|lease| i64::from_str_radix(lease, 16).ok()) {
             return look(lease, key);
         }
-        Op {
-            function: "read",
-            input: Value::map([("key", key.into())]),
-            key: key.to_owned(),
-            access: Access::Read,
-            call: Call::Range(range(key)),
-        }
+        Op::on_key("read", key, Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
-        Op {
-            function: "write",
-            input: Value::map([("key", key.into())]),
-            key: key.to_owned(),
-            access: Access::Write,
-            call: Call::Put(pb::PutRequest {
-                key: Bytes::copy_from_slice(key.as_bytes()),
-                ..pb::PutRequest::default()
-            }),
-        }
+        Op::on_key("write", key, Call::Put(etcd::put(key.to_owned(), "")))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         match (&op.call, response) {
             (Call::Range(_), Response::Range(range)) => Ok((!range.kvs.is_empty()).into()),
             (Call::Put(_), Response::Put(_)) => Ok(Value::Null),
-            _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
     fn service(&self, op: &Op) -> Option<Service> {
         match op.function {
-            "grant" => Some(Service::LeaseGrant(pb::LeaseGrantRequest {
-                ttl: TTL_SECONDS,
-                id: 0,
-            })),
+            "grant" => Some(GRANT),
             "renew" => {
                 let id = op.input.get("lease").and_then(Value::as_int)?;
                 Some(Service::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id }))
@@ -167,12 +145,9 @@ impl Generator for Leases {
 
     fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", Served::LeaseGrant(grant)) if grant.error.is_empty() => {
-                Ok(Value::map([("lease", grant.id.into()), ("ttl", grant.ttl.into())]))
-            }
-            ("grant", Served::LeaseGrant(grant)) => Err(BadReply(grant.error.clone())),
+            ("grant", Served::LeaseGrant(response)) => granted(response),
             ("renew", Served::LeaseKeepAlive(renewed)) => Ok(Value::map([("ttl", renewed.ttl.max(0).into())])),
-            _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
@@ -195,7 +170,7 @@ impl Generator for Leases {
                 let Some(lease) = granted.get("lease").and_then(Value::as_int) else {
                     return;
                 };
-                self.held.push_front(Held {
+                self.held.push_front(GrantedLease {
                     lease,
                     key: format!("{OF_LEASE}{lease:x}"),
                     is_attached: false,
@@ -220,22 +195,31 @@ impl Generator for Leases {
     }
 }
 
-fn grant() -> Op {
+/// The request that [`grant`] sends.
+pub(crate) const GRANT: Service = Service::LeaseGrant(pb::LeaseGrantRequest {
+    ttl: TTL_SECONDS,
+    id: 0,
+});
+
+/// Returns the output of a [`grant`].
+pub(crate) fn granted(grant: &pb::LeaseGrantResponse) -> Result<Value, BadReply> {
+    if !grant.error.is_empty() {
+        return Err(BadReply(grant.error.clone()));
+    }
+    Ok(Value::map([("lease", grant.id.into()), ("ttl", grant.ttl.into())]))
+}
+
+/// Makes the operation that requests a lease.
+pub(crate) fn grant() -> Op {
     Op::of_service("grant", Value::map([("ttl", TTL_SECONDS.into())]), Access::Write)
 }
 
 fn attach(lease: i64, key: &str) -> Op {
-    Op {
-        function: "attach",
-        input: about(lease, key),
-        key: key.to_owned(),
-        access: Access::Write,
-        call: Call::Put(pb::PutRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            lease,
-            ..pb::PutRequest::default()
-        }),
-    }
+    let put = pb::PutRequest {
+        lease,
+        ..etcd::put(key.to_owned(), "")
+    };
+    Op::new("attach", key, about(lease, key), Call::Put(put))
 }
 
 /// Renewing counts as a write, since a renewal without an answer may still extend the lease.
@@ -244,24 +228,11 @@ fn renew(lease: i64) -> Op {
 }
 
 fn look(lease: i64, key: &str) -> Op {
-    Op {
-        function: "look",
-        input: about(lease, key),
-        key: key.to_owned(),
-        access: Access::Read,
-        call: Call::Range(range(key)),
-    }
+    Op::new("look", key, about(lease, key), Call::Range(etcd::get(key.to_owned())))
 }
 
 fn about(lease: i64, key: &str) -> Value {
     Value::map([("lease", lease.into()), ("key", key.into())])
-}
-
-fn range(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        ..pb::RangeRequest::default()
-    }
 }
 
 #[cfg(test)]

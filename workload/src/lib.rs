@@ -12,6 +12,7 @@ pub mod append;
 pub mod classify;
 pub mod client;
 pub mod drive;
+mod etcd;
 pub mod generator;
 pub mod kubernetes;
 pub mod lease;

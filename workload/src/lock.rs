@@ -15,20 +15,20 @@
 //! lease is never renewed, and some holders take longer than it lasts, like a process that is paused. By then another
 //! client may hold the lock.
 
-use bytes::Bytes;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
-use tribunal_proto::etcdserverpb as pb;
-use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::v3lockpb;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
-use crate::generator::{BadReply, Generator, Lane, Op};
-use crate::lease::TTL_SECONDS;
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues};
+use crate::lease::{GRANT, grant, granted};
 use crate::recorder::Completion;
+use crate::requests::recorded::{bytes, text};
 
 /// Number of clients that share a lock: enough to contend, few enough that most acquire it before they give up.
 const CLIENTS_PER_LOCK: u32 = 4;
@@ -63,8 +63,9 @@ enum Step {
 /// The generator of one client.
 #[derive(Clone, Debug)]
 pub struct Locks {
-    lane: Lane,
-    values: i64,
+    values: UniqueValues,
+    /// Number of locks in the run.
+    locks: u32,
     step: Step,
     /// The number of the lock, and whether changes compare the lock's key.
     number: u32,
@@ -75,10 +76,9 @@ pub struct Locks {
 impl Locks {
     /// Creates the generator of one lane.
     pub fn new(lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
-            lane,
-            values: 0,
+            values: UniqueValues::new(lane),
+            locks: (lane.count / CLIENTS_PER_LOCK).max(1),
             step: Step::Grant,
             number: 0,
             compares: true,
@@ -92,14 +92,9 @@ impl Locks {
     }
 
     fn change(&mut self, lock: &str, seen: Value) -> Op {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
+        let value = self.values.fresh();
         let key = self.guarded();
-        let put = pb::PutRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            value: value.to_string().into(),
-            ..pb::PutRequest::default()
-        };
+        let put = etcd::put(key.clone(), value.to_string());
         let mut input = vec![
             ("key", Value::from(key.as_str())),
             ("expect", seen),
@@ -107,44 +102,25 @@ impl Locks {
         ];
         let call = if self.compares {
             input.push(("lock", lock.into()));
-            let exists = pb::Compare {
-                result: CompareResult::Greater as i32,
-                target: CompareTarget::Create as i32,
-                key: Bytes::copy_from_slice(lock.as_bytes()),
-                target_union: Some(TargetUnion::CreateRevision(0)),
-                ..pb::Compare::default()
-            };
-            Call::Txn(pb::TxnRequest {
-                compare: vec![exists],
-                success: vec![pb::RequestOp {
-                    request: Some(Request::RequestPut(put)),
-                }],
-                failure: Vec::new(),
-            })
+            let exists = etcd::compare(lock.to_owned(), CompareResult::Greater, TargetUnion::CreateRevision(0));
+            etcd::txn([exists], [Request::RequestPut(put)], [])
         } else {
             Call::Put(put)
         };
-        Op {
-            function: "change",
-            input: Value::Map(input.into_iter().collect()),
-            key,
-            access: Access::Write,
-            call,
-        }
+        Op::new("change", key, Value::Map(input.into_iter().collect()), call)
     }
 }
 
 impl Generator for Locks {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         // Always drawn, so that no answer of a member shifts later random numbers.
-        let locks = (self.lane.count / CLIENTS_PER_LOCK).max(1);
-        let (number, compares) = (rng.random_range(0..locks), rng.random_bool(0.7));
+        let (number, compares) = (rng.random_range(0..self.locks), rng.random_bool(0.7));
         let (is_slow, delay) = (rng.random_bool(SLOW), rng.random_range(0..DELAY_MAX));
         match self.step.clone() {
             Step::Grant => {
                 (self.number, self.compares) = (number, compares);
                 self.delay = if is_slow { delay } else { 0 };
-                Op::of_service("grant", Value::map([("ttl", TTL_SECONDS.into())]), Access::Write)
+                grant()
             }
             Step::Lock { lease } => {
                 let name = format!("lock-{}", self.number);
@@ -175,16 +151,7 @@ impl Generator for Locks {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        Op {
-            function: "write",
-            input: Value::map([("key", key.into())]),
-            key: key.to_owned(),
-            access: Access::Write,
-            call: Call::Put(pb::PutRequest {
-                key: Bytes::copy_from_slice(key.as_bytes()),
-                ..pb::PutRequest::default()
-            }),
-        }
+        Op::on_key("write", key, Call::Put(etcd::put(key.to_owned(), "")))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -198,39 +165,30 @@ impl Generator for Locks {
             ("read", Response::Range(_)) | ("write", Response::Put(_)) => Ok(Value::Null),
             ("change", Response::Txn(txn)) => Ok(changed(txn.succeeded)),
             ("change", Response::Put(_)) => Ok(changed(true)),
-            _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
     fn service(&self, op: &Op) -> Option<Service> {
-        let text = |name| op.input.get(name).and_then(Value::as_text).unwrap_or_default();
-        let bytes = |name| Bytes::copy_from_slice(text(name).as_bytes());
         match op.function {
-            "grant" => Some(Service::LeaseGrant(pb::LeaseGrantRequest {
-                ttl: TTL_SECONDS,
-                id: 0,
-            })),
+            "grant" => Some(GRANT),
             "lock" => Some(Service::Lock(v3lockpb::LockRequest {
-                name: bytes("name"),
+                name: bytes(&op.input, "name"),
                 lease: op.input.get("lease").and_then(Value::as_int)?,
             })),
-            "unlock" => Some(Service::Unlock(v3lockpb::UnlockRequest { key: bytes("key") })),
+            "unlock" => Some(Service::Unlock(v3lockpb::UnlockRequest {
+                key: bytes(&op.input, "key"),
+            })),
             _ => None,
         }
     }
 
     fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", Served::LeaseGrant(grant)) if grant.error.is_empty() => {
-                Ok(Value::map([("lease", grant.id.into()), ("ttl", grant.ttl.into())]))
-            }
-            ("grant", Served::LeaseGrant(grant)) => Err(BadReply(grant.error.clone())),
-            ("lock", Served::Lock(locked)) => {
-                let key = String::from_utf8_lossy(&locked.key).into_owned();
-                Ok(Value::map([("key", key.into())]))
-            }
+            ("grant", Served::LeaseGrant(response)) => granted(response),
+            ("lock", Served::Lock(locked)) => Ok(Value::map([("key", text(&locked.key))])),
             ("unlock", Served::Unlock(_)) => Ok(Value::Null),
-            _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
@@ -279,16 +237,7 @@ impl Generator for Locks {
 }
 
 fn look(function: &'static str, key: &str) -> Op {
-    Op {
-        function,
-        input: Value::map([("key", key.into())]),
-        key: key.to_owned(),
-        access: Access::Read,
-        call: Call::Range(pb::RangeRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            ..pb::RangeRequest::default()
-        }),
-    }
+    Op::on_key(function, key, Call::Range(etcd::get(key.to_owned())))
 }
 
 #[cfg(test)]

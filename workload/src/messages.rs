@@ -29,7 +29,7 @@ use tribunal_maelstrom::{Body, ErrorCode, Value as Json, from_value, json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::generator::{BadReply, Generator, Lane, Next, Op, Workload};
+use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
 
 /// A function that the clients of a workload provide.
@@ -132,11 +132,9 @@ const ROTATE_AFTER: u64 = 40;
 pub struct Messages {
     workload: Workload,
     settings: MessageSettings,
-    lane: Lane,
     /// Number of operations made by [`Generator::next`].
     made: u64,
-    /// Number of values used.
-    values: i64,
+    values: UniqueValues,
     /// The value of each register as this client last saw it.
     seen: BTreeMap<String, i64>,
     /// True if the last dequeue found the queue empty.
@@ -148,24 +146,15 @@ pub struct Messages {
 impl Messages {
     /// Creates the generator of one lane.
     pub fn new(workload: Workload, settings: MessageSettings, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             workload,
             settings,
-            lane,
             made: 0,
-            values: 0,
+            values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
             is_empty: false,
             is_drained: false,
         }
-    }
-
-    /// Returns a value that no other call and no other lane uses.
-    fn fresh_value(&mut self) -> i64 {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
-        value
     }
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
@@ -174,7 +163,7 @@ impl Messages {
             Workload::Append => self.made / ROTATE_AFTER,
             _ => 0,
         };
-        format!("k{}", generation * keys + rng.random_range(0..keys))
+        key_name(generation * keys + rng.random_range(0..keys))
     }
 
     fn wire_key(&self, key: &str) -> String {
@@ -199,7 +188,7 @@ impl Messages {
 
     /// Makes a compare-and-set that expects this value.
     pub fn swap(&mut self, key: &str, expect: i64) -> Op {
-        let value = self.fresh_value();
+        let value = self.values.fresh();
         let input = Value::map([("key", key.into()), ("expect", expect.into()), ("value", value.into())]);
         let body = Body::of_type("cas").with("key", self.wire_key(key));
         self.op("cas", key, input, body.with("from", expect).with("to", value))
@@ -230,7 +219,7 @@ impl Messages {
         let steps: Vec<_> = (0..rng.random_range(1..=STEPS_MAX))
             .map(|_| {
                 let key = self.any_key(rng);
-                let value = rng.random_bool(0.5).then(|| self.fresh_value());
+                let value = rng.random_bool(0.5).then(|| self.values.fresh());
                 (key, value)
             })
             .collect();
@@ -308,10 +297,10 @@ impl Generator for Messages {
         };
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
         let total: u32 = there.iter().map(|function| function.weight).sum();
-        let mut card = rng.random_range(0..total.max(1));
+        let mut draw = rng.random_range(0..total.max(1));
         let drawn = there.iter().find(|function| {
-            let is_drawn = card < function.weight;
-            card = card.saturating_sub(function.weight);
+            let is_drawn = draw < function.weight;
+            draw = draw.saturating_sub(function.weight);
             is_drawn
         });
         let key = self.any_key(rng);
@@ -352,7 +341,7 @@ impl Generator for Messages {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let value = self.fresh_value();
+        let value = self.values.fresh();
         let input = Value::map([("value", value.into())]);
         match self.workload {
             Workload::Register => {
@@ -373,12 +362,14 @@ impl Generator for Messages {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let (Response::Message(body), Call::Message(asked)) = (response, &op.call) else {
+        let (Response::Message(body), Call::Message(request)) = (response, &op.call) else {
             return Err(BadReply("a message is answered by a message".to_owned()));
         };
-        let (asked, kind) = (asked.kind().unwrap_or_default(), body.kind().unwrap_or_default());
-        if kind.strip_suffix("_ok") != Some(asked) {
-            return Err(BadReply(format!("{asked} was answered by {kind:?}, not by {asked}_ok")));
+        let (request, kind) = (request.kind().unwrap_or_default(), body.kind().unwrap_or_default());
+        if kind.strip_suffix("_ok") != Some(request) {
+            return Err(BadReply(format!(
+                "{request} was answered by {kind:?}, not by {request}_ok"
+            )));
         }
         self.output(op, body)
     }
@@ -435,9 +426,7 @@ impl Generator for Messages {
 
     fn keys(&self) -> Vec<String> {
         match self.workload {
-            Workload::Register | Workload::Append => {
-                (0..self.settings.keys.get()).map(|key| format!("k{key}")).collect()
-            }
+            Workload::Register | Workload::Append => (0..self.settings.keys.get()).map(key_name).collect(),
             workload => vec![workload.name().to_owned()],
         }
     }

@@ -30,11 +30,13 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_proto::etcdserverpb as pb;
+use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::mvccpb;
 
-use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::generator::{BadReply, Generator, Lane, Op};
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 
 /// The share of each function, as weights.
@@ -102,11 +104,9 @@ const SWAPS_ON_LAST_KEY_PERCENT: u32 = 75;
 #[derive(Clone, Debug)]
 pub struct Register {
     settings: RegisterSettings,
-    lane: Lane,
     /// Number of operations made by [`Generator::next`].
     made: u64,
-    /// Number of values used.
-    values: i64,
+    values: UniqueValues,
     /// The state of each key as this client last saw it.
     seen: BTreeMap<String, Option<i64>>,
     /// The key of this client's last answer that showed a value.
@@ -116,22 +116,13 @@ pub struct Register {
 impl Register {
     /// Creates the generator of one lane.
     pub fn new(settings: RegisterSettings, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             settings,
-            lane,
             made: 0,
-            values: 0,
+            values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
             last_key: None,
         }
-    }
-
-    /// Returns a value that no other call and no other lane uses: 1 + index, and then every `count`-th number.
-    fn fresh_value(&mut self) -> i64 {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
-        value
     }
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
@@ -148,63 +139,30 @@ impl Register {
         let on_last = rng.random_range(0..100) < SWAPS_ON_LAST_KEY_PERCENT;
         let key = self.last_key.clone().filter(|_| on_last).unwrap_or(any);
         let expect = self.seen.get(&key).copied().flatten();
-        let value = self.fresh_value();
+        let value = self.values.fresh();
         let wire = self.wire_key(&key);
-        let compare = match expect {
-            Some(expect) => pb::Compare {
-                result: pb::compare::CompareResult::Equal as i32,
-                target: pb::compare::CompareTarget::Value as i32,
-                key: wire.clone(),
-                target_union: Some(pb::compare::TargetUnion::Value(self.encode(expect))),
-                ..pb::Compare::default()
-            },
+        let expected = match expect {
+            Some(expect) => TargetUnion::Value(self.encode(expect)),
             // A key that does not exist has the create revision 0.
-            None => pb::Compare {
-                result: pb::compare::CompareResult::Equal as i32,
-                target: pb::compare::CompareTarget::Create as i32,
-                key: wire.clone(),
-                target_union: Some(pb::compare::TargetUnion::CreateRevision(0)),
-                ..pb::Compare::default()
-            },
+            None => TargetUnion::CreateRevision(0),
         };
-        let put = pb::request_op::Request::RequestPut(self.put(wire.clone(), value));
-        let get = pb::request_op::Request::RequestRange(range(wire));
-        Op {
-            function: "cas",
-            input: Value::map([
-                ("key", key.as_str().into()),
-                ("expect", expect.into()),
-                ("value", value.into()),
-            ]),
-            key,
-            access: Access::Write,
-            call: Call::Txn(pb::TxnRequest {
-                compare: vec![compare],
-                success: vec![pb::RequestOp { request: Some(put) }],
-                failure: vec![pb::RequestOp { request: Some(get) }],
-            }),
-        }
+        let compare = etcd::compare(wire.clone(), CompareResult::Equal, expected);
+        let put = Request::RequestPut(etcd::put(wire.clone(), self.encode(value)));
+        let get = Request::RequestRange(etcd::get(wire));
+        let input = Value::map([
+            ("key", key.as_str().into()),
+            ("expect", expect.into()),
+            ("value", value.into()),
+        ]);
+        Op::new("cas", key, input, etcd::txn([compare], [put], [get]))
     }
 
     fn delete(&self, key: &str) -> Op {
-        Op {
-            function: "delete",
-            input: Value::map([("key", key.into())]),
-            key: key.to_owned(),
-            access: Access::Write,
-            call: Call::DeleteRange(pb::DeleteRangeRequest {
-                key: self.wire_key(key),
-                ..pb::DeleteRangeRequest::default()
-            }),
-        }
-    }
-
-    fn put(&self, key: Bytes, value: i64) -> pb::PutRequest {
-        pb::PutRequest {
-            key,
-            value: self.encode(value),
-            ..pb::PutRequest::default()
-        }
+        let request = pb::DeleteRangeRequest {
+            key: self.wire_key(key),
+            ..pb::DeleteRangeRequest::default()
+        };
+        Op::on_key("delete", key, Call::DeleteRange(request))
     }
 
     /// Encodes a value as decimal text, readable with etcdctl, with trailing padding.
@@ -245,16 +203,8 @@ impl Register {
 
     /// Returns the value of `op`'s key in `kvs`, the result of reading it.
     fn value_of(&self, op: &Op, kvs: &[mvccpb::KeyValue]) -> Result<Value, BadReply> {
-        match kvs {
-            [] => Ok(Value::Null),
-            [kv] if kv.key == self.wire_key(&op.key) => Ok(self.decode(&kv.value)),
-            [kv] => Err(BadReply(format!(
-                "asked for {:?}, the answer has {:?}",
-                op.key,
-                String::from_utf8_lossy(&kv.key)
-            ))),
-            _ => Err(BadReply(format!("asked for one key, the answer has {}", kvs.len()))),
-        }
+        let kv = etcd::single(&self.settings.prefix, &op.key, kvs)?;
+        Ok(kv.map_or(Value::Null, |kv| self.decode(&kv.value)))
     }
 }
 
@@ -274,13 +224,13 @@ impl Generator for Register {
             deletes,
         } = self.settings.mix;
         let total = u64::from(reads) + u64::from(writes) + u64::from(swaps) + u64::from(deletes);
-        let card = rng.random_range(0..total.max(1));
-        let op = if total == 0 || card < u64::from(reads) {
+        let draw = rng.random_range(0..total.max(1));
+        let op = if total == 0 || draw < u64::from(reads) {
             self.read(&self.any_key(rng))
-        } else if card < u64::from(reads) + u64::from(writes) {
+        } else if draw < u64::from(reads) + u64::from(writes) {
             let key = self.any_key(rng);
             self.write(&key)
-        } else if card >= total - u64::from(deletes) {
+        } else if draw >= total - u64::from(deletes) {
             self.delete(&self.any_key(rng))
         } else {
             self.swap(rng)
@@ -290,24 +240,14 @@ impl Generator for Register {
     }
 
     fn read(&self, key: &str) -> Op {
-        Op {
-            function: "read",
-            input: Value::map([("key", key.into())]),
-            key: key.to_owned(),
-            access: Access::Read,
-            call: Call::Range(range(self.wire_key(key))),
-        }
+        Op::on_key("read", key, Call::Range(etcd::get(self.wire_key(key))))
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let value = self.fresh_value();
-        Op {
-            function: "write",
-            input: Value::map([("key", key.into()), ("value", value.into())]),
-            key: key.to_owned(),
-            access: Access::Write,
-            call: Call::Put(self.put(self.wire_key(key), value)),
-        }
+        let value = self.values.fresh();
+        let input = Value::map([("key", key.into()), ("value", value.into())]);
+        let put = etcd::put(self.wire_key(key), self.encode(value));
+        Op::new("write", key, input, Call::Put(put))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -370,17 +310,6 @@ impl Generator for Register {
     }
 }
 
-fn key_name(number: u64) -> String {
-    format!("k{number}")
-}
-
-fn range(key: Bytes) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key,
-        ..pb::RangeRequest::default()
-    }
-}
-
 /// Number of lengths that values are padded to.
 const LENGTHS: u64 = 8;
 
@@ -392,6 +321,7 @@ mod tests {
     use tribunal_env::{Purpose, Stream, seeded};
 
     use super::*;
+    use crate::classify::Access;
     use crate::recorder::Reply;
 
     fn rng(seed: u64) -> ChaCha8Rng {
@@ -483,23 +413,14 @@ mod tests {
         let Call::Txn(request) = &op.call else { panic!("{op:?}") };
         let compare = &request.compare[0];
         assert_eq!(compare.target(), pb::compare::CompareTarget::Value);
-        assert_eq!(compare.target_union, Some(pb::compare::TargetUnion::Value("41".into())));
-        assert!(matches!(
-            request.success[0].request,
-            Some(pb::request_op::Request::RequestPut(_))
-        ));
-        assert!(matches!(
-            request.failure[0].request,
-            Some(pb::request_op::Request::RequestRange(_))
-        ));
+        assert_eq!(compare.target_union, Some(TargetUnion::Value("41".into())));
+        assert!(matches!(request.success[0].request, Some(Request::RequestPut(_))));
+        assert!(matches!(request.failure[0].request, Some(Request::RequestRange(_))));
 
         let (_, op) = swap_after(Value::Null);
         assert_eq!(op.input.get("expect"), Some(&Value::Null));
         let Call::Txn(request) = &op.call else { panic!("{op:?}") };
-        assert_eq!(
-            request.compare[0].target_union,
-            Some(pb::compare::TargetUnion::CreateRevision(0))
-        );
+        assert_eq!(request.compare[0].target_union, Some(TargetUnion::CreateRevision(0)));
     }
 
     #[test]
@@ -550,12 +471,12 @@ mod tests {
         };
         assert_eq!(
             bad(&read, Response::Range(range_response(vec![kv("/register/k1", "7")]))),
-            "asked for \"k0\", the answer has \"/register/k1\""
+            "requested \"k0\", the answer has \"/register/k1\""
         );
         let two = vec![kv("/register/k0", "7"), kv("/register/k0", "8")];
         assert_eq!(
             bad(&read, Response::Range(range_response(two))),
-            "asked for one key, the answer has 2"
+            "requested one key, the answer has 2"
         );
         assert_eq!(
             bad(&read, Response::Put(pb::PutResponse::default())),

@@ -25,7 +25,8 @@ use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
-use crate::generator::{BadReply, Generator, Lane, Op};
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use recorded::function;
 
@@ -48,9 +49,7 @@ pub(crate) const END: &str = "l";
 #[derive(Clone, Debug)]
 pub struct Requests {
     keys: NonZeroU32,
-    lane: Lane,
-    /// Number of values used.
-    values: i64,
+    values: UniqueValues,
     /// The newest revision that this client knows of.
     newest: i64,
     /// The last revision that it compacted.
@@ -62,22 +61,13 @@ pub struct Requests {
 impl Requests {
     /// Creates the generator of one lane, for this number of keys.
     pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             keys,
-            lane,
-            values: 0,
+            values: UniqueValues::new(lane),
             newest: 1,
             compacted: 0,
             written: BTreeMap::new(),
         }
-    }
-
-    /// Returns a value that no other call and no other lane uses.
-    fn fresh_value(&mut self) -> String {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
-        value.to_string()
     }
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
@@ -100,7 +90,7 @@ impl Requests {
     fn any_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
         match rng.random_range(0..10) {
             0..5 => 0,
-            5 | 6 => (self.newest - rng.random_range(0..BACK_MAX)).max(1),
+            5 | 6 => self.back(rng),
             7 => self.newest,
             8 => (self.compacted - rng.random_range(0..AHEAD_MAX)).max(1),
             _ => self.newest + rng.random_range(1..=AHEAD_MAX),
@@ -152,7 +142,7 @@ impl Requests {
             _ => {}
         }
         if !request.ignore_value {
-            let value = self.fresh_value();
+            let value = self.values.fresh().to_string();
             self.written.insert(key.clone(), value.clone());
             request.value = value.into();
         }
@@ -233,19 +223,11 @@ impl Generator for Requests {
     }
 
     fn read(&self, key: &str) -> Op {
-        let request = pb::RangeRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            ..pb::RangeRequest::default()
-        };
-        op(key.to_owned(), Call::Range(request))
+        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let request = pb::PutRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            value: self.fresh_value().into(),
-            ..pb::PutRequest::default()
-        };
+        let request = etcd::put(key.to_owned(), self.values.fresh().to_string());
         op(key.to_owned(), Call::Put(request))
     }
 
@@ -260,7 +242,7 @@ impl Generator for Requests {
     fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
         match (op.function, answer) {
             (function::COMPACT, Served::Compact(_)) | (function::DEFRAGMENT, Served::Defragment(_)) => Ok(Value::Null),
-            _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+            _ => Err(BadReply::wrong_kind()),
         }
     }
 
@@ -284,37 +266,17 @@ impl Generator for Requests {
     }
 }
 
-pub(crate) fn key_name(number: u32) -> String {
-    format!("k{number}")
-}
-
 /// Makes an operation of one request.
 pub(crate) fn op(key: String, call: Call) -> Op {
     let (function, input) = recorded::input(&call);
-    Op {
-        function,
-        input,
-        key,
-        access: access(&call),
-        call,
-    }
+    Op::new(function, key, input, call)
 }
 
-/// Returns whether a request may change the store.
-fn access(call: &Call) -> Access {
-    match call {
-        Call::Range(_) => Access::Read,
-        Call::Txn(request) if is_read_only(request) => Access::Read,
-        _ => Access::Write,
-    }
-}
-
-fn is_read_only(txn: &pb::TxnRequest) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.all(|operation| match &operation.request {
-        Some(Request::RequestTxn(nested)) => is_read_only(nested),
-        Some(Request::RequestRange(_)) | None => true,
-        Some(_) => false,
+/// Makes a read of all keys of the workload.
+pub(crate) fn list() -> Call {
+    Call::Range(pb::RangeRequest {
+        range_end: END.into(),
+        ..etcd::get(key_name(0))
     })
 }
 

@@ -104,7 +104,7 @@ pub fn output(call: &Call, response: &Response) -> Result<Value, BadReply> {
         (Call::Put(_), Response::Put(response)) => Ok(put_answer(response)),
         (Call::DeleteRange(_), Response::DeleteRange(response)) => Ok(delete_answer(response)),
         (Call::Txn(request), Response::Txn(response)) => txn_answer(request, response),
-        _ => Err(BadReply("the answer is of another kind than what was asked".to_owned())),
+        _ => Err(BadReply::wrong_kind()),
     }
 }
 
@@ -288,7 +288,7 @@ fn txn_answer(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Va
         }
         (Some(Request::RequestTxn(request)), Some(Part::ResponseTxn(response))) => txn_answer(request, response),
         _ => Err(BadReply(
-            "a part of the answer is of another kind than what was asked".to_owned(),
+            "a part of the answer is of another kind than its request".to_owned(),
         )),
     };
     let answers: Vec<Value> = branch

@@ -25,10 +25,11 @@ use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
 use crate::client::{Call, Response, Served, Service};
-use crate::generator::{BadReply, Generator, Lane, Op};
+use crate::etcd;
+use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
-use crate::requests::recorded::{self as requests, function};
-use crate::requests::{END, key_name, op};
+use crate::requests::recorded::{self as requests, function, number};
+use crate::requests::{END, list, op};
 use recorded::{Plan, WATCH};
 pub use stream::{WatchStream, Watched, Watching, listen};
 
@@ -52,9 +53,7 @@ const PROGRESS_MAX: i64 = 8;
 #[derive(Clone, Debug)]
 pub struct Watches {
     keys: NonZeroU32,
-    lane: Lane,
-    /// Number of values used.
-    values: i64,
+    values: UniqueValues,
     /// The newest revision that this client knows of.
     newest: i64,
     /// The newest revision that it knows to be compacted.
@@ -68,11 +67,9 @@ pub struct Watches {
 impl Watches {
     /// Creates the generator of one lane, for this number of keys.
     pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
-        assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self {
             keys,
-            lane,
-            values: 0,
+            values: UniqueValues::new(lane),
             newest: 1,
             compacted: 0,
             deleted: 0,
@@ -80,27 +77,16 @@ impl Watches {
         }
     }
 
-    /// Returns a value that no other call and no other lane uses.
-    fn fresh_value(&mut self) -> Bytes {
-        let value = 1 + i64::from(self.lane.index) + self.values * i64::from(self.lane.count);
-        self.values += 1;
-        value.to_string().into()
-    }
-
     fn any_key(&self, rng: &mut ChaCha8Rng) -> Bytes {
         key_name(rng.random_range(0..self.keys.get())).into()
     }
 
     fn put(&mut self, key: Bytes) -> pb::PutRequest {
-        pb::PutRequest {
-            key,
-            value: self.fresh_value(),
-            ..pb::PutRequest::default()
-        }
+        etcd::put(key, self.values.fresh().to_string())
     }
 
     /// Makes a transaction that changes several different keys.
-    fn txn(&mut self, rng: &mut ChaCha8Rng) -> pb::TxnRequest {
+    fn txn(&mut self, rng: &mut ChaCha8Rng) -> Call {
         let first = rng.random_range(0..self.keys.get());
         let count = rng.random_range(1..=4).min(self.keys.get());
         let mut success = Vec::new();
@@ -111,12 +97,9 @@ impl Watches {
             } else {
                 Request::RequestDeleteRange(delete(key, Bytes::new()))
             };
-            success.push(pb::RequestOp { request: Some(request) });
+            success.push(request);
         }
-        pb::TxnRequest {
-            success,
-            ..pb::TxnRequest::default()
-        }
+        etcd::txn([], success, [])
     }
 
     /// Chooses a revision to compact: often one that deleted a key.
@@ -190,7 +173,6 @@ impl Watches {
         let Some(mut first) = plan.watches.into_iter().next() else {
             return;
         };
-        let number = |response: &Value, name| response.get(name).and_then(Value::as_int).unwrap_or(0);
         for response in responses {
             let (revision, compacted) = (number(response, "revision"), number(response, "compacted"));
             self.newest = self.newest.max(revision);
@@ -245,7 +227,7 @@ pub(crate) fn served(op: &Op, answer: &Served) -> Result<Value, BadReply> {
     match (op.function, answer) {
         (WATCH, Served::Watch(watched)) => Ok(recorded::output(watched)),
         (function::COMPACT, Served::Compact(_)) => Ok(Value::Null),
-        _ => Err(BadReply("the answer is of another kind than the request".to_owned())),
+        _ => Err(BadReply::wrong_kind()),
     }
 }
 
@@ -270,22 +252,14 @@ impl Generator for Watches {
             25..50 => Call::Put(self.put(key)),
             50..66 => Call::DeleteRange(delete(key, Bytes::new())),
             66..70 => Call::DeleteRange(delete(key, self.any_key(rng))),
-            70..90 => Call::Txn(self.txn(rng)),
-            _ => Call::Range(pb::RangeRequest {
-                key: key_name(0).into(),
-                range_end: END.into(),
-                ..pb::RangeRequest::default()
-            }),
+            70..90 => self.txn(rng),
+            _ => list(),
         };
         op(String::new(), call)
     }
 
     fn read(&self, key: &str) -> Op {
-        let request = pb::RangeRequest {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            ..pb::RangeRequest::default()
-        };
-        op(key.to_owned(), Call::Range(request))
+        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
@@ -325,10 +299,7 @@ impl Generator for Watches {
                     self.heard(plan, responses(&reply.output));
                 }
             }
-            function::COMPACT => {
-                let revision = op.input.get("revision").and_then(Value::as_int).unwrap_or(0);
-                self.compacted = self.compacted.max(revision);
-            }
+            function::COMPACT => self.compacted = self.compacted.max(number(&op.input, "revision")),
             _ => {}
         }
     }
