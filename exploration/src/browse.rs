@@ -18,9 +18,9 @@ fn shown(settings: &Settings) -> Protocol {
 }
 
 /// Returns the address of the page at the end of a trace.
-pub fn page(settings: &Settings, port: u16, way: &[Taken]) -> String {
+pub fn page(settings: &Settings, port: u16, trace: &[Taken]) -> String {
     let protocol = shown(settings);
-    let steps: Vec<_> = way.iter().map(|taken| taken.step).collect();
+    let steps: Vec<_> = trace.iter().map(|taken| taken.step).collect();
     let path = Path::from_actions(&protocol, settings.founded(), steps.iter());
     let fragment = path.map_or_else(String::new, |path| format!("/{}", path.encode(&protocol)));
     format!("http://{}:{port}/#/steps{fragment}", Ipv4Addr::LOCALHOST)

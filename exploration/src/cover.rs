@@ -40,14 +40,14 @@ pub fn cover(settings: &Settings) -> Result<Cover, OutOfRange> {
     settings.check()?;
     let protocol = Protocol::new(settings.clone());
     let mut graph = Graph::of(&protocol);
-    let mut ways = Vec::new();
+    let mut traces = Vec::new();
     for index in 0..graph.edges.len() {
-        while let Some(way) = graph.way_through(index) {
-            ways.push(tell(&protocol, way));
+        while let Some(trace) = graph.trace_through(index) {
+            traces.push(tell(&protocol, trace));
         }
     }
     Ok(Cover {
-        ways,
+        ways: traces,
         states: graph.edges.len(),
         transitions: graph.edges.iter().map(Vec::len).sum(),
     })
@@ -90,16 +90,16 @@ impl Graph {
         graph
     }
 
-    fn take(&mut self, index: usize, edge: usize, way: &mut Vec<Step>) -> usize {
+    fn take(&mut self, index: usize, edge: usize, trace: &mut Vec<Step>) -> usize {
         let edge = &mut self.edges[index][edge];
         edge.is_taken = true;
-        way.push(edge.step);
+        trace.push(edge.step);
         edge.to
     }
 
     /// Returns the shortest trace to a state, and on through transitions that were not taken yet; `None` if none leaves
     /// it.
-    fn way_through(&mut self, index: usize) -> Option<Vec<Step>> {
+    fn trace_through(&mut self, index: usize) -> Option<Vec<Step>> {
         let new = |edges: &[Edge]| edges.iter().position(|edge| !edge.is_taken);
         let mut next = new(&self.edges[index])?;
         let mut before = Vec::new();
@@ -108,16 +108,16 @@ impl Graph {
             before.push(met);
             at = met.0;
         }
-        let mut way = Vec::new();
+        let mut trace = Vec::new();
         for (from, edge) in before.into_iter().rev() {
-            self.take(from, edge, &mut way);
+            self.take(from, edge, &mut trace);
         }
         at = index;
         loop {
-            at = self.take(at, next, &mut way);
+            at = self.take(at, next, &mut trace);
             match new(&self.edges[at]) {
-                Some(edge) if way.len() < LENGTH_MAX => next = edge,
-                _ => return Some(way),
+                Some(edge) if trace.len() < LENGTH_MAX => next = edge,
+                _ => return Some(trace),
             }
         }
     }

@@ -13,7 +13,7 @@ named_enum! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Defect: &'static str {
         /// A restarted node remembers its term, but not its vote.
-        VoteNotPersisted = "vote-not-persisted" => "a node that restarts has forgotten for whom it voted",
+        VoteNotPersisted = "vote-not-persisted" => "a node that restarts has forgotten its vote",
         /// A leader commits an entry of an earlier term once a majority has it (Raft paper, figure 8).
         OlderTermByCount = "older-term-by-count" => "an entry of an earlier term is committed by counting who has it",
         /// A leader answers reads without checking that it still leads.

@@ -127,8 +127,8 @@ mod tests {
             voter: 1,
             heard: true,
         };
-        let way = follow(&settings, [Step::Stand { node: 0 }, vote]);
-        let svg = draw(&settings, &way.last().expect("two steps").state);
+        let trace = follow(&settings, [Step::Stand { node: 0 }, vote]);
+        let svg = draw(&settings, &trace.last().expect("two steps").state);
         assert!(
             svg.contains("n1  leads term 1") && svg.contains("n2  voted for n1 in term 1"),
             "{svg}"

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use stateright::{Model, Path, Property};
 
 use crate::drawing::draw;
-use crate::happening::{HAPPENINGS, Happening};
 use crate::invariant::Invariant;
+use crate::reachable::{REACHABLE_EVENTS, ReachableEvent};
 use crate::settings::Settings;
 use crate::state::State;
 use crate::step::Step;
@@ -83,11 +83,11 @@ impl Model for Protocol {
     fn properties(&self) -> Vec<Property<Self>> {
         let invariants = Invariant::ALL.into_iter().zip(HOLDS);
         let invariants = invariants.map(|(invariant, holds)| Property::always(invariant.id(), holds));
-        let happenings = HAPPENINGS
+        let events = REACHABLE_EVENTS
             .iter()
-            .filter(|happening| (happening.is_possible)(&self.settings));
+            .filter(|event| (event.is_possible)(&self.settings));
         invariants
-            .chain(happenings.map(|Happening { name, happens, .. }| Property::sometimes(name, *happens)))
+            .chain(events.map(|ReachableEvent { name, happens, .. }| Property::sometimes(name, *happens)))
             .collect()
     }
 }

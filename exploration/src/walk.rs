@@ -36,12 +36,12 @@ pub fn walk(
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(walked.ways);
         walked.ways += 1;
-        let way = go(settings, &mut rng, length);
-        walked.steps += way.len() as u64;
-        if let Some(invariant) = violated(settings, &way) {
+        let trace = go(settings, &mut rng, length);
+        walked.steps += trace.len() as u64;
+        if let Some(invariant) = violated(settings, &trace) {
             walked.violation = Some(Counterexample {
                 invariant,
-                steps: follow(settings, shorten(settings, way, invariant)),
+                steps: follow(settings, shorten(settings, trace, invariant)),
             });
             break;
         }
@@ -51,48 +51,48 @@ pub fn walk(
 
 /// Returns one trace, which ends with a violation or when no step is possible.
 fn go(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<Step> {
-    let mut way = Vec::new();
+    let mut trace = Vec::new();
     let mut state = settings.founded();
     let mut steps = Vec::new();
-    while (way.len() as u64) < length && state.violated == 0 {
+    while (trace.len() as u64) < length && state.violated == 0 {
         steps.clear();
         settings.steps(&state, &mut steps);
         let next = loop {
             if steps.is_empty() {
-                return way;
+                return trace;
             }
             let step = steps.swap_remove(rng.random_range(0..steps.len()));
             if let Some(next) = settings.take(&state, step) {
-                way.push(step);
+                trace.push(step);
                 break next;
             }
         };
         state = next;
     }
-    way
+    trace
 }
 
 /// Returns the first invariant that is violated at the end of a trace.
-fn violated(settings: &Settings, way: &[Step]) -> Option<Invariant> {
-    let (_, end) = possible(settings, way.iter().copied());
+fn violated(settings: &Settings, trace: &[Step]) -> Option<Invariant> {
+    let (_, end) = possible(settings, trace.iter().copied());
     Invariant::ALL
         .into_iter()
         .find(|invariant| end.violated & invariant.bit() != 0)
 }
 
 /// Removes each step without which the violation remains, from the last to the first, until none is left to remove.
-fn shorten(settings: &Settings, mut way: Vec<Step>, invariant: Invariant) -> Vec<Step> {
+fn shorten(settings: &Settings, mut trace: Vec<Step>, invariant: Invariant) -> Vec<Step> {
     loop {
-        let before = way.len();
+        let before = trace.len();
         for index in (0..before).rev() {
-            let others = way.iter().enumerate().filter(|(other, _)| *other != index);
+            let others = trace.iter().enumerate().filter(|(other, _)| *other != index);
             let (shorter, end) = possible(settings, others.map(|(_, step)| *step));
             if end.violated & invariant.bit() != 0 {
-                way = shorter;
+                trace = shorter;
             }
         }
-        if way.len() == before {
-            return way;
+        if trace.len() == before {
+            return trace;
         }
     }
 }

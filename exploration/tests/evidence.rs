@@ -22,17 +22,17 @@ fn name(node: NodeIndex) -> NodeId {
 /// Evidence that the nodes of the model would record. Entry 0, which founded the cluster, has a term of its own.
 struct Recording {
     said: Vec<(NodeIndex, Incarnation, Evidence)>,
-    lives: [u32; 5],
+    incarnations: [u32; 5],
     applied: [u8; 5],
     reads: u64,
 }
 
 impl Recording {
     /// Records the founding of a cluster, and then a trace.
-    fn of(settings: &Settings, way: &[Taken]) -> Self {
+    fn of(settings: &Settings, trace: &[Taken]) -> Self {
         let mut recording = Self {
             said: Vec::new(),
-            lives: [0; 5],
+            incarnations: [0; 5],
             applied: [0; 5],
             reads: 0,
         };
@@ -42,7 +42,7 @@ impl Recording {
             recording.say(node, configured(0, 0, before.voters(node)));
             recording.persist(node, &Log::default(), 0, 0, 0);
         }
-        for taken in way {
+        for taken in trace {
             recording.step(settings, &before, taken);
             before = taken.state;
         }
@@ -50,8 +50,8 @@ impl Recording {
     }
 
     fn say(&mut self, node: NodeIndex, evidence: Evidence) {
-        let life = self.lives[usize::from(node)];
-        self.said.push((node, Incarnation(life), evidence));
+        let incarnation = self.incarnations[usize::from(node)];
+        self.said.push((node, Incarnation(incarnation), evidence));
     }
 
     fn step(&mut self, settings: &Settings, before: &State, taken: &Taken) {
@@ -88,7 +88,7 @@ impl Recording {
     }
 
     fn crash(&mut self, node: NodeIndex, founders: Nodes, is: &Node) {
-        self.lives[usize::from(node)] += 1;
+        self.incarnations[usize::from(node)] += 1;
         self.applied[usize::from(node)] = is.snapshot;
         let vote = (is.vote.term > 0).then(|| ballot(is.vote));
         self.say(node, boot(node, vote, Some(position(&is.log, is.log.last()))));
@@ -234,8 +234,8 @@ impl Recording {
     /// Checks the events as they happen.
     fn validated(&self) -> Validated {
         let mut validator = Validator::default();
-        for (at, (node, life, evidence)) in (0..).zip(&self.said) {
-            validator.hear(name(*node), *life, at, &stamped(at, evidence), true);
+        for (at, (node, incarnation, evidence)) in (0..).zip(&self.said) {
+            validator.hear(name(*node), *incarnation, at, &stamped(at, evidence), true);
         }
         validator.validated().clone()
     }
@@ -243,17 +243,17 @@ impl Recording {
     /// Checks the files that the nodes would leave.
     fn validated_by_files(&self) -> Validated {
         let mut files: BTreeMap<(NodeId, Incarnation), Vec<Stamped>> = BTreeMap::new();
-        for (at, (node, life, evidence)) in (0..).zip(&self.said) {
+        for (at, (node, incarnation, evidence)) in (0..).zip(&self.said) {
             files
-                .entry((name(*node), *life))
+                .entry((name(*node), *incarnation))
                 .or_default()
                 .push(stamped(at, evidence));
         }
-        let lives: Vec<_> = files
+        let incarnations: Vec<_> = files
             .iter()
-            .map(|((node, life), events)| (*node, *life, events.as_slice()))
+            .map(|((node, incarnation), events)| (*node, *incarnation, events.as_slice()))
             .collect();
-        validate(&lives)
+        validate(&incarnations)
     }
 }
 
@@ -338,9 +338,9 @@ fn position(log: &Log, index: u8) -> Position {
     }
 }
 
-fn explained(validated: &Validated, way: &[Taken]) {
+fn explained(validated: &Validated, trace: &[Taken]) {
     if let Some(first) = &validated.first {
-        let steps: Vec<&str> = way.iter().map(|taken| taken.sentence.as_str()).collect();
+        let steps: Vec<&str> = trace.iter().map(|taken| taken.sentence.as_str()).collect();
         panic!("{first:?}\n{}", steps.join("\n"));
     }
 }
@@ -361,13 +361,13 @@ fn what_the_model_does_is_explained_and_takes_every_action() {
             entries,
             ..layer.settings()
         };
-        for way in cover(&settings).expect("within range").ways {
-            let recording = Recording::of(&settings, &way);
+        for trace in cover(&settings).expect("within range").ways {
+            let recording = Recording::of(&settings, &trace);
             let validated = recording.validated();
-            explained(&validated, &way);
+            explained(&validated, &trace);
             assert_eq!(validated.perhaps, 0, "a crash keeps nothing here");
             taken.extend(validated.actions.into_keys());
-            explained(&recording.validated_by_files(), &way);
+            explained(&recording.validated_by_files(), &trace);
         }
     }
     assert_eq!(taken, BTreeSet::from(Action::ALL));
@@ -383,8 +383,8 @@ fn unexplained(defect: Defect) -> Unexplained {
     let explored = explore(&settings, search, |_| true).expect("within range");
     let violations = explored.violations.into_iter();
     let harm = violations.into_iter().find(|found| found.invariant == defect.harm());
-    let way = harm.expect("it is found").steps;
-    let validated = Recording::of(&settings, &way).validated();
+    let trace = harm.expect("it is found").steps;
+    let validated = Recording::of(&settings, &trace).validated();
     validated.first.unwrap_or_else(|| panic!("{defect} is explained"))
 }
 

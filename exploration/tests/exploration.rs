@@ -84,16 +84,16 @@ fn the_search_finds_what_a_slow_twin_finds() {
 }
 
 #[test]
-fn the_ways_for_the_store_take_every_transition() {
+fn the_traces_for_the_store_take_every_transition() {
     let settings = Settings {
         terms: 2,
         entries: 2,
         ..Layer::Basic.settings()
     };
     let mut taken = BTreeSet::new();
-    for way in cover(&settings).expect("within range").ways {
+    for trace in cover(&settings).expect("within range").ways {
         let mut before = usual(&settings, &settings.founded());
-        for step in way {
+        for step in trace {
             let after = usual(&settings, &step.state);
             taken.insert([before, after.clone()]);
             before = after;
@@ -148,7 +148,7 @@ fn bounds_that_the_model_has_no_room_for_are_refused() {
 }
 
 #[test]
-fn random_ways_go_far_without_a_violation_and_are_repeated_by_their_seed() {
+fn random_traces_go_far_without_a_violation_and_are_repeated_by_their_seed() {
     let settings = Settings {
         terms: 7,
         entries: 7,
@@ -176,7 +176,7 @@ fn a_counterexample_can_be_followed() {
 /// The Explorer identifies a state by the indexes of the steps that lead there, among those that are possible each
 /// time.
 #[test]
-fn a_way_has_a_page() {
+fn a_trace_has_a_page() {
     let settings = Layer::Basic.settings();
     assert_eq!(page(&settings, 3000, &[]), "http://127.0.0.1:3000/#/steps/0");
     let mut steps = Vec::new();

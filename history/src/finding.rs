@@ -228,7 +228,7 @@ named_enum! {
         /// A lease did not end although nobody renewed it.
         LeaseNeverEnded = "lease-never-ended" => "lease never ended",
         /// A watch received an event from before its start revision.
-        WatchBeforeStart = "watch-before-start" => "watch told of what came before it",
+        WatchBeforeStart = "watch-before-start" => "event from before the start of its watch",
         /// A watch received an event twice.
         WatchRepeatedEvent = "watch-repeated-event" => "event came twice",
         /// A watch received events out of the order of their revisions.

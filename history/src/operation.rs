@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_without_completion_is_in_doubt() {
+    fn an_operation_without_completion_is_indeterminate() {
         let operations = pair(&[invoke(0, 1), invoke(1, 2), ok(2, 1)]).expect("a good history");
         assert_eq!(
             operations.iter().map(|operation| operation.ending).collect::<Vec<_>>(),

@@ -64,7 +64,7 @@ fn a_history_is_the_same_however_it_was_saved() {
         let plain = read(text.as_bytes().to_vec()).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(plain.len(), 2, "{name}");
         let windows = text.replace('\n', "\r\n");
-        for (way, bytes) in [
+        for (encoding, bytes) in [
             ("a last newline", format!("{text}\n").into_bytes()),
             ("empty lines at the end", format!("{text}\n\n\n").into_bytes()),
             ("line ends of Windows", windows.clone().into_bytes()),
@@ -77,7 +77,7 @@ fn a_history_is_the_same_however_it_was_saved() {
             ("gzip", gzip(text.as_bytes())),
             ("gzip of UTF-16", gzip(&utf16(text, b"\xff\xfe", u16::to_le_bytes))),
         ] {
-            assert_eq!(read(bytes).as_ref(), Ok(&plain), "{name} with {way}");
+            assert_eq!(read(bytes).as_ref(), Ok(&plain), "{name} with {encoding}");
         }
     }
 }
@@ -98,11 +98,11 @@ fn a_file_that_was_cut_off_is_never_taken_for_a_whole_one() {
     for (name, text) in SAMPLES {
         let cut = &text.as_bytes()[..text.len() - 6];
         let packed = gzip(text.as_bytes());
-        let told = |bytes: Vec<u8>| match Stream::new(Path::new("x"), Cursor::new(bytes)) {
+        let is_reported = |bytes: Vec<u8>| match Stream::new(Path::new("x"), Cursor::new(bytes)) {
             Ok(mut stream) => stream.read_all().is_err() || stream.truncated(),
             Err(_) => true,
         };
-        assert!(told(cut.to_vec()), "{name}");
-        assert!(told(packed[..packed.len() - 12].to_vec()), "{name} with gzip");
+        assert!(is_reported(cut.to_vec()), "{name}");
+        assert!(is_reported(packed[..packed.len() - 12].to_vec()), "{name} with gzip");
     }
 }

@@ -293,7 +293,7 @@ fn a_sync_speaks_only_for_what_was_written_before_it() {
         assert_eq!(
             world.now() - before,
             Duration::from_secs(1),
-            "it is as slow as it was told"
+            "it is as slow as configured"
         );
     });
     assert_eq!(bench.lose_power().read("log").expect("there"), b"12");
@@ -316,7 +316,7 @@ fn a_full_disk_says_so_and_takes_rewrites() {
 }
 
 #[test]
-fn reads_and_writes_fail_when_they_are_told_to() {
+fn reads_and_writes_fail_when_configured_to() {
     let mut bench = Bench::new(1, Unsynced::LOST);
     bench.act(|disk| async move { create(&disk, "log", b"x").await.expect("written") });
     bench.set(|disk| (disk.read_errors, disk.write_errors) = (1.0, 1.0));
@@ -405,7 +405,7 @@ fn a_removed_file_is_read_by_who_has_it_open_and_then_forgotten() {
 }
 
 #[test]
-fn an_image_boots_another_life() {
+fn an_image_boots_another_incarnation() {
     let mut bench = Bench::new(1, Unsynced::LOST);
     bench.act(|disk| async move {
         disk.create_dir("wal").await.expect("a folder");

@@ -357,11 +357,11 @@ fn a_node_crashes_at_the_point_that_was_named() {
     assert!(world.crash_at(N1, "between write and sync", 0, Crash::MACHINE));
     assert!(world.crash(N1, Crash::MACHINE) && world.restart(N1));
     simulation.run_for(SECOND).expect("runs");
-    assert!(!world.is_up(N1), "it waits for the next life");
+    assert!(!world.is_up(N1), "it waits for the next incarnation");
 }
 
 #[test]
-fn points_act_as_often_as_they_are_told() {
+fn points_act_as_often_as_configured() {
     let simulation = simulation(1);
     let world = simulation.world();
     let env = world.client(1);
@@ -406,7 +406,7 @@ fn clocks_drift_leap_and_wake_their_sleepers() {
 }
 
 #[test]
-fn streams_differ_by_place_and_life() {
+fn streams_differ_by_place_and_incarnation() {
     use rand::Rng as _;
     let mut simulation = simulation(1);
     let world = simulation.world();

@@ -230,7 +230,7 @@ fn a_healthy_link_keeps_order_and_count() {
 }
 
 #[test]
-fn links_lose_double_and_reorder_calls_as_they_are_told() {
+fn links_lose_double_and_reorder_calls_as_configured() {
     let mut lossy = Pair::new(1);
     lossy.set(P1, P2, |link| link.loss = 0.3);
     let env = lossy.env();

@@ -180,41 +180,41 @@ named_enum! {
         /// A watch that begins at a future revision receives all events from now on. etcd up to 3.5.21 has a bug of
         /// this kind (issue 20221). Acts in `service::watch`, where watches are created.
         FutureWatchBeginsNow = "future-watch-begins-now" => (
-            "a watch that begins at a later revision is told of all that comes before it",
+            "a watch that begins at a later revision receives the events before it",
             &[PROCESS, SIMULATION],
         ),
         /// The last event of each watch response is sent again in a separate response. Acts in `service::planted`,
         /// where events are sent.
         LastEventToldTwice = "last-event-told-twice" => (
-            "a watch is told of the last change of each response again",
+            "a watch receives the last change of each response again",
             &[PROCESS, SIMULATION],
         ),
         /// The events of a response are ordered by key instead of by revision. Acts in `service::planted`.
         EventsByKey = "events-by-key" => (
-            "a watch that has several changes to hear of hears of them in the order of their keys",
+            "a watch receives pending changes in the order of their keys",
             &[PROCESS, SIMULATION],
         ),
         /// Each event of a watch is sent in a separate response, even those of one revision. Acts in
         /// `service::planted`.
         RevisionSplit = "revision-split" => (
-            "a watch is told of the changes of one transaction one by one",
+            "a watch receives the changes of one transaction one by one",
             &[PROCESS, SIMULATION],
         ),
         /// A watch from the compacted revision on does not receive deletes at that revision. etcd up to 3.5.15 has this
         /// bug (issue 18089). Acts in `service::planted`.
         CompactedDeleteNotTold = "compacted-delete-not-told" => (
-            "a watch that begins at the compacted revision is not told of what that deleted",
+            "a watch that begins at the compacted revision misses its deletes",
             &[PROCESS, SIMULATION],
         ),
         /// Of several changes to one key in a response, a watch receives only the last one. Acts in `service::planted`.
         EventsCoalesced = "events-coalesced" => (
-            "a watch that has several changes of a key to hear of hears of the last one only",
+            "a watch receives only the last of several pending changes of a key",
             &[PROCESS, SIMULATION],
         ),
         /// A progress request is answered at once, although some watches of the stream have not received all events up
         /// to that revision. etcd up to 3.5.7 has this bug (issue 15220). Acts in `service::watch`.
         ProgressAhead = "progress-ahead" => (
-            "a watch that has yet to catch up is told that it is up to date",
+            "a watch receives a progress notification before it has caught up",
             &[PROCESS, SIMULATION],
         ),
         /// The previous key-value pair of an event is the current one. Acts in `service::planted`.

@@ -171,7 +171,7 @@ pub const READ_AFTER_CONFIRMATION: Point = lingering(
 /// Another member's call is executed, but the answer is not sent.
 pub const PEER_BEFORE_ANSWER: Point = lingering(
     "peer.before-answer",
-    "a member that did what it was asked and never says so",
+    "a member that executed a request and never answers",
 );
 
 /// All points.

@@ -109,7 +109,7 @@ fn every_event_is_etcds() {
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         let (mut events, mut canceled) = (0, 0);
         for round in 0..calls() * 3 / 100 {
-            // What arrives for a watch that has ended counts against its connection.
+            // Responses to a watch that has ended count against its connection.
             if round % 50 == 49 {
                 theirs = Clients::new(etcd.connect().await);
             }
@@ -155,8 +155,8 @@ fn every_event_is_etcds() {
             theirs.mark(&watch.key).await;
             let last = state.with_state(Kv::revision).0 - i64::from(watch.filters == [1]);
             let (found, expected) = (
-                told(our_stream, last, "ours").await,
-                told(their_stream, last, "etcd").await,
+                received(our_stream, last, "ours").await,
+                received(their_stream, last, "etcd").await,
             );
             assert_eq!(found, expected, "left is ours, right etcd's; {watch:?}");
             events += found.events.len();
@@ -237,7 +237,7 @@ where
 }
 
 /// Merges all responses of a watch up to a revision, or until it is cancelled, into one message.
-async fn told(
+async fn received(
     (created, mut responses): (WatchResponse, Streaming<WatchResponse>),
     last: i64,
     store: &str,
@@ -522,9 +522,12 @@ fn drop_leases_within(request: &TxnRequest, response: &mut TxnResponse) {
 }
 
 fn version(program: &str) -> Vec<u32> {
-    let told = Program::new(program).arg("--version").output().expect("it started");
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    let version = told.lines().next().and_then(|line| line.strip_prefix("etcd Version: "));
+    let printed = Program::new(program).arg("--version").output().expect("it started");
+    let printed = String::from_utf8_lossy(&printed.stdout).into_owned();
+    let version = printed
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix("etcd Version: "));
     let numbers = version.unwrap_or_default().split(['.', '-']);
     numbers.map_while(|number| number.parse().ok()).collect()
 }

@@ -36,9 +36,9 @@ async fn open(disk: MemoryDisk, defect: Option<Defect>) -> Result<(Wal<MemoryEnv
 
 /// Makes a request and waits for its answer.
 async fn answered(ask: impl AsyncFnOnce(Done)) {
-    let (told, answer) = tokio::sync::oneshot::channel::<Result<(), WalError>>();
-    ask(Box::new(move |result| told.send(result).expect("the test waits"))).await;
-    answer.await.expect("told").expect("durable, or so it says");
+    let (sender, answer) = tokio::sync::oneshot::channel::<Result<(), WalError>>();
+    ask(Box::new(move |result| sender.send(result).expect("the test waits"))).await;
+    answer.await.expect("answered").expect("durable, or so it says");
 }
 
 fn entry(last: Option<Position>, term: u64, payload: &[u8]) -> Entry {

@@ -95,7 +95,7 @@ fn one_of_two_swaps_fails_unless_conditions_are_decided_early() {
 
 /// The calls of one follower are lost.
 #[test]
-fn an_unanswered_write_is_in_doubt_and_sent_once_unless_a_defect_knows_better() {
+fn an_unanswered_write_is_indeterminate_and_sent_once_unless_a_defect_knows_better() {
     block_on(async {
         for defect in [
             None,

@@ -136,11 +136,11 @@ async fn append_undecodable(disk: &MemoryDisk) {
     let payload = Bytes::from(payload);
     let done = Box::new(move |result| drop(sender.send(result)));
     wal.append(vec![Entry { position, payload }], done).await;
-    written.await.expect("told").expect("is written");
+    written.await.expect("answered").expect("is written");
     wal.committed(index, last.term).await;
     let (sender, written) = tokio::sync::oneshot::channel();
     wal.flush(Box::new(move |result| drop(sender.send(result)))).await;
-    written.await.expect("told").expect("is written");
+    written.await.expect("answered").expect("is written");
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Returns a callback and the receiver of its result.
-fn told() -> (Done, tokio::sync::oneshot::Receiver<Result<(), WalError>>) {
+fn callback() -> (Done, tokio::sync::oneshot::Receiver<Result<(), WalError>>) {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let done: Done = Box::new(move |result| sender.send(result).expect("the test waits"));
     (done, receiver)
@@ -73,14 +73,14 @@ enum Ask {
 
 impl Ask {
     async fn make(&self, wal: &Wal<MemoryEnv>) {
-        let (done, answer) = told();
+        let (done, answer) = callback();
         match self.clone() {
             Self::Append(entries) => wal.append(entries, done).await,
             Self::Vote(ballot) => wal.vote(ballot, done).await,
             Self::Truncate(after) => wal.truncate(after, done).await,
             Self::Purge(upto) => wal.purge(upto, done).await,
         }
-        answer.await.expect("told").expect("durable");
+        answer.await.expect("answered").expect("durable");
     }
 
     fn fold(&self, image: &mut Image) {
@@ -132,7 +132,7 @@ async fn recover(disk: MemoryDisk, segment_bytes: u64) -> Result<Image, WalError
 }
 
 #[test]
-fn recovery_is_the_fold_of_what_was_asked() {
+fn recovery_is_the_fold_of_the_requests() {
     block_on(async {
         // Small segments hold one batch each, so that the state at the start of a segment is used too.
         for segment_bytes in [4096, 256] {
@@ -297,12 +297,12 @@ fn requests_that_wait_together_share_one_sync() {
         let before = env.disk.syncs.load(Ordering::SeqCst);
         let mut answers = Vec::new();
         for entry in all {
-            let (done, answer) = told();
+            let (done, answer) = callback();
             wal.append(vec![entry], done).await;
             answers.push(answer);
         }
         for answer in answers {
-            answer.await.expect("told").expect("durable");
+            answer.await.expect("answered").expect("durable");
         }
         let syncs = env.disk.syncs.load(Ordering::SeqCst) - before;
         // The writer may have taken the first requests before the others arrived; it never syncs for each.
@@ -330,12 +330,12 @@ fn evidence_of_a_truncation_comes_after_that_of_what_it_cuts() {
         let (wal, _) = Wal::open(&env, settings(1 << 20)).await.expect("opens");
         let all = entries(None, 1, &["a", "b", "c"]);
         let kept = all[0].position;
-        let (appended, first) = told();
+        let (appended, first) = callback();
         wal.append(all, appended).await;
-        let (truncated, second) = told();
+        let (truncated, second) = callback();
         wal.truncate(Some(kept), truncated).await;
-        first.await.expect("told").expect("durable");
-        second.await.expect("told").expect("durable");
+        first.await.expect("answered").expect("durable");
+        second.await.expect("answered").expect("durable");
         let last = env.recorded().into_iter().fold(None, |last, evidence| match evidence {
             Evidence::Persist { to, .. } => Some(to),
             Evidence::Truncate { after } => after,
@@ -370,13 +370,13 @@ fn a_failed_sync_stops_the_log_for_good() {
         let env = MemoryEnv::default();
         let (wal, _) = Wal::open(&env, settings(4096)).await.expect("opens");
         env.disk.broken.store(true, Ordering::SeqCst);
-        let (done, answer) = told();
+        let (done, answer) = callback();
         wal.vote(ballot(1), done).await;
-        assert!(answer.await.expect("told").is_err());
+        assert!(answer.await.expect("answered").is_err());
         env.disk.broken.store(false, Ordering::SeqCst);
-        let (done, answer) = told();
+        let (done, answer) = callback();
         wal.vote(ballot(2), done).await;
-        assert!(answer.await.expect("told").is_err(), "it is never tried again");
+        assert!(answer.await.expect("answered").is_err(), "it is never tried again");
         assert!(wal.failed().await.to_string().contains("the device is gone"));
         assert!(
             env.recorded()
@@ -406,9 +406,9 @@ fn callbacks_come_in_order() {
             });
             wal.append(vec![entry], done).await;
         }
-        let (done, answer) = told();
+        let (done, answer) = callback();
         wal.flush(done).await;
-        answer.await.expect("told").expect("durable");
+        answer.await.expect("answered").expect("durable");
         assert_eq!(*order.lock().expect("unpoisoned"), (0..40).collect::<Vec<_>>());
     });
 }

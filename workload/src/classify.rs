@@ -262,7 +262,7 @@ mod tests {
 
     /// The member stopped waiting; the entry may be in a log and be committed by the next leader.
     #[test]
-    fn every_way_of_giving_up_the_wait_is_in_doubt() {
+    fn every_way_of_giving_up_the_wait_is_indeterminate() {
         for message in [
             "etcdserver: request timed out",
             "etcdserver: request timed out, possibly due to previous leader failure",
@@ -286,7 +286,7 @@ mod tests {
 
     /// Our clients do not send the metadata that makes etcd refuse before proposing.
     #[test]
-    fn no_leader_is_in_doubt() {
+    fn no_leader_is_indeterminate() {
         assert_eq!(write(14, "etcdserver: no leader"), ("info", CauseCode::NoLeader));
     }
 
@@ -333,7 +333,7 @@ mod tests {
 
     /// The client's decoder uses the code of a compacted revision for a response that is too long: the write happened.
     #[test]
-    fn an_answer_too_long_to_decode_is_in_doubt_whoever_seems_to_say_it() {
+    fn an_answer_too_long_to_decode_is_indeterminate_whoever_seems_to_say_it() {
         let message = "Error, decoded message length too large: found 70000000 bytes, the limit is: 67108864 bytes";
         assert_eq!(
             ending(Access::Write, &local(11, message)),

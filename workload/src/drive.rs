@@ -188,7 +188,7 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
         .filter_map(|progress| Some((progress.write_after?.max(progress.read_after?), progress.node)))
         .max();
     let (verdict, detail) = match slowest {
-        _ if nodes.is_empty() => (Outcome::Vacuous, "no node was asked".to_owned()),
+        _ if nodes.is_empty() => (Outcome::Vacuous, "no node was probed".to_owned()),
         Some((after, node)) if late.is_empty() => (
             Outcome::Pass,
             format!(

@@ -181,25 +181,25 @@ mod tests {
     #[test]
     fn a_stale_answer_is_one_that_was_seen_replaced() {
         let mut liar = Liar::new((), Some(Lie::StaleRead));
-        let mut told = Vec::new();
+        let mut answers = Vec::new();
         for round in 0..100 {
             let answer = liar.stale("k".to_owned(), value(round / 10));
             let Response::Message(body) = &answer else {
                 panic!("a message")
             };
-            told.push(
+            answers.push(
                 body.get("value")
                     .and_then(tribunal_maelstrom::Value::as_i64)
                     .expect("a value"),
             );
         }
         let lies: Vec<(usize, i64)> = (0..)
-            .zip(told)
-            .filter(|(round, told)| *told != *round as i64 / 10)
+            .zip(answers)
+            .filter(|(round, answer)| *answer != *round as i64 / 10)
             .collect();
         assert!(!lies.is_empty());
         assert!(
-            lies.iter().all(|(round, told)| *told == *round as i64 / 10 - 1),
+            lies.iter().all(|(round, answer)| *answer == *round as i64 / 10 - 1),
             "{lies:?}"
         );
     }

@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_holder_builds_on_what_it_saw_under_the_lock() {
         let (mut generator, mut rng) = (Locks::new(Lane { index: 0, count: 4 }), rng());
-        let mut asked = Vec::new();
+        let mut functions = Vec::new();
         let mut changes = [0, 0];
         for _ in 0..2_000 {
             let op = generator.next(&mut rng);
@@ -289,13 +289,13 @@ mod tests {
                 changes[usize::from(compares)] += 1;
             }
             if op.function != "read" {
-                asked.push(op.function);
+                functions.push(op.function);
             }
             let completion = answer(&op);
             generator.observe(&op, &completion);
         }
         assert!(
-            asked
+            functions
                 .chunks_exact(5)
                 .all(|round| round == ["grant", "lock", "look", "change", "unlock"])
         );

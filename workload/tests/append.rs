@@ -213,7 +213,7 @@ fn one_client_alone_reads_what_it_appended() {
 }
 
 #[test]
-fn a_put_without_an_answer_is_in_doubt_and_a_read_is_not() {
+fn a_put_without_an_answer_is_indeterminate_and_a_read_is_not() {
     for (input, completion) in worked(Habit::Silent) {
         match completion {
             Completion::Ok(_) => assert!(!appends(&input)),

@@ -316,7 +316,7 @@ fn run_work(seed: u64, habits: &[(u64, Habit)], seconds: u64, stop_ms: Option<u6
 }
 
 #[test]
-fn a_healthy_node_is_worked_on_at_the_rate_that_was_asked_for() {
+fn a_healthy_node_is_worked_on_at_the_requested_rate() {
     let (report, operations) = run_work(1, &[], 60, None);
     assert!(
         (500..700).contains(&operations.len()),
@@ -348,7 +348,7 @@ fn the_same_seed_gives_the_same_history_and_another_seed_another() {
 }
 
 #[test]
-fn an_operation_in_doubt_retires_its_process_and_a_failed_read_does_not() {
+fn an_indeterminate_operation_retires_its_process_and_a_failed_read_does_not() {
     let (report, operations) = run_work(2, &[(1_000, Habit::Silent)], 20, None);
     let mut processes = BTreeSet::new();
     let mut previous: Option<&Operation> = None;
@@ -376,7 +376,7 @@ fn an_operation_in_doubt_retires_its_process_and_a_failed_read_does_not() {
 }
 
 #[test]
-fn while_a_node_is_down_nothing_is_asked_and_afterwards_all_goes_on() {
+fn while_a_node_is_down_nothing_is_sent_and_afterwards_all_goes_on() {
     let (report, operations) = run_work(3, &[(2_000, Habit::Down), (6_000, Habit::Healthy)], 10, None);
     let at_ms = |operation: &Operation| operation.invoked_ns / 1_000_000;
     let refused: Vec<&Operation> = operations
@@ -408,7 +408,7 @@ fn a_client_that_forgets_its_deadline_does_not_hang_the_run() {
 }
 
 #[test]
-fn nonsense_is_in_doubt_and_a_refusal_is_definite() {
+fn nonsense_is_indeterminate_and_a_refusal_is_definite() {
     let (report, operations) = run_work(5, &[(0, Habit::Nonsense)], 5, None);
     assert_eq!(report.counts.info, operations.len() as u64);
     let cause = operations[0].cause.as_ref().expect("a reason");
@@ -421,7 +421,7 @@ fn nonsense_is_in_doubt_and_a_refusal_is_definite() {
 }
 
 #[test]
-fn a_connection_that_breaks_is_in_doubt_for_writes() {
+fn a_connection_that_breaks_is_indeterminate_for_writes() {
     let (_, operations) = run_work(6, &[(0, Habit::Breaking)], 10, None);
     for operation in &operations {
         let expected = if operation.function == "read" {

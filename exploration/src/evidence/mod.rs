@@ -90,9 +90,9 @@ impl Validator {
     /// Takes an event at the instant at which it happens. If the node is not `judged`, because its disk lied, its
     /// events are accepted; what others conclude from them is still checked.
     pub fn hear(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
-        let (life, number, known) = self.nodes.entry(node).or_default();
-        if *life != incarnation {
-            (*life, *number) = (incarnation, 0);
+        let (current, number, known) = self.nodes.entry(node).or_default();
+        if *current != incarnation {
+            (*current, *number) = (incarnation, 0);
         }
         if judged {
             let said = Said {
@@ -147,18 +147,18 @@ impl Validated {
 /// which a slow machine may delay. All members at the end of a run are read at that time, and end together.
 const UNWRITTEN: u64 = 1_000_000_000;
 
-/// Checks the events of a run that has ended. `lives` has the events of each incarnation of each node, in order. Events
+/// Checks the events of a run that has ended. `incarnations` has the events of each incarnation of each node, in order. Events
 /// of two nodes are ordered only by their clocks.
-pub fn validate(lives: &[(NodeId, Incarnation, &[Stamped])]) -> Validated {
+pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validated {
     let mut facts = Facts::default();
     let mut known = Node::default();
     let mut ends = Ends::default();
-    for (index, (node, _, events)) in lives.iter().enumerate() {
+    for (index, (node, _, events)) in incarnations.iter().enumerate() {
         for stamped in *events {
             facts.learn(&known, stamped.time_ns, stamped);
             known.hear(stamped);
         }
-        let next = lives.get(index + 1).filter(|(other, _, _)| other == node);
+        let next = incarnations.get(index + 1).filter(|(other, _, _)| other == node);
         let next = next.map(|(_, _, events)| *events);
         let resumed = next.and_then(|events| match events.first()?.evidence {
             Evidence::Boot { member, vote, .. } if member == known.member => Some(vote.map(|vote| vote.term)),
@@ -177,7 +177,7 @@ pub fn validate(lives: &[(NodeId, Incarnation, &[Stamped])]) -> Validated {
     };
     let mut known = Node::default();
     let mut before = None;
-    for (node, incarnation, events) in lives {
+    for (node, incarnation, events) in incarnations {
         if before.replace(*node) != Some(*node) {
             known = Node::default();
         }
@@ -296,10 +296,10 @@ fn say(evidence: &Evidence, facts: &Facts) -> String {
 }
 
 /// Returns the nodes whose members belong to no cluster that the others know: their evidence is from another run.
-pub fn strangers(lives: &[(NodeId, Incarnation, &[Stamped])]) -> BTreeSet<NodeId> {
+pub fn strangers(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTreeSet<NodeId> {
     let mut members = BTreeMap::new();
     let mut named: BTreeMap<NodeId, BTreeSet<_>> = BTreeMap::new();
-    for (node, _, events) in lives {
+    for (node, _, events) in incarnations {
         for stamped in *events {
             match &stamped.evidence {
                 Evidence::Boot { member, .. } => drop(members.insert(*member, *node)),

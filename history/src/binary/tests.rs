@@ -174,7 +174,7 @@ fn many_blocks_are_read_each_by_itself() {
 }
 
 #[test]
-fn a_torn_tail_is_told_and_the_rest_is_read() {
+fn a_torn_tail_is_reported_and_the_rest_is_read() {
     let mut writer = Writer::new(Vec::new(), Compression::None).expect("a vector takes everything");
     let mut whole = Vec::new();
     for event in events() {

@@ -318,13 +318,18 @@ mod tests {
         write(&first, None, &mut out).expect("writes");
         std::fs::write(&path, &out).expect("writes");
         let second = import::read_any(&path).expect("reads").events;
-        let told = |events: &[Event]| -> Vec<(String, Value, Ending, Value)> {
+        let operations = |events: &[Event]| -> Vec<(String, Value, Ending, Value)> {
             pair(events)
                 .expect("pairs")
                 .into_iter()
                 .map(|operation| (operation.function, operation.input, operation.ending, operation.output))
                 .collect()
         };
-        assert_eq!(told(&first), told(&second), "{}", String::from_utf8_lossy(&out));
+        assert_eq!(
+            operations(&first),
+            operations(&second),
+            "{}",
+            String::from_utf8_lossy(&out)
+        );
     }
 }

@@ -16,7 +16,7 @@ pub(super) enum Clock {
     /// A decimal number of seconds. Whole numbers beside it are seconds, too.
     Decimal,
     /// A time with a known unit.
-    Known,
+    WithUnit,
 }
 
 /// A point in time.
@@ -32,7 +32,7 @@ impl Moment {
     pub fn of(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
         let known = |ns| Self {
             ns,
-            clock: Clock::Known,
+            clock: Clock::WithUnit,
         };
         let number = |text: &str| {
             let number: f64 = text.parse().ok().filter(|number: &f64| number.is_finite())?;
@@ -105,10 +105,10 @@ mod tests {
         let decimal = |text: &str| Edn::Other(text.to_owned());
         for (value, unit_ns, expected) in [
             (Edn::Int(5), None, Some((5, Clock::Bare))),
-            (Edn::Int(5), Some(1_000_000), Some((5_000_000, Clock::Known))),
+            (Edn::Int(5), Some(1_000_000), Some((5_000_000, Clock::WithUnit))),
             (text("5"), None, Some((5, Clock::Bare))),
             (decimal("1.5"), None, Some((1_500_000_000, Clock::Decimal))),
-            (text("1.5"), Some(1_000_000), Some((1_500_000, Clock::Known))),
+            (text("1.5"), Some(1_000_000), Some((1_500_000, Clock::WithUnit))),
             // Milliseconds since 1970.
             (
                 decimal("1714557600000.5"),
@@ -118,7 +118,7 @@ mod tests {
             (
                 text("2024-05-01 10:00:00.5"),
                 None,
-                Some((1_714_557_600_500_000_000, Clock::Known)),
+                Some((1_714_557_600_500_000_000, Clock::WithUnit)),
             ),
             (text("soon"), None, None),
             (decimal("##NaN"), None, None),

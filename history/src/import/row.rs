@@ -159,16 +159,16 @@ impl Taker {
                     false => members.carried(&row)?,
                     true => members.returned(),
                 };
-                let is_asked = match row.ending {
+                let needs_value = match row.ending {
                     None => carries(&row.function),
                     Some(ending) => ending == Ending::Ok && !gives(&row.function),
                 };
-                members.has_value(&row, value.is_some() || !is_asked)?;
+                members.has_value(&row, value.is_some() || !needs_value)?;
                 row.value = with_whole_steps(value.unwrap_or(Edn::Nil));
                 let moment = members.time.or(members.begin).or(members.end);
                 row.time_ns = moment.map(|moment| moment.ns);
                 Taken {
-                    rows: vec![(row, moment.map_or(Clock::Known, |moment| moment.clock))],
+                    rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
                     is_whole: false,
                 }
             }
@@ -393,11 +393,11 @@ impl Members {
             members.fill(at, others, names)?;
         }
         if is_json {
-            let (asked, returned) = (
+            let (arguments, returned) = (
                 [&mut members.value, &mut members.input],
                 [&mut members.output, &mut members.result],
             );
-            for slot in asked
+            for slot in arguments
                 .into_iter()
                 .chain(returned)
                 .chain([&mut members.expected, &mut members.key])

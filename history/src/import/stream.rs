@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
-use super::held::{Held, Holding};
+use super::encoded::{EncodedEvents, Encoder};
 use super::{Format, Guess, HEAD_BYTES, ImportError, each_event, etcd, recognise, text};
 use crate::event::Event;
 use crate::jsonl::Header;
@@ -20,7 +20,7 @@ pub struct Stream {
     notes: Vec<String>,
     events: Events,
     /// Path and events of a foreign history.
-    held: Option<(PathBuf, Held)>,
+    encoded: Option<(PathBuf, EncodedEvents)>,
 }
 
 enum Events {
@@ -42,14 +42,14 @@ impl Stream {
             Format::JsonLines => Events::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
-                return Self::holding(path, format, |holding| {
-                    etcd::read(path, whole, &mut |event| holding.put(&event))?;
+                return Self::encode(path, format, |encoder| {
+                    etcd::read(path, whole, &mut |event| encoder.put(&event))?;
                     Ok(Vec::new())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
-                return Self::holding(path, format, |holding| {
-                    let notes = each_event(format, whole, &mut |event, _| holding.put(&event));
+                return Self::encode(path, format, |encoder| {
+                    let notes = each_event(format, whole, &mut |event, _| encoder.put(&event));
                     notes.map_err(|wrong| wrong.at(path))
                 });
             }
@@ -59,28 +59,28 @@ impl Stream {
             guess: Guess::Ask(Vec::new()),
             notes: Vec::new(),
             events,
-            held: None,
+            encoded: None,
         })
     }
 
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
     pub fn of_reports(folder: &Path) -> Result<Self, ImportError> {
-        Self::holding(folder, Format::Etcd, |holding| {
-            etcd::each_of_reports(folder, &mut |event| holding.put(&event))?;
+        Self::encode(folder, Format::Etcd, |encoder| {
+            etcd::each_of_reports(folder, &mut |event| encoder.put(&event))?;
             Ok(Vec::new())
         })
     }
 
     /// Holds the events that `read` passes on; `read` also returns notes for the user.
-    fn holding(
+    fn encode(
         path: &Path,
         format: Format,
-        read: impl FnOnce(&mut Holding) -> Result<Vec<String>, ImportError>,
+        read: impl FnOnce(&mut Encoder) -> Result<Vec<String>, ImportError>,
     ) -> Result<Self, ImportError> {
         let failed = |source| ImportError::io(path, source);
-        let mut holding = Holding::new().map_err(failed)?;
-        let notes = read(&mut holding)?;
-        let (held, guess) = holding.finish().map_err(failed)?;
+        let mut encoder = Encoder::new().map_err(failed)?;
+        let notes = read(&mut encoder)?;
+        let (encoded, guess) = encoder.finish().map_err(failed)?;
         Ok(Self {
             format,
             guess: match format {
@@ -88,21 +88,21 @@ impl Stream {
                 _ => guess,
             },
             notes,
-            events: Events::Binary(Box::new(held.reader(path)?)),
-            held: Some((path.to_owned(), held)),
+            events: Events::Binary(Box::new(encoded.reader(path)?)),
+            encoded: Some((path.to_owned(), encoded)),
         })
     }
 
     /// Returns the same history from its beginning, without reading its file again; `None` for Tribunal's own formats,
     /// whose events are not held.
     pub fn again(&self) -> Option<Self> {
-        let (path, held) = self.held.as_ref()?;
+        let (path, encoded) = self.encoded.as_ref()?;
         Some(Self {
             format: self.format,
             guess: self.guess.clone(),
             notes: self.notes.clone(),
-            events: Events::Binary(Box::new(held.reader(path).ok()?)),
-            held: self.held.clone(),
+            events: Events::Binary(Box::new(encoded.reader(path).ok()?)),
+            encoded: self.encoded.clone(),
         })
     }
 

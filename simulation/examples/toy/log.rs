@@ -28,14 +28,14 @@ enum Record {
 }
 
 #[derive(Default)]
-struct Known {
+struct LogContent {
     vote: Option<VoteOf<Types>>,
     entries: BTreeMap<u64, EntryOf<Types>>,
     /// Offset of the next frame.
     end: u64,
 }
 
-impl Known {
+impl LogContent {
     fn take(&mut self, record: Record) {
         match record {
             Record::Vote(vote) => self.vote = Some(vote),
@@ -48,7 +48,7 @@ impl Known {
 #[derive(Clone)]
 pub(super) struct Log {
     file: Arc<SimFile>,
-    known: Arc<Mutex<Known>>,
+    content: Arc<Mutex<LogContent>>,
     acks_before_sync: bool,
 }
 
@@ -67,39 +67,39 @@ impl Log {
         let bytes = file
             .read_at(0, usize::try_from(length).map_err(io::Error::other)?)
             .await?;
-        let mut known = Known::default();
-        while let Some((record, size)) = unframe(&bytes[usize::try_from(known.end).map_err(io::Error::other)?..]) {
-            known.take(record);
-            known.end += size;
+        let mut content = LogContent::default();
+        while let Some((record, size)) = unframe(&bytes[usize::try_from(content.end).map_err(io::Error::other)?..]) {
+            content.take(record);
+            content.end += size;
         }
-        file.set_len(known.end).await?;
+        file.set_len(content.end).await?;
         file.sync_data().await?;
         Ok(Self {
             file: Arc::new(file),
-            known: Arc::new(Mutex::new(known)),
+            content: Arc::new(Mutex::new(content)),
             acks_before_sync,
         })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let known = self.known();
-        known.vote.is_none() && known.entries.is_empty()
+        let content = self.content();
+        content.vote.is_none() && content.entries.is_empty()
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn content(&self) -> MutexGuard<'_, LogContent> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn write(&self, records: impl IntoIterator<Item = Record>) -> io::Result<()> {
         let mut bytes = Vec::new();
         let offset = {
-            let mut known = self.known();
-            let offset = known.end;
+            let mut content = self.content();
+            let offset = content.end;
             for record in records {
                 frame(&record, &mut bytes);
-                known.take(record);
+                content.take(record);
             }
-            known.end += bytes.len() as u64;
+            content.end += bytes.len() as u64;
             offset
         };
         self.file.write_at(offset, Bytes::from(bytes)).await
@@ -130,7 +130,7 @@ impl RaftLogReader<Types> for Log {
         range: R,
     ) -> io::Result<Vec<EntryOf<Types>>> {
         Ok(self
-            .known()
+            .content()
             .entries
             .range(range)
             .map(|(_, entry)| entry.clone())
@@ -138,7 +138,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
-        Ok(self.known().vote)
+        Ok(self.content().vote)
     }
 }
 
@@ -146,7 +146,7 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        let last_log_id = self.known().entries.last_key_value().map(|(_, entry)| entry.log_id);
+        let last_log_id = self.content().entries.last_key_value().map(|(_, entry)| entry.log_id);
         Ok(LogState {
             last_purged_log_id: None,
             last_log_id,

@@ -89,22 +89,26 @@ impl Lifecycle {
 
 impl Kernel {
     /// Adds a host. Returns `false` if it exists already, and then does not change it.
-    pub(crate) fn add_host(&self, host: Host, life: Lifecycle) -> bool {
+    pub(crate) fn add_host(&self, host: Host, lifecycle: Lifecycle) -> bool {
         let mut state = self.state();
-        if state.lives.get(host).is_some() {
+        if state.lifecycles.get(host).is_some() {
             return false;
         }
-        state.lives.insert(host, life);
+        state.lifecycles.insert(host, lifecycle);
         true
     }
 
     /// Sets the program of a host that has none yet, and starts it.
     pub(crate) fn begin(self: &Arc<Self>, host: Host, program: Program) -> bool {
         let mut state = self.state();
-        let Some(life) = state.lives.get_mut(host).filter(|life| life.program.is_none()) else {
+        let Some(lifecycle) = state
+            .lifecycles
+            .get_mut(host)
+            .filter(|lifecycle| lifecycle.program.is_none())
+        else {
             return false;
         };
-        life.program = Some(program);
+        lifecycle.program = Some(program);
         drop(state);
         self.start(host, 0)
     }
@@ -112,10 +116,10 @@ impl Kernel {
     /// Starts a host's program again after its incarnation has ended.
     pub(crate) fn begin_again(self: &Arc<Self>, host: Host) -> bool {
         let state = self.state();
-        let Some(life) = state.lives.get(host).filter(|life| !life.is_alive) else {
+        let Some(lifecycle) = state.lifecycles.get(host).filter(|lifecycle| !lifecycle.is_alive) else {
             return false;
         };
-        let incarnation = life.incarnation + 1;
+        let incarnation = lifecycle.incarnation + 1;
         drop(state);
         self.start(host, incarnation)
     }
@@ -125,16 +129,16 @@ impl Kernel {
         let owner = Owner { host, incarnation };
         let mut state = self.state();
         let now = state.now;
-        let Some(life) = state.lives.get_mut(host) else {
+        let Some(lifecycle) = state.lifecycles.get_mut(host) else {
             return false;
         };
-        let Some(program) = life.program.clone() else {
+        let Some(program) = lifecycle.program.clone() else {
             return false;
         };
-        life.is_alive = true;
-        life.incarnation = incarnation;
-        life.streams = 0;
-        life.stopped = None;
+        lifecycle.is_alive = true;
+        lifecycle.incarnation = incarnation;
+        lifecycle.streams = 0;
+        lifecycle.stopped = None;
         state
             .trace
             .record(Kind::Life, now, host.number(), u64::from(incarnation), b"begin");
@@ -148,18 +152,20 @@ impl Kernel {
     pub(crate) fn end(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
-        let Some(life) = state.lives.get_mut(host).filter(|life| life.is_alive) else {
+        let Some(lifecycle) = state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) else {
             return false;
         };
         let owner = Owner {
             host,
-            incarnation: life.incarnation,
+            incarnation: lifecycle.incarnation,
         };
-        life.is_alive = false;
-        life.stopped = None;
+        lifecycle.is_alive = false;
+        lifecycle.stopped = None;
         // A crash at a point stays scheduled: only the recovery of the next incarnation may pass that point.
-        life.armed.take_if(|armed| matches!(armed.moment, Moment::Polls(_)));
-        let ends = std::mem::take(&mut life.ends);
+        lifecycle
+            .armed
+            .take_if(|armed| matches!(armed.moment, Moment::Polls(_)));
+        let ends = std::mem::take(&mut lifecycle.ends);
         let mut tasks: Vec<Task> = Vec::new();
         for (index, slot) in state.slots.iter_mut().enumerate() {
             if slot.task.as_ref().is_some_and(|task| task.owner.host == host) {
@@ -208,8 +214,8 @@ impl Kernel {
     /// Ends an incarnation with the crash that was scheduled.
     pub(super) fn crash_as_armed(self: &Arc<Self>, owner: Owner) {
         let mut state = self.state();
-        let life = state.lives.get_mut(owner.host);
-        let armed = life.and_then(|life| life.armed.take());
+        let lifecycle = state.lifecycles.get_mut(owner.host);
+        let armed = lifecycle.and_then(|lifecycle| lifecycle.armed.take());
         drop(state);
         self.end(owner.host, armed.map_or(Crash::PROCESS, |armed| armed.crash));
     }
@@ -227,10 +233,10 @@ impl Kernel {
     fn arm(&self, host: Host, crash: Crash, moment: Moment) -> bool {
         let mut state = self.state();
         let outlives = matches!(moment, Moment::Point { .. });
-        let life = state.lives.get_mut(host);
-        let life = life.filter(|life| life.is_alive || outlives);
-        life.is_some_and(|life| {
-            life.armed = Some(Armed { crash, moment });
+        let lifecycle = state.lifecycles.get_mut(host);
+        let lifecycle = lifecycle.filter(|lifecycle| lifecycle.is_alive || outlives);
+        lifecycle.is_some_and(|lifecycle| {
+            lifecycle.armed = Some(Armed { crash, moment });
             true
         })
     }
@@ -238,16 +244,16 @@ impl Kernel {
     /// Cancels a scheduled crash.
     pub(crate) fn disarm(&self, host: Host) -> bool {
         let mut state = self.state();
-        let life = state.lives.get_mut(host);
-        life.is_some_and(|life| life.armed.take().is_some())
+        let lifecycle = state.lifecycles.get_mut(host);
+        lifecycle.is_some_and(|lifecycle| lifecycle.armed.take().is_some())
     }
 
     /// Called when a task passes a named point. If its host is to crash there, this does not return.
     pub(crate) fn pass(&self, owner: Owner, passed: &'static str) {
         let mut state = self.state();
         let is_running = super::owner() == owner && state.is_alive(owner) && !std::thread::panicking();
-        let life = state.lives.get_mut(owner.host).filter(|_| is_running);
-        let armed = life.and_then(|life| life.armed.as_mut());
+        let lifecycle = state.lifecycles.get_mut(owner.host).filter(|_| is_running);
+        let armed = lifecycle.and_then(|lifecycle| lifecycle.armed.as_mut());
         if let Some(Armed {
             moment: Moment::Point { point, passes },
             ..
@@ -266,11 +272,11 @@ impl Kernel {
     pub(crate) fn set_stopped(&self, host: Host, is_stopped: bool) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
-        let Some(life) = state.lives.get_mut(host).filter(|life| life.is_alive) else {
+        let Some(lifecycle) = state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) else {
             return false;
         };
-        let incarnation = u64::from(life.incarnation);
-        let what: &[u8] = match (is_stopped, &mut life.stopped) {
+        let incarnation = u64::from(lifecycle.incarnation);
+        let what: &[u8] = match (is_stopped, &mut lifecycle.stopped) {
             (true, stopped @ None) => {
                 *stopped = Some(Vec::new());
                 b"stop"
@@ -292,21 +298,21 @@ impl Kernel {
     /// Returns the current incarnation of a host, if it is running.
     pub(crate) fn alive(&self, host: Host) -> Option<Owner> {
         let state = self.state();
-        let life = state.lives.get(host).filter(|life| life.is_alive)?;
+        let lifecycle = state.lifecycles.get(host).filter(|lifecycle| lifecycle.is_alive)?;
         Some(Owner {
             host,
-            incarnation: life.incarnation,
+            incarnation: lifecycle.incarnation,
         })
     }
 
     /// Returns ready if the host is not running, and keeps the waker otherwise.
     pub(crate) fn poll_end(&self, host: Host, waker: &Waker) -> Poll<()> {
         let mut state = self.state();
-        match state.lives.get_mut(host).filter(|life| life.is_alive) {
+        match state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) {
             None => Poll::Ready(()),
-            Some(life) => {
-                if !life.ends.iter().any(|known| known.will_wake(waker)) {
-                    life.ends.push(waker.clone());
+            Some(lifecycle) => {
+                if !lifecycle.ends.iter().any(|known| known.will_wake(waker)) {
+                    lifecycle.ends.push(waker.clone());
                 }
                 Poll::Pending
             }
@@ -317,11 +323,11 @@ impl Kernel {
     pub(crate) fn turn_dial(&self, host: Host, change: impl FnOnce(&mut Dial, u64)) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
-        let Some(life) = state.lives.get_mut(host) else {
+        let Some(lifecycle) = state.lifecycles.get_mut(host) else {
             return false;
         };
-        change(&mut life.dial, state.now);
-        let shown = life.dial.monotonic(state.now);
+        change(&mut lifecycle.dial, state.now);
+        let shown = lifecycle.dial.monotonic(state.now);
         state.timers.recheck(host, state.now);
         state.trace.record(Kind::Clock, state.now, host.number(), shown, &[]);
         true

@@ -118,7 +118,7 @@ pub(crate) struct State {
     free: Vec<u32>,
     spawned: u64,
     mains: u32,
-    pub lives: ByHost<Lifecycle>,
+    pub lifecycles: ByHost<Lifecycle>,
     scheduling: ChaCha8Rng,
     pub trace: Trace,
     findings: Vec<Finding>,
@@ -141,8 +141,8 @@ fn scheduling(seed: u64) -> ChaCha8Rng {
 impl Kernel {
     pub(crate) fn new(seed: u64, limits: Limits, keep_trace: bool) -> Arc<Self> {
         install_hook();
-        let mut lives = ByHost::new();
-        lives.insert(Host::Harness, Lifecycle::begun());
+        let mut lifecycles = ByHost::new();
+        lifecycles.insert(Host::Harness, Lifecycle::begun());
         Arc::new(Self {
             seed,
             ready: Arc::new(Ready::new()),
@@ -153,7 +153,7 @@ impl Kernel {
                 free: Vec::new(),
                 spawned: 0,
                 mains: 0,
-                lives,
+                lifecycles,
                 scheduling: scheduling(seed),
                 trace: Trace::new(keep_trace),
                 findings: Vec::new(),
@@ -196,8 +196,8 @@ impl Kernel {
     /// Reads a host's clock, given the true time.
     pub(crate) fn with_dial<R>(&self, host: Host, read: impl FnOnce(&Dial, u64) -> R) -> R {
         let state = self.state();
-        match state.lives.get(host) {
-            Some(life) => read(&life.dial, state.now),
+        match state.lifecycles.get(host) {
+            Some(lifecycle) => read(&lifecycle.dial, state.now),
             None => read(&Dial::default(), state.now),
         }
     }
@@ -347,12 +347,12 @@ impl Kernel {
             return;
         };
         let owner = task.owner;
-        let life = state.lives.get_mut(owner.host).expect("a task's host is known");
-        if let Some(stopped) = &mut life.stopped {
+        let lifecycle = state.lifecycles.get_mut(owner.host).expect("a task's host is known");
+        if let Some(stopped) = &mut lifecycle.stopped {
             stopped.push(key);
             return;
         }
-        if life.crashes_before_this_poll() {
+        if lifecycle.crashes_before_this_poll() {
             drop(guard);
             self.crash_as_armed(owner);
             return;
@@ -499,16 +499,16 @@ impl Kernel {
         let _entered = enter(self);
         loop {
             let mut state = self.state();
-            for life in state.lives.values_mut() {
-                life.is_alive = false;
+            for lifecycle in state.lifecycles.values_mut() {
+                lifecycle.is_alive = false;
             }
             let tasks: Vec<_> = state.slots.iter_mut().filter_map(|slot| slot.task.take()).collect();
             let timers = state.timers.take_all();
             let services = self.take_services();
             let programs: Vec<_> = state
-                .lives
+                .lifecycles
                 .values_mut()
-                .filter_map(|life| life.program.take())
+                .filter_map(|lifecycle| lifecycle.program.take())
                 .collect();
             drop(state);
             self.ready.clear();
@@ -527,9 +527,9 @@ impl Kernel {
 
 impl State {
     pub(crate) fn is_alive(&self, owner: Owner) -> bool {
-        self.lives
+        self.lifecycles
             .get(owner.host)
-            .is_some_and(|life| life.is_alive && life.incarnation == owner.incarnation)
+            .is_some_and(|lifecycle| lifecycle.is_alive && lifecycle.incarnation == owner.incarnation)
     }
 
     fn find(&mut self, owner: Owner, task: u64, kind: FindingKind) {

@@ -124,7 +124,11 @@ impl Future for SimSleep {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let mut state = this.kernel.state();
-        let dial = state.lives.get(this.host).map(|life| life.dial).unwrap_or_default();
+        let dial = state
+            .lifecycles
+            .get(this.host)
+            .map(|lifecycle| lifecycle.dial)
+            .unwrap_or_default();
         if dial.monotonic(state.now) >= this.deadline {
             let event = this.timer.take().and_then(|key| state.timers.remove(key));
             drop(state);

@@ -94,7 +94,7 @@ impl Packet {
 }
 
 /// Fate of a message that is sent.
-pub(super) enum Way {
+pub(super) enum Fate {
     /// It arrives at the first time, and again at the second, if there is one.
     Arrives(u64, Option<u64>),
     /// It never arrives.
@@ -102,7 +102,7 @@ pub(super) enum Way {
     /// A cut link refuses it, which the sender learns at this time.
     Refused(u64),
     /// The link holds it.
-    Held,
+    Withheld,
 }
 
 /// One direction between two hosts.
@@ -159,7 +159,7 @@ impl Link {
     }
 
     /// Draws the fate of a message that is sent now. The number of draws does not depend on the settings.
-    pub(super) fn send(&mut self, now: u64, usual: &LinkSettings, packet: &Packet, may_copy: bool) -> Way {
+    pub(super) fn send(&mut self, now: u64, usual: &LinkSettings, packet: &Packet, may_copy: bool) -> Fate {
         let settings = self.settings.unwrap_or(*usual);
         let delay = settings.delay.draw(&mut self.delays);
         let is_lost = chance(&mut self.losses, settings.loss);
@@ -174,12 +174,12 @@ impl Link {
             self.stop(packet);
             let is_new = matches!(packet, Packet::Request { .. } | Packet::Open { .. });
             return match cut {
-                Cut::Refusing if is_new => Way::Refused(now.saturating_add(delay)),
-                _ => Way::Lost,
+                Cut::Refusing if is_new => Fate::Refused(now.saturating_add(delay)),
+                _ => Fate::Lost,
             };
         }
         if self.held.is_some() {
-            return Way::Held;
+            return Fate::Withheld;
         }
         let is_ordered = packet.stream().is_some();
         let size = packet.body().len() as u64 + OVERHEAD;
@@ -199,7 +199,7 @@ impl Link {
         if is_lost || is_full {
             self.counters.lost += 1;
             if !is_ordered {
-                return Way::Lost;
+                return Fate::Lost;
             }
             at = at.saturating_add(RETRANSMISSION);
         }
@@ -217,7 +217,7 @@ impl Link {
         }
         let copy = is_copied && matches!(packet, Packet::Request { .. });
         self.counters.duplicated += u64::from(copy);
-        Way::Arrives(at, copy.then(|| self.busy_until.saturating_add(copy_delay)))
+        Fate::Arrives(at, copy.then(|| self.busy_until.saturating_add(copy_delay)))
     }
 
     /// Records a message that is stopped by a cut.

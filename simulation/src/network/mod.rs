@@ -28,7 +28,7 @@ use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
 use crate::host::{Host, Owner};
 use call::Call;
-use link::{Link, Packet, Way};
+use link::{Fate, Link, Packet};
 use stream::Pipe;
 
 pub use rule::Ruling;
@@ -189,20 +189,20 @@ impl Kernel {
         let may_copy = matches!((from, to), (Host::Node(_), Host::Node(_))) && network.may_copy(&packet);
         let usual = network.usual;
         let link = network.link(from, to);
-        let way = link.send(now, &usual, &packet, may_copy);
-        if matches!(way, Way::Held) {
+        let fate = link.send(now, &usual, &packet, may_copy);
+        if matches!(fate, Fate::Withheld) {
             link.counters.held += 1;
             self.trace(Kind::Send, from.number(), to.number(), packet.body());
             link.held.get_or_insert_default().push(packet);
             return;
         }
-        if let (Packet::Request { call, .. }, Way::Arrives(_, Some(_))) = (&packet, &way) {
+        if let (Packet::Request { call, .. }, Fate::Arrives(_, Some(_))) = (&packet, &fate) {
             network.add_copy(*call);
         }
         drop(network);
-        match way {
-            Way::Held => unreachable!("it was returned above"),
-            Way::Arrives(at, copy) => {
+        match fate {
+            Fate::Withheld => unreachable!("it was returned above"),
+            Fate::Arrives(at, copy) => {
                 self.trace(Kind::Send, from.number(), to.number(), packet.body());
                 if let Some(at) = copy {
                     let packet = packet.clone();
@@ -210,8 +210,8 @@ impl Kernel {
                 }
                 self.after(at - now, move |kernel| kernel.arrive(from, to, packet));
             }
-            Way::Lost => self.lose(from, to, &packet),
-            Way::Refused(at) => {
+            Fate::Lost => self.lose(from, to, &packet),
+            Fate::Refused(at) => {
                 self.trace(Kind::Lose, from.number(), to.number(), packet.body());
                 self.after(at - now, move |kernel| match packet {
                     Packet::Request { call, .. } => kernel.refuse_here(call, "the link is cut"),

@@ -23,7 +23,7 @@ pub struct SimTransport {
 }
 
 impl SimTransport {
-    fn way_to(&self, to: MemberId) -> Result<Host, CallError> {
+    fn route_to(&self, to: MemberId) -> Result<Host, CallError> {
         if !self.kernel.state().is_alive(self.owner) {
             self.kernel.find_act_after_death(self.owner, "send");
             return Err(CallError::Refused("the process is gone".to_owned()));
@@ -38,7 +38,7 @@ impl Transport for SimTransport {
     type Stream = SimStream;
 
     async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
-        let host = self.way_to(to)?;
+        let host = self.route_to(to)?;
         let answer = self.kernel.call(self.owner.host, (host, to), method, body);
         timeout_for(&self.kernel, self.owner.host, within, answer)
             .await
@@ -50,7 +50,7 @@ impl Transport for SimTransport {
     }
 
     async fn stream(&self, to: MemberId, method: Method) -> Result<SimStream, CallError> {
-        let host = self.way_to(to)?;
+        let host = self.route_to(to)?;
         let opening = self.kernel.open(self.owner, host, method);
         timeout_for(&self.kernel, self.owner.host, OPENING_MAX, opening)
             .await

@@ -99,12 +99,15 @@ impl AsyncRuntime for SimRuntime {
     fn thread_rng() -> ChaCha8Rng {
         let (kernel, owner) = current();
         let mut state = kernel.state();
-        let life = state.lives.get_mut(owner.host).expect("a running task's host is known");
-        life.streams += 1;
+        let lifecycle = state
+            .lifecycles
+            .get_mut(owner.host)
+            .expect("a running task's host is known");
+        lifecycle.streams += 1;
         let stream = Stream {
             purpose: Purpose::Election,
             a: owner.host.number(),
-            b: life.streams,
+            b: lifecycle.streams,
         };
         seeded(kernel.seed, owner.incarnation, stream)
     }

@@ -237,7 +237,7 @@ fn leases(leases: &[pb::Lease]) -> Vec<Record> {
     in_order(leases.iter().map(record).collect())
 }
 
-/// Whether authentication is enabled, and the revision of users and roles.
+/// The flag that enables authentication, and the revision of users and roles.
 fn switches(auth: &pb::Auth) -> Vec<Record> {
     vec![
         named(AUTH_ENABLED, Bytes::copy_from_slice(&[u8::from(auth.enabled)])),

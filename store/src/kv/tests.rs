@@ -137,7 +137,7 @@ fn filled() -> Kv {
 }
 
 #[test]
-fn revisions_versions_and_lives() {
+fn revisions_versions_and_generations() {
     let mut kv = Kv::new();
     assert_eq!(kv.revision(), Revision(1));
     assert_eq!(revision(&do_put(&mut kv, put("k", "1")).header), 2);
@@ -162,7 +162,7 @@ fn revisions_versions_and_lives() {
     );
     assert_eq!(kv.revision(), Revision(4), "a delete of nothing makes no revision");
     do_put(&mut kv, put("k", "3"));
-    assert_eq!(state(&kv), Some((5, 5, 1, 0)), "a new life");
+    assert_eq!(state(&kv), Some((5, 5, 1, 0)), "a new generation");
 }
 
 #[test]

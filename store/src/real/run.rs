@@ -41,7 +41,7 @@ const FLUSH_PERIOD: Duration = Duration::from_millis(50);
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Time after which a member with an empty folder reports that it waits for the others.
-const WAIT_UNTOLD: Duration = Duration::from_secs(3);
+const REPORT_WAIT_AFTER: Duration = Duration::from_secs(3);
 
 /// Runs a member until `shutdown` completes or it cannot go on.
 pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
@@ -167,7 +167,7 @@ async fn serve_until(
 /// Reports what the member waits for, and when it is ready. Never returns.
 async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
     let mut reported = None;
-    while tokio::time::timeout(WAIT_UNTOLD, node.begun()).await.is_err() {
+    while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
         if waits.is_some() && waits != reported {
             say(format_args!(

@@ -163,22 +163,22 @@ impl<C: Consensus> ClaimService<C> {
         request: &LeaderRequest,
     ) -> impl Stream<Item = Result<LeaderResponse, ApiError>> + Send + use<C> {
         let range = oldest(&below(&request.name), 0);
-        stream::try_unfold((self, range, None), move |(service, range, mut told)| async move {
+        stream::try_unfold((self, range, None), move |(service, range, mut delivered)| async move {
             // The first read is linearizable, later ones follow this member's state.
-            let mut response = match told {
+            let mut response = match delivered {
                 None => service.kv.range(Context::of(caller), range.clone()).await?,
                 Some(_) => RangeResponse::default(),
             };
             loop {
                 let kv = response.kvs.into_iter().next();
                 let revision = response.header.as_ref().map_or(0, |header| header.revision);
-                if let Some(kv) = kv.filter(|kv| told != Some(kv.mod_revision)) {
-                    told = Some(kv.mod_revision);
+                if let Some(kv) = kv.filter(|kv| delivered != Some(kv.mod_revision)) {
+                    delivered = Some(kv.mod_revision);
                     let response = LeaderResponse {
                         header: response.header,
                         kv: Some(kv),
                     };
-                    return Ok(Some((response, (service, range, told))));
+                    return Ok(Some((response, (service, range, delivered))));
                 }
                 service.consensus.revised(Revision(revision)).await;
                 response = service.read(caller, &range)?;

@@ -147,12 +147,12 @@ impl<C: Consensus> MaintenanceService<C> {
         } else {
             self.check_admin(context)?;
         }
-        let is_asked_for = |alarm: &AlarmMember| {
+        let is_requested = |alarm: &AlarmMember| {
             let is_of_kind = request.alarm == AlarmType::None as i32 || request.alarm == alarm.alarm;
             let is_of_member = request.member_id == 0 || request.member_id == alarm.member_id;
             is_of_kind && is_of_member
         };
-        let alarms: Vec<AlarmMember> = self.alarms().into_iter().filter(is_asked_for).collect();
+        let alarms: Vec<AlarmMember> = self.alarms().into_iter().filter(is_requested).collect();
         match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {}
             Ok(AlarmAction::Deactivate) => {

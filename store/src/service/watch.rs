@@ -122,9 +122,9 @@ impl<C: Consensus> WatchService<C> {
         E: Send,
     {
         let consensus = self.consensus.clone();
-        let (told, users) = consensus.with_state(|kv| (kv.revision().0, Users::of(kv)));
+        let (delivered, users) = consensus.with_state(|kv| (kv.revision().0, Users::of(kv)));
         let watches = Watches {
-            told,
+            delivered,
             users,
             subscription: self.interests.subscribe(&consensus),
             has_unread: true,
@@ -169,7 +169,7 @@ struct Watches<C> {
     consensus: C,
     settings: WatchSettings,
     /// Every watch that is not behind has received everything up to here.
-    told: i64,
+    delivered: i64,
     subscription: Subscription,
     /// True if there may be later changes that concern the stream.
     has_unread: bool,
@@ -334,7 +334,7 @@ impl<C: Consensus> Watches<C> {
         self.subscription.add(id, &watch.key, &watch.range_end);
         // There may be changes of keys that were not watched until now.
         self.has_unread = true;
-        if watch.next <= self.told {
+        if watch.next <= self.delivered {
             self.behind.push(id);
         } else {
             self.file(id, &watch);
@@ -436,7 +436,9 @@ impl<C: Consensus> Watches<C> {
         let news = self.subscription.news();
         if !self.has_unread {
             self.has_unread = news.changed.is_some();
-            self.told = self.told.max(news.changed.map_or(news.seen, |changed| changed - 1));
+            self.delivered = self
+                .delivered
+                .max(news.changed.map_or(news.seen, |changed| changed - 1));
         }
     }
 
@@ -462,14 +464,14 @@ impl<C: Consensus> Watches<C> {
         }
         match events {
             Ok(events) => {
-                self.told = to;
+                self.delivered = to;
                 for (id, events) in events {
                     self.send(id, to, events);
                 }
             }
             // The state was replaced, or this client has not read for long. Some of its watches may begin later.
             Err(compacted) => {
-                self.told = compacted - 1;
+                self.delivered = compacted - 1;
                 for id in self.watches.keys().copied().collect::<Vec<_>>() {
                     self.cancel_compacted(id, compacted);
                 }
@@ -483,16 +485,16 @@ impl<C: Consensus> Watches<C> {
     #[expect(clippy::type_complexity, reason = "used once, and described above")]
     fn since(&self, kv: &Kv) -> Option<(i64, Result<BTreeMap<i64, Vec<Event>>, i64>)> {
         let newest = kv.revision().0;
-        if newest <= self.told {
+        if newest <= self.delivered {
             return None;
         }
-        let Ok(changes) = kv.changes(self.told + 1) else {
+        let Ok(changes) = kv.changes(self.delivered + 1) else {
             return Some((newest, Err(kv.compacted())));
         };
         let mut events: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
         let mut count = 0;
         let mut to = newest;
-        let mut last = self.told;
+        let mut last = self.delivered;
         for (number, change) in changes.enumerate() {
             if change.main > last && (count >= EVENTS_MAX || number >= CHANGES_MAX) {
                 to = last;
@@ -523,8 +525,12 @@ impl<C: Consensus> Watches<C> {
             let mut last = watch.next - 1;
             for (number, change) in kv.changes(watch.next)?.enumerate() {
                 let is_enough = events.len() >= EVENTS_MAX || number >= CHANGES_MAX;
-                if change.main > self.told || change.main > last && is_enough {
-                    let to = if change.main > self.told { self.told } else { last };
+                if change.main > self.delivered || change.main > last && is_enough {
+                    let to = if change.main > self.delivered {
+                        self.delivered
+                    } else {
+                        last
+                    };
                     return Ok((to, events));
                 }
                 last = change.main;
@@ -532,7 +538,7 @@ impl<C: Consensus> Watches<C> {
                     events.extend(event(kv, change, watch));
                 }
             }
-            Ok((self.told, events))
+            Ok((self.delivered, events))
         };
         let consensus = self.consensus.clone();
         let (users, events) = consensus.with_state(|kv| (Users::of(kv), read(kv).map_err(|_| kv.compacted())));
@@ -546,7 +552,7 @@ impl<C: Consensus> Watches<C> {
             Ok((to, events)) => {
                 let watch = self.watches.get_mut(&id).expect("it was there");
                 watch.next = to + 1;
-                if to < self.told {
+                if to < self.delivered {
                     self.behind.push(id);
                 } else {
                     let watch = self.watches.remove(&id).expect("it was there");
@@ -580,7 +586,7 @@ impl<C: Consensus> Watches<C> {
         let header = self.header(revision);
         let Some(watch) = self.watches.get_mut(&id) else { return };
         watch.is_quiet = false;
-        for events in planted::told(&self.consensus, events) {
+        for events in planted::responses(&self.consensus, events) {
             let response = WatchResponse {
                 header: Some(header),
                 watch_id: id,
@@ -597,11 +603,11 @@ impl<C: Consensus> Watches<C> {
 
     /// Sends a progress notification to watches that have had no event for a while.
     fn tell_quiet(&mut self) {
-        let told = self.told;
+        let delivered = self.delivered;
         let wanting = self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress);
         let quiet = wanting.filter_map(|(id, watch)| {
             let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
-            (was_quiet && watch.next <= told + 1).then_some(*id)
+            (was_quiet && watch.next <= delivered + 1).then_some(*id)
         });
         for id in quiet.collect::<Vec<_>>() {
             self.tell_progress(id);
@@ -611,11 +617,11 @@ impl<C: Consensus> Watches<C> {
     /// Reports that there are no other events up to this revision. All of them have been sent before.
     fn tell_progress(&mut self, id: i64) {
         // A watch that begins in the future would take the revision for one that it has seen.
-        if id == NO_WATCH && self.watches.values().any(|watch| watch.next > self.told + 1) {
+        if id == NO_WATCH && self.watches.values().any(|watch| watch.next > self.delivered + 1) {
             return;
         }
         let response = WatchResponse {
-            header: Some(self.header(self.told)),
+            header: Some(self.header(self.delivered)),
             watch_id: id,
             ..WatchResponse::default()
         };

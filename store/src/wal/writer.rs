@@ -51,14 +51,14 @@ enum Job {
     Flush(Done),
 }
 
-/// The log's watermark, which tells how far it was durable.
-enum Known<E: Env> {
+/// The source of the log's watermark, which records how far it was durable.
+enum WatermarkSource<E: Env> {
     /// The log has no watermark.
-    Nothing,
+    Absent,
     /// The log gets a watermark now.
-    FromNowOn,
+    New,
     /// The log has this watermark.
-    By(Watermark<E>),
+    Existing(Watermark<E>),
 }
 
 /// A handle to an open log; cheap to clone. Requests take effect in the order in which they are made.
@@ -74,7 +74,7 @@ pub struct Wal<E: Env> {
 impl<E: Env> Wal<E> {
     /// Recovers the log from the disk and starts its writer. A missing end of the log goes unnoticed.
     pub async fn open(env: &E, settings: Settings) -> Result<(Self, Image), WalError> {
-        Self::open_by(env, settings, Known::Nothing).await
+        Self::open_by(env, settings, WatermarkSource::Absent).await
     }
 
     /// Like [`Wal::open`], for a log with a watermark; without one, a new one is created.
@@ -86,13 +86,18 @@ impl<E: Env> Wal<E> {
         settings: Settings,
         watermark: Option<Watermark<E>>,
     ) -> Result<(Self, Image), WalError> {
-        Self::open_by(env, settings, watermark.map_or(Known::FromNowOn, Known::By)).await
+        Self::open_by(
+            env,
+            settings,
+            watermark.map_or(WatermarkSource::New, WatermarkSource::Existing),
+        )
+        .await
     }
 
-    async fn open_by(env: &E, settings: Settings, known: Known<E>) -> Result<(Self, Image), WalError> {
-        let reached = match &known {
-            Known::By(watermark) => watermark.reached(),
-            Known::Nothing | Known::FromNowOn => Reached::default(),
+    async fn open_by(env: &E, settings: Settings, source: WatermarkSource<E>) -> Result<(Self, Image), WalError> {
+        let reached = match &source {
+            WatermarkSource::Existing(watermark) => watermark.reached(),
+            WatermarkSource::Absent | WatermarkSource::New => Reached::default(),
         };
         let recovered = recovery::recover(env, &settings.defects, reached).await?;
         let image = recovered.image.clone();
@@ -123,10 +128,10 @@ impl<E: Env> Wal<E> {
         if writer.active.is_none() {
             writer.add_segment(0).await?;
         }
-        writer.watermark = match known {
-            Known::Nothing => None,
-            Known::FromNowOn => Some(Watermark::create(env, writer.reached()).await?),
-            Known::By(watermark) => Some(watermark),
+        writer.watermark = match source {
+            WatermarkSource::Absent => None,
+            WatermarkSource::New => Some(Watermark::create(env, writer.reached()).await?),
+            WatermarkSource::Existing(watermark) => Some(watermark),
         };
         let reached = writer.reached();
         if let Some(watermark) = &mut writer.watermark {
@@ -483,7 +488,7 @@ impl<E: Env> Writer<E> {
             Record::Entry(entry) => self.state.advance(entry.position),
             record => self.state.apply(record),
         };
-        assert_eq!(folded, Ok(()), "consensus asked for a log that cannot be");
+        assert_eq!(folded, Ok(()), "consensus requested an impossible change of the log");
         self.state.entries.clear();
     }
 

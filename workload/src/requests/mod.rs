@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_decides_what_is_asked() {
+    fn the_seed_decides_the_requests() {
         assert_eq!(drawn(7, 200), drawn(7, 200));
         assert_ne!(drawn(7, 200), drawn(8, 200));
     }

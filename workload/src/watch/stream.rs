@@ -1,4 +1,4 @@
-//! The life of one watch stream, from its opening until its client has received enough.
+//! One watch stream, from its opening until its client has received enough.
 
 use std::collections::VecDeque;
 use std::future::Future;

@@ -30,7 +30,7 @@ pub(super) struct Earlier {
     held: BTreeSet<(ProcessId, Object)>,
     /// Functions that clients called.
     functions: BTreeSet<String>,
-    /// How transactions write: function and step name, with true for those that write to lists.
+    /// The writes of transactions: function and step name, with true for those that write to lists.
     steps: BTreeMap<bool, (String, Value)>,
     /// True if a number was read alone, not as one of several values.
     has_numbers: bool,

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use super::clients::Clients;
 use super::keys::Keys;
 use super::rows::{Head, Party, Rows};
-use super::values::{Begun, asked, input, is_transaction, output};
+use super::values::{Begun, input, invocation_value, is_transaction, output};
 use super::{Each, Row, RowError, Who, faults, wrong};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::id::{NodeId, ProcessId, Seq};
@@ -72,7 +72,7 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<
         let row = rows.row(&heads[index]);
         rows.pack(&Row {
             ending: None,
-            value: asked(&row),
+            value: invocation_value(&row),
             error: None,
             ..row
         })

@@ -94,7 +94,7 @@ pub(in super::super) fn request(value: &Edn) -> Edn {
 }
 
 /// Returns the value of the invocation, as far as the row of the completion gives it.
-pub(super) fn asked(end: &Row) -> Edn {
+pub(super) fn invocation_value(end: &Row) -> Edn {
     match end.function.as_str() {
         _ if is_transaction(&end.value) => request(&end.value),
         // It may contain a key, and has no other use.

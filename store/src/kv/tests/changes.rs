@@ -10,7 +10,7 @@ fn compact(kv: &mut Kv, revision: i64) {
     apply(kv, command::Request::Compact(request));
 }
 
-fn told(kv: &Kv, from: i64) -> Vec<(i64, bool, Option<Bytes>)> {
+fn changes_from(kv: &Kv, from: i64) -> Vec<(i64, bool, Option<Bytes>)> {
     let changes = kv.changes(from).expect("not compacted");
     let events = changes.map(|change| kv.event(change, true));
     let short = events.map(|event| {
@@ -29,12 +29,12 @@ fn the_compacted_revision_can_still_be_watched() {
     do_delete(&mut kv, delete("k", ""));
     do_put(&mut kv, put("other", "3"));
     compact(&mut kv, 4);
-    assert_eq!(told(&kv, 4), [(4, true, None), (5, false, None)]);
+    assert_eq!(changes_from(&kv, 4), [(4, true, None), (5, false, None)]);
     assert!(kv.changes(3).is_err());
     let copy = Kv::decode(kv.encode()).expect("it was just written");
-    assert_eq!(told(&copy, 4), told(&kv, 4));
+    assert_eq!(changes_from(&copy, 4), changes_from(&kv, 4));
     compact(&mut kv, 5);
-    assert_eq!(told(&kv, 5), [(5, false, None)]);
+    assert_eq!(changes_from(&kv, 5), [(5, false, None)]);
     assert!(!kv.keys.contains_key(&b"k"[..]), "nobody can see the delete any more");
 }
 
@@ -46,7 +46,7 @@ fn an_event_has_what_was_there_before() {
     do_delete(&mut kv, delete("k", ""));
     let before = |value: &str| Some(bytes(value));
     assert_eq!(
-        told(&kv, 2),
+        changes_from(&kv, 2),
         [(2, false, None), (3, false, before("1")), (4, true, before("2"))]
     );
 }

@@ -21,14 +21,14 @@ const REASONS_MAX: usize = 1_000;
 /// Logs the reasons of refused connections.
 pub(super) struct Refusals {
     side: Side,
-    told: Mutex<BTreeMap<(String, String), Instant>>,
+    logged: Mutex<BTreeMap<(String, String), Instant>>,
 }
 
 impl Refusals {
     pub fn new(side: Side) -> Self {
         Self {
             side,
-            told: Mutex::default(),
+            logged: Mutex::default(),
         }
     }
 
@@ -58,14 +58,16 @@ impl Refusals {
 
     fn is_news(&self, who: String, why: &str) -> bool {
         let now = Instant::now();
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.len() >= REASONS_MAX {
-            told.clear();
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() >= REASONS_MAX {
+            logged.clear();
         }
         let key = (who, why.to_owned());
-        let is_news = told.get(&key).is_none_or(|before| now.duration_since(*before) > PERIOD);
+        let is_news = logged
+            .get(&key)
+            .is_none_or(|before| now.duration_since(*before) > PERIOD);
         if is_news {
-            told.insert(key, now);
+            logged.insert(key, now);
         }
         is_news
     }

@@ -114,8 +114,8 @@ async fn meet(acceptor: &Acceptor, dialler: &Dialler) -> Result<CertificateName,
     match (served, dialled) {
         (Ok(name), Ok(_)) => Ok(name),
         (served, dialled) => {
-            let told = |error: std::io::Error| refusal::of(&error, Side::Peer);
-            let [here, there] = [served.map(drop), dialled.map(drop)].map(|end| end.err().map(told));
+            let describe = |error: std::io::Error| refusal::of(&error, Side::Peer);
+            let [here, there] = [served.map(drop), dialled.map(drop)].map(|end| end.err().map(describe));
             Err(format!("{} | {}", here.unwrap_or_default(), there.unwrap_or_default()))
         }
     }

@@ -6,7 +6,7 @@ use crate::settings::Settings;
 use crate::state::{Node, NodeIndex, OnDisk, Role, State};
 
 /// A reachable event.
-pub struct Happening {
+pub struct ReachableEvent {
     /// Name of the event.
     pub name: &'static str,
     /// Returns true if the event is possible with these settings.
@@ -16,18 +16,18 @@ pub struct Happening {
 }
 
 /// Every reachable event.
-pub const HAPPENINGS: [Happening; 12] = [
-    Happening {
+pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
+    ReachableEvent {
         name: "a node leads",
         is_possible: |_| true,
         happens: |_, state| state.nodes.iter().any(Node::leads),
     },
-    Happening {
+    ReachableEvent {
         name: "two nodes lead, each its term",
         is_possible: |settings| settings.founders > 2 && settings.terms > 1,
         happens: |_, state| state.nodes.iter().filter(|node| node.leads()).count() > 1,
     },
-    Happening {
+    ReachableEvent {
         name: "a leader contradicts a log, which is cut",
         is_possible: |settings| settings.founders > 2 && settings.terms > 1,
         happens: |_, state| {
@@ -37,7 +37,7 @@ pub const HAPPENINGS: [Happening; 12] = [
                 .any(|leader| leader.leads() && contradicts(state, leader))
         },
     },
-    Happening {
+    ReachableEvent {
         name: "a later leader commits what an earlier one began",
         is_possible: |settings| settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
         happens: |_, state| {
@@ -45,44 +45,44 @@ pub const HAPPENINGS: [Happening; 12] = [
             terms.min() < terms_last(state)
         },
     },
-    Happening {
+    ReachableEvent {
         name: "a candidate starts again and follows",
         is_possible: |_| true,
         happens: |_, state| (0..).zip(&state.nodes).any(|(index, node)| has_restarted(index, node)),
     },
-    Happening {
+    ReachableEvent {
         name: "entries wait for their sync",
         is_possible: |settings| settings.is_slow,
         happens: |_, state| state.nodes.iter().any(|node| node.durable < node.log.last()),
     },
-    Happening {
+    ReachableEvent {
         name: "a read waits for a quorum while another leader commits",
         is_possible: |settings| settings.has_reads && settings.founders > 2 && settings.terms > 1,
         happens: |_, state| state.read.is_some_and(|read| state.committed.last() > read.floor),
     },
-    Happening {
+    ReachableEvent {
         name: "nodes differ in who votes",
         is_possible: |settings| settings.has_changes,
         happens: |protocol, state| (1..protocol.settings.nodes).any(|node| state.voters(node) != state.voters(0)),
     },
-    Happening {
+    ReachableEvent {
         name: "a node has made a snapshot",
         is_possible: |settings| settings.has_snapshots,
         happens: |_, state| state.nodes.iter().any(|node| node.leads() && node.snapshot > 0),
     },
-    Happening {
+    ReachableEvent {
         name: "a leader's snapshot waits for its sync",
         is_possible: |settings| settings.has_snapshots && settings.founders > 2,
         happens: |_, state| state.nodes.iter().any(|node| node.on_disk.is_some()),
     },
-    Happening {
+    ReachableEvent {
         name: "a snapshot takes the place of a log that contradicts it",
         is_possible: |settings| {
             settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1
         },
         happens: |_, state| state.nodes.iter().any(replaces_another),
     },
-    Happening {
+    ReachableEvent {
         name: "a node starts again from a snapshot",
         is_possible: |settings| settings.has_snapshots,
         happens: |_, state| {

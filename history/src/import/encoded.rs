@@ -11,15 +11,15 @@ use crate::event::Event;
 
 /// Events in memory that can be read repeatedly.
 #[derive(Clone)]
-pub(super) struct Held(Arc<Vec<u8>>);
+pub(super) struct EncodedEvents(Arc<Vec<u8>>);
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for EncodedEvents {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Held {
+impl EncodedEvents {
     /// Returns a reader for all events; `path` is for messages.
     pub fn reader(&self, path: &Path) -> Result<Reader, BinaryError> {
         Reader::new(path, Cursor::new(self.clone()))
@@ -27,12 +27,12 @@ impl Held {
 }
 
 /// Collects events, and guesses their specification.
-pub(super) struct Holding {
+pub(super) struct Encoder {
     writer: Writer<Vec<u8>>,
     shape: Shape,
 }
 
-impl Holding {
+impl Encoder {
     /// Creates an empty collection.
     pub fn new() -> io::Result<Self> {
         Ok(Self {
@@ -48,8 +48,8 @@ impl Holding {
     }
 
     /// Returns all events, and their guessed specification.
-    pub fn finish(self) -> io::Result<(Held, Guess)> {
+    pub fn finish(self) -> io::Result<(EncodedEvents, Guess)> {
         let bytes = self.writer.finish()?;
-        Ok((Held(Arc::new(bytes)), self.shape.guess()))
+        Ok((EncodedEvents(Arc::new(bytes)), self.shape.guess()))
     }
 }
