@@ -4,12 +4,13 @@ use std::any::TypeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use itertools::Itertools;
 use tribunal_history::operation::{PairError, pair};
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Seq};
 
 use crate::budget::{Budget, Limit};
-use crate::consistency::Consistency;
-use crate::explain::{self, Facts};
+use crate::consistency::Consistency::{self, Invariant, Linearizable};
+use crate::explain::{self, Facts, if_any};
 use crate::linearizability::keys::by_parts;
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::linearizability::{Entry, HardSpot, Partition, by_key};
@@ -18,13 +19,13 @@ use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
 use crate::sort::sort_by_number;
 use crate::spec::erased::{self, Reader, erase, reader};
-use crate::spec::invariants::{self, Bank, CausalReverse, Invariant, TotalQueue};
+use crate::spec::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::spec::{
     CasRegister, Counter, Erased, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, ParseOperation, Recorded,
     ReentrantMutex, Register, Set, Spec, UniqueIds, UnorderedQueue,
 };
 use crate::transactions::{self, Kind};
-use crate::weaker;
+use crate::{leases, locks, requests, watches, weaker};
 
 /// Limits and options of a judgement.
 #[derive(Clone, Debug)]
@@ -113,6 +114,45 @@ impl Judgement {
             findings: Vec::new(),
         }
     }
+
+    /// Describes the numbers of operations and keys.
+    pub(crate) fn counts(&self) -> String {
+        let keys = explain::keys(self.partitions);
+        format!(
+            "{} operations on {keys}, {} of them observed a value, {} indeterminate, {} failed",
+            self.operations, self.reads, self.indeterminate, self.failed
+        )
+    }
+
+    /// Sets the outcome, and puts its reason before the detail.
+    pub(crate) fn conclude(&mut self, outcome: Outcome, why: &str) {
+        self.outcome = outcome;
+        self.detail = format!("{why}; {}", self.detail);
+    }
+
+    /// Records that two parts of the checker disagree.
+    pub(crate) fn contradicted(&mut self, error: &str) {
+        self.outcome = Outcome::Error;
+        self.detail = format!("the checker contradicts itself, please report it: {error}");
+    }
+
+    /// Concludes from the findings of an engine that checked `reads` results. The detail is the sentence of the first
+    /// finding, or `passed` if there is none.
+    pub(crate) fn found(self, engine: &str, reads: usize, findings: Vec<Finding>, passed: String) -> Self {
+        let (outcome, detail) = match findings.first() {
+            Some(first) => (Outcome::Fail, first.sentence.clone()),
+            None if reads == 0 => (Outcome::Vacuous, passed),
+            None => (Outcome::Pass, passed),
+        };
+        Self {
+            outcome,
+            reads,
+            engine: engine.to_owned(),
+            detail,
+            findings,
+            ..self
+        }
+    }
 }
 
 /// Reasons why a history cannot be judged.
@@ -165,36 +205,41 @@ pub struct Specification {
     /// The default model: the strongest that the specification knows. An etcd history with reads marked serializable is
     /// judged by [`Consistency::SerializableReads`] instead.
     pub consistency: Consistency,
-    pub(crate) judge: fn(&[Event], &Options) -> Result<Judgement, JudgeError>,
+    pub(crate) judge: Judge,
     /// Creates what follows a history while it is recorded, if the specification supports that.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
     /// See [`sensitivity`](crate::sensitivity::sensitivity).
     pub(crate) sensitivity: Sense,
 }
 
+/// Judges a history.
+type Judge = fn(&[Event], &Options) -> Result<Judgement, JudgeError>;
+
 /// Injects so many errors of each kind into a history, and reports which ones would have been detected.
 type Sense = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, JudgeError>;
 
-const fn specification<S: Recorded>() -> Specification {
+/// Returns a specification that is neither followed online nor measured for sensitivity.
+const fn offline(name: &'static str, summary: &'static str, consistency: Consistency, judge: Judge) -> Specification {
     Specification {
-        name: S::NAME,
-        summary: S::SUMMARY,
-        consistency: Consistency::Linearizable,
-        judge: judge_as::<S>,
-        follow: Some(online::searched::<S>),
-        sensitivity: sensitivity::of::<S>,
-    }
-}
-
-const fn invariant<I: Invariant>() -> Specification {
-    Specification {
-        name: I::NAME,
-        summary: I::SUMMARY,
-        consistency: Consistency::Invariant,
-        judge: invariants::judge::<I>,
+        name,
+        summary,
+        consistency,
+        judge,
         follow: None,
         sensitivity: |_, _, _| Ok(None),
     }
+}
+
+const fn specification<S: Recorded>() -> Specification {
+    Specification {
+        follow: Some(online::searched::<S>),
+        sensitivity: sensitivity::of::<S>,
+        ..offline(S::NAME, S::SUMMARY, Linearizable, judge_as::<S>)
+    }
+}
+
+const fn invariant<I: invariants::Invariant>() -> Specification {
+    offline(I::NAME, I::SUMMARY, Invariant, invariants::judge::<I>)
 }
 
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
@@ -211,27 +256,18 @@ static ALL: [Specification; 22] = [
         sensitivity: sensitivity::of_etcd,
         ..specification::<EtcdKv>()
     },
-    Specification {
-        name: crate::requests::SPECIFICATION,
-        summary: crate::requests::SUMMARY,
-        consistency: Consistency::Linearizable,
-        judge: crate::requests::judge,
-        follow: None,
-        sensitivity: |_, _, _| Ok(None),
-    },
+    offline(
+        requests::SPECIFICATION,
+        requests::SUMMARY,
+        Linearizable,
+        requests::judge,
+    ),
     Specification {
         follow: Some(online::fifo),
         ..specification::<FifoQueue>()
     },
     specification::<Kv>(),
-    Specification {
-        name: crate::leases::SPECIFICATION,
-        summary: crate::leases::SUMMARY,
-        consistency: Consistency::Linearizable,
-        judge: crate::leases::judge,
-        follow: None,
-        sensitivity: |_, _, _| Ok(None),
-    },
+    offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge),
     Specification {
         name: transactions::LIST_APPEND,
         summary: "transactions that append to lists and read them",
@@ -240,22 +276,13 @@ static ALL: [Specification; 22] = [
         follow: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
     },
-    Specification {
-        name: crate::locks::SPECIFICATION,
-        summary: crate::locks::SUMMARY,
-        consistency: Consistency::Invariant,
-        judge: crate::locks::judge,
-        follow: None,
-        sensitivity: |_, _, _| Ok(None),
-    },
-    Specification {
-        name: transactions::LONG_FORK,
-        summary: "transactions that write one register or read several, as of one snapshot each",
-        consistency: Consistency::SnapshotIsolation,
-        judge: transactions::judge_long_fork,
-        follow: None,
-        sensitivity: |_, _, _| Ok(None),
-    },
+    offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge),
+    offline(
+        transactions::LONG_FORK,
+        "transactions that write one register or read several, as of one snapshot each",
+        Consistency::SnapshotIsolation,
+        transactions::judge_long_fork,
+    ),
     specification::<MultiRegister>(),
     specification::<Mutex>(),
     specification::<ReentrantMutex>(),
@@ -278,14 +305,7 @@ static ALL: [Specification; 22] = [
     invariant::<TotalQueue>(),
     specification::<UniqueIds>(),
     specification::<UnorderedQueue>(),
-    Specification {
-        name: crate::watches::SPECIFICATION,
-        summary: crate::watches::SUMMARY,
-        consistency: Consistency::Invariant,
-        judge: crate::watches::judge,
-        follow: None,
-        sensitivity: |_, _, _| Ok(None),
-    },
+    offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::judge),
 ];
 
 /// Returns all specifications, by name.
@@ -299,11 +319,7 @@ pub fn judge(specification: &str, events: &[Event], options: &Options) -> Result
         Some(known) => (known.judge)(events, options),
         None => Err(JudgeError::NoSuchSpecification {
             name: specification.to_owned(),
-            known: specifications()
-                .iter()
-                .map(|known| known.name)
-                .collect::<Vec<_>>()
-                .join(", "),
+            known: specifications().iter().map(|known| known.name).join(", "),
         }),
     }
 }
@@ -336,13 +352,12 @@ pub(crate) fn judge_paired(
             Judged::new(&read(reader, operations)?, observes, clock.clone())
         }
     };
-    let engines: Vec<String> = judged.engines.iter().map(Engine::to_string).collect();
     let mut judgement = Judgement {
         partitions: judged.objects.len(),
         reads: judged.reads,
         steps: judged.steps,
-        engine: engines.join(", "),
-        ..Judgement::counted(reader.name(), Consistency::Linearizable, operations)
+        engine: judged.engines.iter().join(", "),
+        ..Judgement::counted(reader.name(), Linearizable, operations)
     };
     let mut errors: Vec<String> = Vec::new();
     let mut open: Vec<String> = Vec::new();
@@ -390,7 +405,7 @@ pub(crate) fn judge_paired(
     sort_by_number(&mut judgement.findings, |finding| {
         u64::from(finding.class == AnomalyClass::NotLinearizable)
     });
-    (judgement.outcome, judgement.detail) = conclude(&judgement, illegal.len(), &open, &errors);
+    conclude(&mut judgement, illegal.len(), &open, &errors);
     Ok(judgement)
 }
 
@@ -460,7 +475,7 @@ pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options
         Some(other) => Err(JudgeError::NoSuchConsistency {
             specification: specification.to_owned(),
             consistency: other.to_string(),
-            known: known.iter().map(|model| model.name()).collect::<Vec<_>>().join(", "),
+            known: known.iter().map(|model| model.name()).join(", "),
         }),
     }
 }
@@ -617,83 +632,37 @@ impl Object {
     }
 }
 
-/// Returns the outcome and the detail. A violation outweighs an error of the checker, and that everything else.
-fn conclude(judgement: &Judgement, illegal: usize, open: &[String], errors: &[String]) -> (Outcome, String) {
-    let Judgement {
-        partitions,
-        operations,
-        reads,
-        indeterminate,
-        failed,
-        certificates_verified,
-        ..
-    } = judgement;
-    let counted = format!(
-        "{operations} operations on {}, {reads} of them observed a value, {indeterminate} indeterminate, {failed} failed",
-        explain::keys(*partitions)
-    );
+/// The reason why a history of objects proves nothing.
+pub(crate) const NOTHING_OBSERVED: &str = "no operation observed a value, so nothing could have been wrong";
+
+/// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
+fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: &[String]) {
+    let (keys, verified) = (explain::keys(judgement.partitions), judgement.certificates_verified);
+    judgement.detail = judgement.counts();
     if !judgement.findings.is_empty() {
-        let keys: Vec<String> = judgement
-            .findings
-            .iter()
-            .map(|finding| {
-                let key = finding.key.as_deref().unwrap_or("the object");
-                match finding.class {
-                    AnomalyClass::NotLinearizable => key.to_owned(),
-                    class => format!("{key} ({})", class.title()),
-                }
-            })
-            .collect();
-        let more = match illegal.saturating_sub(judgement.findings.len()) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
+        let name = |finding: &Finding| {
+            let key = finding.key.as_deref().unwrap_or("the object");
+            match finding.class {
+                AnomalyClass::NotLinearizable => key.to_owned(),
+                class => format!("{key} ({})", class.title()),
+            }
         };
-        let left = match open.len() {
-            0 => String::new(),
-            open => format!(", {open} not decided"),
-        };
-        let detail = format!(
-            "no legal order for {}{more}; {certificates_verified} of {} have one{left}; {counted}",
-            keys.join(", "),
-            explain::keys(*partitions)
-        );
-        return (Outcome::Fail, detail);
-    }
-    if !errors.is_empty() {
-        return (
-            Outcome::Error,
-            format!(
-                "the checker contradicts itself, please report it: {}",
-                errors.join("; ")
-            ),
-        );
-    }
-    if illegal > 0 {
-        return (
-            Outcome::Fail,
-            format!(
-                "no legal order for {illegal} of {}; {counted}",
-                explain::keys(*partitions)
-            ),
-        );
-    }
-    if !open.is_empty() {
+        let named = judgement.findings.iter().map(name).join(", ");
+        let more = if_any(illegal - judgement.findings.len(), |n| format!(" and {n} more"));
+        let left = if_any(open.len(), |n| format!(", {n} not decided"));
+        let why = format!("no legal order for {named}{more}; {verified} of {keys} have one{left}");
+        judgement.conclude(Outcome::Fail, &why);
+    } else if !errors.is_empty() {
+        judgement.contradicted(&errors.join("; "));
+    } else if illegal > 0 {
+        judgement.conclude(Outcome::Fail, &format!("no legal order for {illegal} of {keys}"));
+    } else if !open.is_empty() {
         const SHOWN: usize = 3;
-        let more = match open.len().saturating_sub(SHOWN) {
-            0 => String::new(),
-            more => format!("; and {more} more"),
-        };
-        let shown = open.iter().take(SHOWN).map(String::as_str).collect::<Vec<_>>();
-        return (Outcome::Unknown, format!("{}{more}; {counted}", shown.join("; ")));
+        let more = if_any(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
+        judgement.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
+    } else if judgement.reads == 0 {
+        judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
+    } else {
+        judgement.detail += &format!("; {verified} linearizations replayed");
     }
-    if *reads == 0 {
-        return (
-            Outcome::Vacuous,
-            format!("no operation observed a value, so nothing could have been wrong; {counted}"),
-        );
-    }
-    (
-        Outcome::Pass,
-        format!("{counted}; {certificates_verified} linearizations replayed"),
-    )
 }

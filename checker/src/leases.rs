@@ -12,12 +12,10 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::operation::pair;
-use tribunal_history::{
-    AnomalyClass, DrawnOperation, Ending, Event, Finding, Minimised, NodeState, Operation, Outcome, Value,
-};
+use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Event, NodeState, Operation, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{labelled, model_finding, seconds};
+use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::Refusal;
@@ -92,35 +90,22 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let mut findings = Vec::new();
     for (class, mut found) in found {
         found.sort_unstable();
-        let count = found.len();
         if let Some((_, shown, sentence)) = found.first() {
-            let more = match count {
-                1 => String::new(),
-                _ => format!(" So did {} other leases.", count - 1),
-            };
-            findings.push(finding(events, &operations, class, shown, format!("{sentence}{more}")));
+            let more = if_any(found.len() - 1, |n| format!(" So did {n} other leases."));
+            let anomaly = Anomaly::new(class, shown.clone(), format!("{sentence}{more}"));
+            findings.push(anomaly.finding(SPECIFICATION, events, operations.len(), |id| drawn(&operations[id])));
         }
     }
-    let detail = match findings.first() {
-        Some(first) => first.sentence.clone(),
-        None => format!(
-            "{} leases were renewed {renewals} times, and none ended before its time; {ends} answers said that one was gone, each \
-             of them later",
-            leases.len()
-        ),
-    };
+    let passed = format!(
+        "{} leases were renewed {renewals} times, and none ended before its time; {ends} answers said that one was \
+         gone, each of them later",
+        leases.len()
+    );
+    let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
     Ok(Judgement {
-        outcome: match findings.is_empty() {
-            false => Outcome::Fail,
-            true if renewals == 0 => Outcome::Vacuous,
-            true => Outcome::Pass,
-        },
         partitions: leases.len(),
         reads: renewals + ends,
-        engine: "clock".to_owned(),
-        detail,
-        findings,
-        ..Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations)
+        ..counted.found("clock", renewals, findings, passed)
     })
 }
 
@@ -340,30 +325,6 @@ impl<'a> Case<'a> {
     }
 }
 
-fn finding(
-    events: &[Event],
-    operations: &[Operation],
-    class: AnomalyClass,
-    shown: &[usize],
-    sentence: String,
-) -> Finding {
-    let drawn: Vec<DrawnOperation> = shown.iter().map(|index| drawn(&operations[*index])).collect();
-    let minimised = Minimised {
-        from: operations.len(),
-        to: drawn.len(),
-        proved_again: false,
-    };
-    let mut finding = model_finding(
-        events,
-        Consistency::Linearizable,
-        (class, None, sentence),
-        drawn,
-        minimised,
-    );
-    finding.property = SPECIFICATION.to_owned();
-    finding
-}
-
 fn drawn(operation: &Operation) -> DrawnOperation {
     let answer = match (operation.function.as_str(), &operation.output) {
         ("grant", output) => output
@@ -388,6 +349,8 @@ fn drawn(operation: &Operation) -> DrawnOperation {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::*;
 
     /// Judges the history of one lease: begin and end of each request in milliseconds, function, input and output.

@@ -8,12 +8,13 @@
 //! Reads that are marked serializable may be stale, unless linearizability is requested: see
 //! [`Consistency::SerializableReads`].
 
+use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency;
-use crate::explain::{circumstances, draw};
+use crate::explain::{Anomaly, circumstances, client, draw, seconds};
 use crate::judge::{JudgeError, Judgement, Options, entries, judge_paired, only};
 use crate::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::linearizability::rounds::{Decision, decide};
@@ -70,55 +71,28 @@ fn model_of(entries: &[&Entry<EtcdKv>]) -> Consistency {
     }
 }
 
-/// Number of operations by their ending.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    operations: usize,
-    indeterminate: usize,
-    failed: usize,
+/// Returns a judgement that has only the counts of these operations.
+fn counted(operations: &[Operation]) -> Judgement {
+    Judgement::counted(EtcdKv::NAME, Consistency::Linearizable, operations)
 }
 
-impl Counts {
-    fn add(&mut self, operations: &[Operation]) {
-        self.operations += operations.len();
-        for operation in operations {
-            match operation.ending {
-                Ending::Ok => {}
-                Ending::Info => self.indeterminate += 1,
-                Ending::Fail => self.failed += 1,
-            }
-        }
-    }
-}
-
-/// Returns a judgement of these operations by their revisions.
-fn judgement(entries: &[&Entry<EtcdKv>], counts: &Counts, outcome: Outcome, detail: &str) -> Judgement {
+/// Completes the `counted` judgement of these entries with the outcome by their revisions.
+fn judgement(entries: &[&Entry<EtcdKv>], counted: Judgement, outcome: Outcome, detail: &str) -> Judgement {
     let observes = |entry: &&&Entry<EtcdKv>| {
         entry.is_required() && entry.ret.as_ref().is_some_and(|ret| EtcdKv::observes(&entry.op, ret))
     };
     let reads = entries.iter().filter(observes).count();
-    let Counts {
-        operations,
-        indeterminate,
-        failed,
-    } = *counts;
     Judgement {
         outcome,
-        consistency: Consistency::Linearizable,
-        specification: EtcdKv::NAME.to_owned(),
-        partitions: 1,
-        operations,
         reads,
-        indeterminate,
-        failed,
-        certificates_verified: 0,
+        certificates_verified: usize::from(outcome == Outcome::Pass),
         steps: entries.len() as u64,
         engine: "revisions".to_owned(),
         detail: format!(
-            "{detail}; {operations} operations on one store, {reads} of them observed something, {indeterminate} \
-             indeterminate, {failed} failed"
+            "{detail}; {} operations on one store, {reads} of them observed something, {} indeterminate, {} failed",
+            counted.operations, counted.indeterminate, counted.failed
         ),
-        findings: Vec::new(),
+        ..counted
     }
 }
 
@@ -179,14 +153,11 @@ impl Case<'_> {
     }
 
     fn judgement(&self, outcome: Outcome, detail: &str) -> Judgement {
-        let mut counts = Counts::default();
-        counts.add(self.operations);
-        judgement(self.entries, &counts, outcome, detail)
+        judgement(self.entries, counted(self.operations), outcome, detail)
     }
 
     fn linearizable(&self) -> Judgement {
         let mut judgement = self.judgement(Outcome::Pass, "the order of revisions was replayed");
-        judgement.certificates_verified = 1;
         if judgement.reads == 0 {
             judgement.outcome = Outcome::Vacuous;
         }
@@ -256,16 +227,9 @@ impl Case<'_> {
     /// Describes the request and its times for people.
     fn describe(&self, entry: u32) -> String {
         let operation = self.operation(entry);
-        format!(
-            "client {}{} ({} to {}): {}",
-            operation.process,
-            operation.node.on(),
-            crate::explain::seconds(operation.invoked_ns),
-            operation
-                .completed_ns
-                .map_or_else(|| "open".to_owned(), crate::explain::seconds),
-            EtcdKv::label(operation)
-        )
+        let (begin, label) = (seconds(operation.invoked_ns), EtcdKv::label(operation));
+        let end = operation.completed_ns.map_or_else(|| "open".to_owned(), seconds);
+        format!("{} ({begin} to {end}): {label}", client(operation))
     }
 
     fn revision(&self, entry: u32) -> u64 {
@@ -274,7 +238,7 @@ impl Case<'_> {
     }
 
     fn finding(&self, conflict: &Conflict) -> Finding {
-        let (mut shown, sentence) = match *conflict {
+        let (shown, sentence) = match *conflict {
             Conflict::SameRevision { one, other } => (
                 vec![one, other],
                 format!(
@@ -317,43 +281,17 @@ impl Case<'_> {
                 ),
             ),
         };
-        shown.sort_by_key(|&entry| self.operation(entry).invoked);
-        shown.dedup();
-        let drawn: Vec<_> = shown
-            .iter()
-            .map(|&entry| draw(reader::<EtcdKv>(), self.operation(entry)))
-            .collect();
-        let begun_ns = drawn
-            .iter()
-            .map(|operation| operation.invoked_ns)
-            .min()
-            .unwrap_or_default();
-        let time_ns = drawn
-            .iter()
-            .filter_map(|operation| operation.completed_ns)
-            .max()
-            .unwrap_or(begun_ns);
-        Finding {
-            key: self.key(&shown),
-            context: circumstances::context(self.events, begun_ns, begun_ns, time_ns),
-            minimised: Minimised {
-                from: self.entries.len(),
-                to: drawn.len(),
-                proved_again: self.is_plain(conflict),
-            },
-            operations: drawn,
-            time_ns,
-            ..Finding::new("linearizable", AnomalyClass::RevisionContract, sentence)
-        }
-    }
-
-    /// Returns the key that all of these operations name, if there is exactly one.
-    fn key(&self, shown: &[u32]) -> Option<String> {
-        let mut keys = shown
-            .iter()
-            .map(|&entry| self.operation(entry).input.get("key").and_then(Value::as_text));
-        let first = keys.next()??;
-        keys.all(|key| key == Some(first)).then(|| first.to_owned())
+        let key = |entry: &u32| self.operation(*entry).input.get("key").and_then(Value::as_text);
+        let ids = shown.iter().map(|entry| self.entries[*entry as usize].id);
+        let draw = |id| draw(reader::<EtcdKv>(), &self.operations[id]);
+        let mut finding = Anomaly::new(AnomalyClass::RevisionContract, ids, sentence)
+            .on(shown.iter().map(key).all_equal_value().ok().flatten())
+            .proved(self.is_plain(conflict))
+            .finding("linearizable", self.events, self.entries.len(), draw);
+        // A revision is given with the response, so the faults up to the last one matter.
+        let begun_ns = finding.operations[0].invoked_ns;
+        finding.context = circumstances::context(self.events, begun_ns, begun_ns, finding.time_ns);
+        finding
     }
 
     /// Returns an operation, and the one that made its revision.

@@ -10,13 +10,13 @@ use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Fin
 
 use tribunal_history::finding::Linearized;
 
-use crate::consistency::Consistency;
 use crate::linearizability::{self, brute, initial};
 use crate::minimise::Minimal;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{Entry, Partition, Reader, erase, reader};
 use crate::spec::{Class, Erased, Recorded, Spec};
 
+mod anomaly;
 mod before;
 pub(crate) mod circumstances;
 mod contents;
@@ -25,6 +25,7 @@ mod sentence;
 mod story;
 mod texts;
 
+pub(crate) use anomaly::Anomaly;
 pub(crate) use sentence::capital;
 
 use story::{Fate, Story};
@@ -69,29 +70,6 @@ pub(crate) struct Facts<'a> {
     pub partition: &'a Partition<'a>,
     pub minimal: &'a Minimal<Erased>,
     pub reader: &'a dyn Reader,
-}
-
-/// Returns a finding about a model that concerns no single object, such as isolation. The caller gives its class, key
-/// and sentence; the circumstances and the times are derived from the `drawn` operations.
-pub(crate) fn model_finding(
-    events: &[Event],
-    model: Consistency,
-    (class, key, sentence): (AnomalyClass, Option<String>, String),
-    drawn: Vec<DrawnOperation>,
-    minimised: Minimised,
-) -> Finding {
-    let begins = drawn.iter().map(|operation| operation.invoked_ns);
-    let begun_ns = begins.clone().min().unwrap_or_default();
-    let last_ns = begins.max().unwrap_or_default();
-    let ends = drawn.iter().filter_map(|operation| operation.completed_ns);
-    Finding {
-        key,
-        context: circumstances::context(events, begun_ns, begun_ns, last_ns),
-        minimised,
-        time_ns: ends.max().unwrap_or(last_ns),
-        operations: drawn,
-        ..Finding::new(model.name(), class, sentence)
-    }
 }
 
 impl<'a> Facts<'a> {
@@ -294,6 +272,16 @@ fn held_then(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> 
         "it can hold {} or {last} then, never {seen}",
         values.join(", ")
     ))
+}
+
+/// Names the client of an operation: `client 3 on n2`.
+pub(crate) fn client(operation: &Operation) -> String {
+    format!("client {}{}", operation.process, operation.node.on())
+}
+
+/// Returns the phrase for a count, or nothing if the count is 0.
+pub(crate) fn if_any(count: usize, phrase: impl FnOnce(usize) -> String) -> String {
+    if count == 0 { String::new() } else { phrase(count) }
 }
 
 /// Formats a count: `1 key`, `20 keys`.

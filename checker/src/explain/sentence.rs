@@ -1,10 +1,11 @@
 //! Tells a story in a sentence or two, with keys, clients, nodes and times.
 
+use itertools::Itertools;
 use tribunal_history::time::events_between;
 use tribunal_history::{AnomalyClass, Blocked, Ending, NodeId, Operation, Value};
 
 use super::story::{Fate, Story};
-use super::{Facts, seconds};
+use super::{Facts, if_any, seconds};
 use crate::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -228,21 +229,13 @@ fn lacks(case: &Facts<'_>, missing: &Missing) -> String {
 /// Lists the first operations of a counterexample with their times, and counts the others.
 fn listed(case: &Facts<'_>) -> String {
     let entries = &case.minimal.entries;
-    let listed: Vec<String> = entries
-        .iter()
-        .take(LISTED_MAX)
-        .map(|entry| {
-            let operation = case.recorded(entry);
-            let end = operation.completed_ns.map_or_else(|| "no end".to_owned(), seconds);
-            let (label, begin) = (case.reader.label(operation), seconds(operation.invoked_ns));
-            format!("{label} by {} ({begin} to {end})", client(operation))
-        })
-        .collect();
-    let more = match entries.len().saturating_sub(LISTED_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    listed.join(", ") + &more
+    let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
+        let operation = case.recorded(entry);
+        let end = operation.completed_ns.map_or_else(|| "no end".to_owned(), seconds);
+        let (label, begin) = (case.reader.label(operation), seconds(operation.invoked_ns));
+        format!("{label} by {} ({begin} to {end})", client(operation))
+    });
+    listed.join(", ") + &if_any(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
 }
 
 /// Names a client: `client 4 (on n2)`, without the node if an imported history does not record it.
@@ -313,11 +306,8 @@ fn made_from(branch: &[Value], new: &Value, observer: Option<&Class>) -> String 
     let [observed, between @ .., old] = branch else {
         return String::new();
     };
-    let way: Vec<String> = between.iter().rev().map(ToString::to_string).collect();
-    let way = match way.as_slice() {
-        [] => String::new(),
-        way => format!(" by way of {}", way.join(", ")),
-    };
+    let steps = between.iter().rev().join(", ");
+    let way = if_any(between.len(), |_| format!(" by way of {steps}"));
     let which = match observer {
         Some(Class::Read(_)) => "which was".to_owned(),
         _ => format!("{observed} having been"),

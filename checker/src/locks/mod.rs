@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{labelled, model_finding, seconds};
+use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::spec::ParseOperation;
 
@@ -56,39 +56,24 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let lost = plain.values().map(|same| same.len() - 1).sum::<usize>();
     let mut twice: Vec<_> = compared.into_iter().filter(|(_, same)| same.len() > 1).collect();
     twice.sort_by_key(|(_, same)| same[1]);
-    let count = twice.len();
-    let mut findings: Vec<Finding> = twice
-        .into_iter()
-        .map(|(what, same)| finding(events, &operations, what, &same))
-        .collect();
-    let beside = match lost {
-        0 => String::new(),
-        lost => format!(
-            "; of the changes that did not compare the lock's key {lost} overwrote another one, which is to be expected on every store"
-        ),
-    };
-    let detail = match findings.first() {
-        Some(first) if count > 1 => format!("{} The same is true of {} others{beside}.", first.sentence, count - 1),
-        Some(first) => first.sentence.clone(),
-        None => format!(
-            "{made} changes compared the lock's key, and each was built on the one before; {refused} were refused, since the lock had \
-             ended{beside}"
-        ),
-    };
-    let outcome = match findings.is_empty() {
-        false => Outcome::Fail,
-        true if made == 0 => Outcome::Vacuous,
-        true => Outcome::Pass,
-    };
-    findings.truncate(options.findings_max);
-    Ok(Judgement {
-        outcome,
-        reads: made,
-        engine: "order of changes".to_owned(),
-        detail,
-        findings,
-        ..Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations)
-    })
+    let finding = |(what, same): &(_, Vec<usize>)| finding(events, &operations, *what, same);
+    let beside = if_any(lost, |lost| {
+        format!(
+            "; of the changes that did not compare the lock's key {lost} overwrote another one, which is to be \
+             expected on every store"
+        )
+    });
+    let passed = format!(
+        "{made} changes compared the lock's key, and each was built on the one before; {refused} were refused, since \
+         the lock had ended{beside}"
+    );
+    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut judgement = counted.found("order of changes", made, twice.iter().map(finding).collect(), passed);
+    if twice.len() > 1 {
+        judgement.detail += &format!(" The same is true of {} others{beside}.", twice.len() - 1);
+    }
+    judgement.findings.truncate(options.findings_max);
+    Ok(judgement)
 }
 
 /// Returns the key of an answered change, the value that it builds on, and whether it was made.
@@ -140,23 +125,17 @@ fn finding(events: &[Event], operations: &[Operation], (key, expected): (&str, &
         second.node,
         seconds(second.invoked_ns)
     );
-    let drawn = [first, second].map(|operation| {
-        let label = format!("change {key}: {expected} → {}", value(operation));
-        labelled(operation, label)
-    });
-    let minimised = Minimised {
-        from: operations.len(),
-        to: drawn.len(),
-        proved_again: false,
-    };
-    let what = (AnomalyClass::LostUpdate, Some(key.to_owned()), sentence);
-    let mut finding = model_finding(events, Consistency::Invariant, what, drawn.into(), minimised);
-    finding.property = SPECIFICATION.to_owned();
-    finding
+    let anomaly = Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).on(Some(key));
+    anomaly.finding(SPECIFICATION, events, operations.len(), |id| {
+        let label = format!("change {key}: {expected} → {}", value(&operations[id]));
+        labelled(&operations[id], label)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::*;
 
     /// Judges changes, each with its key, the value it builds on, whether it compares the lock's key, and its success.

@@ -17,10 +17,10 @@ pub(crate) mod parse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Minimised, Operation, Outcome};
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome};
 
 use crate::consistency::Consistency;
-use crate::explain::{labelled, model_finding, seconds};
+use crate::explain::{Anomaly, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::linearizability::revision_order::{self, Conflict, Refused, Verdict};
 use crate::linearizability::{Entry, Partition};
@@ -52,58 +52,28 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     only(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let history = History::new(events, &operations)?;
-    let (outcome, said) = history.decide(options);
 
     let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
     let (indeterminate, failed) = (counted.indeterminate, counted.failed);
     let reads = counted.operations - indeterminate - failed;
-    let (outcome, detail) = match said {
-        Said::Wrong(broken) => {
-            let finding = history.finding(broken);
-            return Ok(Judgement {
-                outcome,
-                reads,
-                engine: "revisions".to_owned(),
-                detail: finding.sentence.clone(),
-                findings: Vec::from_iter((options.findings_max > 0).then_some(finding)),
-                ..counted
-            });
-        }
-        Said::Open(why) => (outcome, why),
-        Said::Nothing if reads == 0 => (Outcome::Vacuous, "no request was answered".to_owned()),
-        Said::Nothing => {
-            let detail = format!(
-                "{reads} answers are those of a sequential model of the whole API, in the order of {} revisions; {failed} \
-                 requests were refused and had no effect, {indeterminate} are indeterminate",
-                history.newest_by(u64::MAX)
-            );
-            (outcome, detail)
-        }
+    let passed = match reads {
+        0 => "no request was answered".to_owned(),
+        _ => format!(
+            "{reads} answers are those of a sequential model of the whole API, in the order of {} revisions; {failed} \
+             requests were refused and had no effect, {indeterminate} are indeterminate",
+            history.newest_by(u64::MAX)
+        ),
     };
-    Ok(Judgement {
-        outcome,
-        reads,
-        engine: "revisions".to_owned(),
-        detail,
-        ..counted
-    })
-}
-
-/// The explanation of a verdict.
-enum Said {
-    Nothing,
-    Wrong(Broken),
-    /// The reason why the verdict is unknown.
-    Open(String),
-}
-
-/// A violation.
-struct Broken {
-    class: AnomalyClass,
-    key: Option<String>,
-    sentence: String,
-    /// Indexes of the operations that show it.
-    shown: Vec<usize>,
+    let decided = history.decide(options);
+    let draw = |id| labelled(&operations[id], history.label(id));
+    let finding = |anomaly: Anomaly| anomaly.finding(Consistency::Linearizable.name(), events, operations.len(), draw);
+    let findings = decided.iter().flatten().cloned().map(finding).collect();
+    let mut judgement = counted.found("revisions", reads, findings, passed);
+    judgement.findings.truncate(options.findings_max);
+    if let Err(why) = decided {
+        (judgement.outcome, judgement.detail) = (Outcome::Unknown, why);
+    }
+    Ok(judgement)
 }
 
 /// A refused request on keys.
@@ -199,8 +169,9 @@ impl<'a> History<'a> {
         1 + self.entries.iter().filter(changes).count() as u64
     }
 
-    fn decide(&self, options: &Options) -> (Outcome, Said) {
-        let wrong = |broken| (Outcome::Fail, Said::Wrong(broken));
+    /// Returns the first violation, if there is one, or the reason why the verdict is unknown.
+    fn decide(&self, options: &Options) -> Result<Option<Anomaly>, String> {
+        let wrong = |anomaly| Ok(Some(anomaly));
         if let Some(broken) = self.effect_of_refused() {
             return wrong(broken);
         }
@@ -248,24 +219,18 @@ impl<'a> History<'a> {
         let steps = if is_said { options.steps } else { STEPS };
         let (verdict, why) = revision_order::decide_with(&entries, &mut refused, true, steps);
         match verdict {
-            Verdict::Linearizable(_) => (Outcome::Pass, Said::Nothing),
+            Verdict::Linearizable(_) => Ok(None),
             Verdict::Conflict(conflict) => {
                 let id = |entry: u32| entries[entry as usize].id;
-                let broken = self
-                    .executed_twice()
-                    .unwrap_or_else(|| self.broken(conflict, &id, &refused, why));
-                wrong(broken)
+                let twice = self.executed_twice();
+                wrong(twice.unwrap_or_else(|| self.broken(conflict, &id, &refused, why)))
             }
-            Verdict::TooHard { steps, revision } => (
-                Outcome::Unknown,
-                Said::Open(format!(
-                    "after {steps} steps it is not known which indeterminate request made revision {revision}; raise \
-                     --check-steps"
-                )),
-            ),
+            Verdict::TooHard { steps, revision } => Err(format!(
+                "after {steps} steps it is not known which indeterminate request made revision {revision}; raise \
+                 --check-steps"
+            )),
             Verdict::Unexplained { .. } | Verdict::NotApplicable => {
-                let why = "not every answer has its revision, so the order of requests is not known";
-                (Outcome::Unknown, Said::Open(why.to_owned()))
+                Err("not every answer has its revision, so the order of requests is not known".to_owned())
             }
         }
     }
@@ -301,7 +266,7 @@ impl<'a> History<'a> {
     }
 
     /// Finds the first value in an answer that no request wrote, or only a refused one.
-    fn effect_of_refused(&self) -> Option<Broken> {
+    fn effect_of_refused(&self) -> Option<Anomaly> {
         let writers = self.writers();
         let refused: BTreeSet<usize> = self.refused.iter().map(|refused| refused.id).collect();
         let shown = self.shown().into_iter();
@@ -314,29 +279,20 @@ impl<'a> History<'a> {
         let (reader, kv, value) = values.find(|(_, _, value)| is_wrong(value))?;
         let shows = &self.operations[reader];
         let at = seconds(shows.completed_ns.unwrap_or_default());
-        let key = Some(kv.key.to_string());
         let seen = format!("{} shows {} = {value} at {at}", shows.node, kv.key);
-        Some(match writers.get(value).copied().flatten() {
-            Some(writer) => Broken {
-                class: AnomalyClass::FailedTookEffect,
-                key,
-                sentence: format!(
-                    "{}, and yet {seen}, which only that request wrote.",
-                    self.refusal(writer)
-                ),
-                shown: vec![writer, reader],
-            },
-            None => Broken {
-                class: AnomalyClass::PhantomValue,
-                key,
-                sentence: format!("{seen}, which nobody wrote."),
-                shown: vec![reader],
-            },
-        })
+        let writer = writers.get(value).copied().flatten();
+        let (class, sentence) = match writer.map(|writer| self.refusal(writer)) {
+            Some(refusal) => (
+                AnomalyClass::FailedTookEffect,
+                format!("{refusal}, and yet {seen}, which only that request wrote."),
+            ),
+            None => (AnomalyClass::PhantomValue, format!("{seen}, which nobody wrote.")),
+        };
+        Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence).on(Some(&kv.key)))
     }
 
     /// Finds a value that a single request put and that appears with two revisions, although no request kept it.
-    fn executed_twice(&self) -> Option<Broken> {
+    fn executed_twice(&self) -> Option<Anomaly> {
         let writers = self.writers();
         let mut kept: BTreeSet<&Key> = BTreeSet::new();
         for entry in &self.entries {
@@ -364,17 +320,10 @@ impl<'a> History<'a> {
                 .entry((writer, &kv.key))
                 .or_insert((own.unwrap_or(modified), reader));
             if first.0 != modified {
-                return Some(Broken {
-                    class: AnomalyClass::ExecutedTwice,
-                    key: Some(kv.key.to_string()),
-                    sentence: format!(
-                        "The {} took effect twice, at revisions {} and {}.",
-                        self.request(writer),
-                        first.0.min(modified),
-                        first.0.max(modified)
-                    ),
-                    shown: vec![writer, first.1, reader],
-                });
+                let (request, early, late) = (self.request(writer), first.0.min(modified), first.0.max(modified));
+                let sentence = format!("The {request} took effect twice, at revisions {early} and {late}.");
+                let anomaly = Anomaly::new(AnomalyClass::ExecutedTwice, [writer, first.1, reader], sentence);
+                return Some(anomaly.on(Some(&kv.key)));
             }
         }
         None
@@ -394,30 +343,25 @@ impl<'a> History<'a> {
         id: &dyn Fn(u32) -> usize,
         refused: &[Refused<'_>],
         why: Option<String>,
-    ) -> Broken {
+    ) -> Anomaly {
         let operation = |entry| &self.operations[id(entry)];
         let revision = |entry| operation(entry).revision.unwrap_or_default();
         let at = |entry| seconds(operation(entry).completed_ns.unwrap_or_default());
-        let (class, sentence, shown) = match conflict {
+        match conflict {
             Conflict::SameRevision { one, other } => {
-                let [first, second] = [one, other].map(|entry| {
-                    let label = describe(operation(entry)).unwrap_or_default();
-                    format!("by {} to {label}", operation(entry).node)
-                });
+                let by = |entry| format!("by {} to {}", operation(entry).node, self.label(id(entry)));
+                let (first, second) = (by(one), by(other));
                 let sentence = format!("Revision {} was given twice: {first} and {second}.", revision(one));
-                (AnomalyClass::RevisionContract, sentence, vec![id(one), id(other)])
+                Anomaly::new(AnomalyClass::RevisionContract, [id(one), id(other)], sentence)
             }
             Conflict::Backwards { first, second } => {
+                let (answer, node) = (self.event(id(second), "answered"), operation(first).node);
                 let sentence = format!(
-                    "{} answered {} at {} as of revision {}, although {} had answered with revision {} before it was sent.",
-                    operation(second).node,
-                    describe(operation(second)).unwrap_or_default(),
-                    at(second),
+                    "{answer} as of revision {}, although {node} had answered with revision {} before it was sent.",
                     revision(second),
-                    operation(first).node,
                     revision(first)
                 );
-                (AnomalyClass::StaleRead, sentence, vec![id(first), id(second)])
+                Anomaly::new(AnomalyClass::StaleRead, [id(first), id(second)], sentence)
             }
             Conflict::Unmade { revision, shown_by } => {
                 let sentence = format!(
@@ -426,11 +370,11 @@ impl<'a> History<'a> {
                     operation(shown_by).node,
                     at(shown_by)
                 );
-                (AnomalyClass::RevisionContract, sentence, vec![id(shown_by)])
+                Anomaly::new(AnomalyClass::RevisionContract, [id(shown_by)], sentence)
             }
             Conflict::Contents { entry } => {
                 let why = why.unwrap_or_else(|| "it is not what the changes up to that revision left".to_owned());
-                return self.wrong_answer(id(entry), &why);
+                self.wrong_answer(id(entry), &why)
             }
             Conflict::Refused { refusal } => {
                 let refused = &refused[refusal as usize];
@@ -444,68 +388,37 @@ impl<'a> History<'a> {
                     Refusal::NoLease => "it names no lease".to_owned(),
                     Refusal::Twice => "it changes no key twice".to_owned(),
                 };
-                return self.wrong_answer(refused.id, &why);
+                self.wrong_answer(refused.id, &why)
             }
-        };
-        Broken {
-            class,
-            key: None,
-            sentence,
-            shown,
         }
     }
 
     /// Returns the violation of a wrong answer or refusal.
-    fn wrong_answer(&self, id: usize, why: &str) -> Broken {
+    fn wrong_answer(&self, id: usize, why: &str) -> Anomaly {
         let operation = &self.operations[id];
-        let sentence = match operation.ending {
-            Ending::Fail => format!("{}. That is wrong: {why}.", self.refusal(id)),
-            _ => format!(
-                "{} answered {} at {}{}. That is wrong: {why}.",
-                operation.node,
-                describe(operation).unwrap_or_default(),
-                seconds(operation.completed_ns.unwrap_or_default()),
-                operation
-                    .revision
-                    .map_or_else(String::new, |revision| format!(", as of revision {revision}"))
-            ),
+        let answer = match (operation.ending, operation.revision) {
+            (Ending::Fail, _) => self.refusal(id),
+            (_, Some(revision)) => format!("{}, as of revision {revision}", self.event(id, "answered")),
+            (_, None) => self.event(id, "answered"),
         };
-        Broken {
-            class: AnomalyClass::WrongAnswer,
-            key: None,
-            sentence,
-            shown: vec![id],
-        }
+        let sentence = format!("{answer}. That is wrong: {why}.");
+        Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence)
     }
 
     /// Describes a refusal for people.
     fn refusal(&self, id: usize) -> String {
-        let operation = &self.operations[id];
-        format!(
-            "{} refused {} at {} ({})",
-            operation.node,
-            describe(operation).unwrap_or_default(),
-            seconds(operation.completed_ns.unwrap_or_default()),
-            operation.cause.as_ref().map_or("", |cause| cause.text.as_str())
-        )
+        let cause = self.operations[id].cause.as_ref().map_or("", |cause| &cause.text);
+        format!("{} ({cause})", self.event(id, "refused"))
     }
 
-    fn finding(&self, broken: Broken) -> Finding {
-        let mut shown = broken.shown;
-        shown.sort_unstable();
-        shown.dedup();
-        let drawn = shown.iter().map(|id| {
-            let operation = &self.operations[*id];
-            labelled(operation, describe(operation).unwrap_or_default())
-        });
-        let drawn: Vec<_> = drawn.collect();
-        let minimised = Minimised {
-            from: self.operations.len(),
-            to: drawn.len(),
-            proved_again: false,
-        };
-        let what = (broken.class, broken.key, broken.sentence);
-        model_finding(self.events, Consistency::Linearizable, what, drawn, minimised)
+    /// Describes the end of a request: `n1 refused put k1 = 17 at 0.003 s`.
+    fn event(&self, id: usize, verb: &str) -> String {
+        let at = seconds(self.operations[id].completed_ns.unwrap_or_default());
+        format!("{} {verb} {} at {at}", self.operations[id].node, self.label(id))
+    }
+
+    fn label(&self, id: usize) -> String {
+        describe(&self.operations[id]).unwrap_or_default()
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tribunal_history::operation::pair;
 use tribunal_history::{Event, Outcome, Seq};
 
-use super::{Counts, SEARCH_STEPS_MAX, judgement, model_of};
+use super::{SEARCH_STEPS_MAX, counted, judgement, model_of};
 use crate::judge::{JudgeError, Judgement, Options, entries};
 use crate::linearizability::revision_order::{self, Verdict};
 use crate::linearizability::{Entry, Partition};
@@ -26,7 +26,8 @@ pub struct LongHistory {
     /// Number of open operations after events were last parsed.
     open: usize,
     entries: Vec<Entry<EtcdKv>>,
-    counts: Counts,
+    /// The counts of the operations that were parsed.
+    counted: Option<Judgement>,
 }
 
 impl LongHistory {
@@ -52,7 +53,10 @@ impl LongHistory {
         self.open = self.events.len();
         operations.retain(|operation| !is_open(operation.completed));
         self.entries.append(&mut entries::<EtcdKv>(&operations)?.done);
-        self.counts.add(&operations);
+        let (all, more) = (self.counted.get_or_insert_with(|| counted(&[])), counted(&operations));
+        all.operations += more.operations;
+        all.indeterminate += more.indeterminate;
+        all.failed += more.failed;
         Ok(())
     }
 
@@ -66,9 +70,9 @@ impl LongHistory {
             return Ok(None);
         };
         let detail = "the order of revisions was replayed";
-        let mut judgement = judgement(&entries, &self.counts, Outcome::Pass, detail);
+        let counted = self.counted.expect("the last events were just read");
+        let mut judgement = judgement(&entries, counted, Outcome::Pass, detail);
         judgement.consistency = model_of(&entries);
-        judgement.certificates_verified = 1;
         Ok(Some(judgement).filter(|judgement| judgement.reads > 0))
     }
 }

@@ -11,13 +11,12 @@
 //!
 //! Left out: predicates, so of G2 there is only G2-item; deletes; registers in which a value is written twice.
 
-use std::collections::BTreeSet;
-
+use itertools::Itertools;
 use tribunal_history::operation::pair_without_values;
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain;
+use crate::explain::{self, Anomaly, capital, client, if_any, seconds};
 use crate::judge::{JudgeError, Judgement, Options};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _};
 
@@ -37,7 +36,7 @@ mod words;
 
 use cycles::{Cycle, Known};
 use direct::{Direct, Directs, describe};
-use graph::{Builder, Graph, kind};
+use graph::{Builder, Graph, NO_KEY, kind};
 use lists::Lists;
 use nodes::Nodes;
 use order::Answer;
@@ -301,9 +300,8 @@ impl<'a> Case<'a, '_> {
         });
         findings.truncate(self.options.findings_max);
         judgement.findings = findings;
-        judgement.outcome = Outcome::Fail;
         let stands = |model: Consistency| cycles::allows(&graph, model) && !broken.contains(&model);
-        judgement.detail = self.failed(&stands, &directs, &cycles, more, &judgement.detail);
+        judgement.conclude(Outcome::Fail, &self.failed(&stands, &directs, &cycles, more));
         judgement
     }
 
@@ -335,12 +333,7 @@ impl<'a> Case<'a, '_> {
         order: Option<Answer>,
     ) {
         if judgement.reads == 0 {
-            judgement.outcome = Outcome::Vacuous;
-            judgement.detail = format!(
-                "nothing was read, so nothing could have been wrong; {}",
-                judgement.detail
-            );
-            return;
+            return judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong");
         }
         let times = self.needs_time().then_some(times);
         let replayed = match order {
@@ -355,13 +348,9 @@ impl<'a> Case<'a, '_> {
                 ))
             }
             Some(_) => {
-                judgement.outcome = Outcome::Unknown;
-                judgement.detail = format!(
-                    "nothing contradicts it, but the order of versions is open in part, and no order of all transactions was \
-                     found within the steps that are spent on it; {}",
-                    judgement.detail
-                );
-                return;
+                let why = "nothing contradicts it, but the order of versions is open in part, and no order of all \
+                           transactions was found within the steps that are spent on it";
+                return judgement.conclude(Outcome::Unknown, why);
             }
             None if self.kind == Kind::Lists && self.model.implies(Consistency::Serializable) => {
                 let kinds = cycles::view_of(self.model).kinds;
@@ -375,30 +364,17 @@ impl<'a> Case<'a, '_> {
                     judgement.certificates_verified = 1;
                     judgement.detail = format!("{}; one order of them all was replayed", judgement.detail);
                 }
-                Err(error) => {
-                    judgement.outcome = Outcome::Error;
-                    judgement.detail = format!("the checker contradicts itself, please report it: {error}");
-                }
+                Err(error) => judgement.contradicted(&error),
             }
             return;
         }
         let tolerated: usize = directs.counts.values().sum();
-        let tolerated = match tolerated {
-            0 => String::new(),
-            some => format!("; {some} anomalies that the model allows"),
-        };
+        let tolerated = if_any(tolerated, |n| format!("; {n} anomalies that the model allows"));
         judgement.detail = format!("no cycle of dependencies{tolerated}; {}", judgement.detail);
     }
 
     /// Describes the violated models, the anomalies with their numbers, and the models that still hold.
-    fn failed(
-        &self,
-        stands: &dyn Fn(Consistency) -> bool,
-        directs: &Directs,
-        cycles: &[Cycle],
-        more: usize,
-        counted: &str,
-    ) -> String {
+    fn failed(&self, stands: &dyn Fn(Consistency) -> bool, directs: &Directs, cycles: &[Cycle], more: usize) -> String {
         let stands = |model: &Consistency| {
             self.model.implies(*model) && directs.counts.keys().all(|class| !model.forbids(*class)) && stands(*model)
         };
@@ -430,37 +406,30 @@ impl<'a> Case<'a, '_> {
                 found.push(format!("{count} × {title}"));
             }
         }
-        let more = match more {
-            0 => String::new(),
-            more => format!(" and {more} more cycles"),
-        };
+        let more = if_any(more, |n| format!(" and {n} more cycles"));
         let standing = match strongest.as_slice() {
             [] => "no model of isolation stands".to_owned(),
             strongest => format!("still standing: {}", strongest.join(", ")),
         };
         format!(
-            "violated: {} and everything stronger; {standing}; found: {}{more}; {counted}",
+            "violated: {} and everything stronger; {standing}; found: {}{more}",
             weakest.join(", "),
             found.join(", ")
         )
     }
 
     fn direct_finding(&self, direct: &Direct) -> Finding {
-        let mut indexes = direct.operations.clone();
         let sentence = match direct.class {
             // The sentence already says that nobody wrote the value.
             AnomalyClass::PhantomValue => direct.sentence.clone(),
             class => format!("{} That is {}.", direct.sentence, with_article(class.title())),
         };
-        indexes.sort_unstable();
-        indexes.dedup();
-        let key = Some(self.parsed.keys[direct.key as usize].to_string());
-        let mut finding = self.finding(direct.class, key, sentence, &indexes, true);
+        let mut finding = self.finding(direct.class, [direct.key], sentence, &direct.operations);
         // The transaction that saw the anomaly comes last. If two contradict each other, it is not known which one is
         // wrong.
         let is_one_wrong = !matches!(direct.class, AnomalyClass::LostUpdate | AnomalyClass::IncompatibleOrder);
         let wrong = direct.operations.last().filter(|_| is_one_wrong);
-        if let Some(operation) = wrong.and_then(|wrong| indexes.iter().position(|index| index == wrong)) {
+        if let Some(operation) = wrong.and_then(|wrong| self.position(&finding, *wrong)) {
             let why = direct.class.title().to_owned();
             finding.blocked.push(Blocked { operation, why });
         }
@@ -474,16 +443,13 @@ impl<'a> Case<'a, '_> {
         };
         let count = cycle.steps.len();
         let names: Vec<String> = (1..=count).map(|number| format!("T{number}")).collect();
-        let mut indexes: Vec<u32> = Vec::new();
+        let sources = cycle.steps.iter().map(|step| nodes.operations[step.from as usize]);
+        let named = sources.clone().zip(&names);
+        let mut indexes: Vec<u32> = sources.collect();
         let mut sentences: Vec<String> = Vec::new();
         let mut is_proved = true;
-        let mut keys: Vec<u32> = Vec::new();
         for (at, step) in cycle.steps.iter().enumerate() {
             let (from, to) = (nodes.operations[step.from as usize], nodes.operations[step.to as usize]);
-            indexes.push(from);
-            if step.key != graph::NO_KEY {
-                keys.push(step.key);
-            }
             let (a, b) = (names[at].as_str(), names[(at + 1) % count].as_str());
             let words = match records.reason(from, to, step.kind, step.key, [a, b]) {
                 Some(reason) => {
@@ -497,39 +463,22 @@ impl<'a> Case<'a, '_> {
             };
             sentences.push(format!("{a} came before {b}: {words}."));
         }
-        let who: Vec<String> = cycle
-            .steps
-            .iter()
-            .zip(&names)
-            .map(|(step, name)| {
-                format!(
-                    "{name} is {}",
-                    describe(self.parsed, nodes.operations[step.from as usize])
-                )
-            })
-            .collect();
+        let introduce = |(index, name)| format!("{name} is {}", describe(self.parsed, index));
         let sentence = self.stale_read(cycle, nodes).unwrap_or_else(|| {
             format!(
                 "{}. {} So each of them would have to come before itself: {}.",
-                who.join(", "),
+                named.clone().map(introduce).join(", "),
                 sentences.join(" "),
                 with_article(cycle.class.title())
             )
         });
-        keys.sort_unstable();
-        keys.dedup();
-        let key = match keys.as_slice() {
-            [key] => Some(self.parsed.keys[*key as usize].to_string()),
-            _ => None,
-        };
-        indexes.sort_unstable();
-        indexes.dedup();
-        let mut finding = self.finding(cycle.class, key, sentence, &indexes, is_proved);
+        let keys = cycle.steps.iter().map(|step| step.key).filter(|key| *key != NO_KEY);
+        let mut finding = self.finding(cycle.class, keys, sentence, &indexes);
+        finding.minimised.proved_again = is_proved;
         // The drawing uses the names of the sentence.
-        for (step, name) in cycle.steps.iter().zip(&names) {
-            let named = indexes.binary_search(&nodes.operations[step.from as usize]);
-            if let Some(drawn) = named.ok().and_then(|at| finding.operations.get_mut(at)) {
-                drawn.label = format!("{name}: {}", drawn.label);
+        for (index, name) in named {
+            if let Some(at) = self.position(&finding, index) {
+                finding.operations[at].label.insert_str(0, &format!("{name}: "));
             }
         }
         finding
@@ -566,17 +515,16 @@ impl<'a> Case<'a, '_> {
         };
         let (late, early) = (&self.operations[reader as usize], &self.operations[writer as usize]);
         let who = match before.kind & kind::PROCESS {
-            0 => format!("client {}{}", early.process, early.node.on()),
+            0 => client(early),
             _ => "the same client".to_owned(),
         };
         Some(format!(
-            "Client {}{} read {} as {read} at {}, after the {what} of {} by {who} had ended at {}: a stale read.",
-            late.process,
-            late.node.on(),
+            "{} read {} as {read} at {}, after the {what} of {} by {who} had ended at {}: a stale read.",
+            capital(&client(late)),
             self.parsed.keys[missed.key as usize],
-            explain::seconds(late.invoked_ns),
+            seconds(late.invoked_ns),
             written.collect::<Vec<_>>().join(" and "),
-            explain::seconds(early.completed_ns?),
+            seconds(early.completed_ns?),
         ))
     }
 
@@ -598,60 +546,41 @@ impl<'a> Case<'a, '_> {
             .iter()
             .flat_map(|index| self.parsed.steps(*index as usize))
             .map(Step::key);
-        let keys: BTreeSet<u32> = keys.collect();
-        let key = match keys.len() {
-            1 => keys.first().map(|key| self.parsed.keys[*key as usize].to_string()),
-            _ => None,
-        };
-        let told = indexes.iter().map(|index| {
+        let mut described = indexes.iter().map(|index| {
             let operation = &self.operations[*index as usize];
-            format!(
-                "client {}{} did {} at {}",
-                operation.process,
-                operation.node.on(),
-                self.label(*index),
-                explain::seconds(operation.invoked_ns)
-            )
+            let at = seconds(operation.invoked_ns);
+            format!("{} did {} at {at}", client(operation), self.label(*index))
         });
         let sentence = format!(
             "No order of these {} transactions explains what they read: {}. That is {}.",
             indexes.len(),
-            told.collect::<Vec<_>>().join("; "),
+            described.join("; "),
             with_article(class.title())
         );
-        Some(self.finding(class, key, sentence, &indexes, true))
+        Some(self.finding(class, keys, sentence, &indexes))
     }
 
-    /// Returns a finding about the operations at `indexes`, which are sorted.
+    /// Returns a finding about the operations at `indexes`. It names a key if all of `keys` are the same.
     fn finding(
         &self,
         class: AnomalyClass,
-        key: Option<String>,
+        keys: impl IntoIterator<Item = u32>,
         sentence: String,
         indexes: &[u32],
-        is_proved: bool,
     ) -> Finding {
-        let drawn = indexes.iter().map(|index| self.draw(*index)).collect();
-        let number = key.as_ref().and_then(|key| {
-            let mut keys = self.parsed.keys.iter();
-            keys.position(|other| other.to_string() == *key)
-        });
-        let minimised = Minimised {
-            from: number.map_or(self.operations.len(), |number| self.on_key(number as u32)),
-            to: indexes.len(),
-            proved_again: is_proved,
-        };
-        explain::model_finding(self.events, self.model, (class, key, sentence), drawn, minimised)
+        let key = keys.into_iter().all_equal_value().ok();
+        let concerns = |index: &usize| self.parsed.steps(*index).iter().any(|step| Some(step.key()) == key);
+        let from = (0..self.operations.len()).filter(|index| key.is_none() || concerns(index));
+        Anomaly::new(class, indexes.iter().map(|index| *index as usize), sentence)
+            .on(key.map(|key| self.parsed.keys[key as usize]))
+            .proved(true)
+            .finding(self.model.name(), self.events, from.count(), |id| self.draw(id as u32))
     }
 
-    /// Returns the number of transactions that concern a key.
-    fn on_key(&self, number: u32) -> usize {
-        let is_about = |step: &Step<'_>| match *step {
-            Step::Read { key, .. } | Step::Write { key, .. } => key == number,
-        };
-        (0..self.operations.len())
-            .filter(|index| self.parsed.steps(*index).iter().any(is_about))
-            .count()
+    /// Returns the position of an operation among those of a finding.
+    fn position(&self, finding: &Finding, index: u32) -> Option<usize> {
+        let invoked = self.operations[index as usize].invoked;
+        finding.operations.iter().position(|drawn| drawn.invoked == invoked)
     }
 
     fn draw(&self, index: u32) -> DrawnOperation {

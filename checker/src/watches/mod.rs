@@ -25,10 +25,10 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, DrawnOperation, Event, Finding, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{labelled, model_finding, seconds};
+use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
 use read::{Fact, Heard, Known, Watch};
 
@@ -117,34 +117,18 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         .map(|(class, broken)| finding(events, &operations, &watches, class, &broken))
         .collect();
     findings.sort_by_key(|finding| finding.time_ns);
-    let detail = match findings.first() {
-        Some(first) => first.sentence.clone(),
-        None => {
-            let views = match compared {
-                0 => String::new(),
-                _ => format!("; {compared} lists are what an earlier list and the events since then make"),
-            };
-            format!(
-                "{} watches were told of {heard} events: each once, in order, whole, and none was missed that anybody else saw{views}",
-                watches.len()
-            )
-        }
-    };
-    let outcome = match findings.is_empty() {
-        false => Outcome::Fail,
-        true if heard == 0 => Outcome::Vacuous,
-        true => Outcome::Pass,
-    };
-    findings.truncate(options.findings_max);
-    Ok(Judgement {
-        outcome,
-        partitions: watches.len(),
-        reads: heard,
-        engine: "revisions".to_owned(),
-        detail,
-        findings,
-        ..Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations)
-    })
+    let views = if_any(compared, |n| {
+        format!("; {n} lists are what an earlier list and the events since then make")
+    });
+    let passed = format!(
+        "{} watches were told of {heard} events: each once, in order, whole, and none was missed that anybody else saw{views}",
+        watches.len()
+    );
+    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut judgement = counted.found("revisions", heard, findings, passed);
+    judgement.partitions = watches.len();
+    judgement.findings.truncate(options.findings_max);
+    Ok(judgement)
 }
 
 /// Returns the changes that a watch asked for and did not receive, up to the last revision that it received.
@@ -203,28 +187,9 @@ fn finding(
         seconds(opened.invoked_ns),
         broken.what
     );
-    let mut shown = broken.shown.clone();
-    shown.push(watch.operation);
-    shown.sort_unstable();
-    shown.dedup();
-    let drawn: Vec<DrawnOperation> = shown
-        .iter()
-        .map(|index| labelled(&operations[*index], label(*index, &operations[*index], watches)))
-        .collect();
-    let minimised = Minimised {
-        from: operations.len(),
-        to: drawn.len(),
-        proved_again: false,
-    };
-    let mut finding = model_finding(
-        events,
-        Consistency::Invariant,
-        (class, None, sentence),
-        drawn,
-        minimised,
-    );
-    finding.property = SPECIFICATION.to_owned();
-    finding
+    let shown = broken.shown.iter().copied().chain([watch.operation]);
+    let draw = |id| labelled(&operations[id], label(id, &operations[id], watches));
+    Anomaly::new(class, shown, sentence).finding(SPECIFICATION, events, operations.len(), draw)
 }
 
 /// Maximum number of watches that a label names.

@@ -1,5 +1,7 @@
 //! Tests each guarantee with a watch that satisfies it and one that violates it.
 
+use tribunal_history::Outcome;
+
 use super::*;
 
 /// Revisions 2 to 6: put `k1 = 1`, put `k2 = 2`, a transaction that changes both, delete `k1`, put `k3 = 6`. Then a

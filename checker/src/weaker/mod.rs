@@ -5,12 +5,13 @@
 //! All but the last require that each value is written once. If that does not hold, or if operations hide their values,
 //! the outcome is unknown.
 
+use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, DrawnOperation, Event, Finding, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::explain::{self, draw};
+use crate::explain::{self, Anomaly, client, draw};
 use crate::judge::{JudgeError, Judgement, Options, read};
 use crate::spec::erased::Reader;
 use crate::transactions;
@@ -45,8 +46,7 @@ pub(crate) fn judge(
         Ok(values) => values,
         Err(Unfit::Open(why)) => {
             let mut judgement = case.judgement(partitions.len(), 0);
-            judgement.outcome = Outcome::Unknown;
-            judgement.detail = format!("{why}; {}", judgement.detail);
+            judgement.conclude(Outcome::Unknown, &why);
             return Ok(judgement);
         }
         Err(Unfit::Unwritten {
@@ -66,15 +66,8 @@ pub(crate) fn judge(
         .filter(|done| done.action.observed().is_some())
         .count();
     let mut judgement = case.judgement(partitions.len(), reads);
-    if reads == 0 {
-        judgement.outcome = Outcome::Vacuous;
-        judgement.detail = format!(
-            "nothing was read, so nothing could have been wrong; {}",
-            judgement.detail
-        );
-        return Ok(judgement);
-    }
     match model {
+        _ if reads == 0 => judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong"),
         Consistency::Sequential => case.sequential(&values, &mut judgement),
         _ => case.sessions(&values, &mut judgement),
     }
@@ -92,23 +85,17 @@ struct Case<'a> {
 impl Case<'_> {
     /// Returns a passing judgement with the counts as its detail.
     fn judgement(&self, keys: usize, reads: usize) -> Judgement {
-        let counted = Judgement::counted(self.specification.name(), self.model, self.operations);
-        Judgement {
+        let mut judgement = Judgement {
             partitions: keys,
             reads,
             engine: match self.model {
                 Consistency::Sequential => "dependencies, depth first".to_owned(),
                 _ => "versions".to_owned(),
             },
-            detail: format!(
-                "{} operations on {}, {reads} of them observed a value, {} indeterminate, {} failed",
-                self.operations.len(),
-                explain::keys(keys),
-                counted.indeterminate,
-                counted.failed
-            ),
-            ..counted
-        }
+            ..Judgement::counted(self.specification.name(), self.model, self.operations)
+        };
+        judgement.detail = judgement.counts();
+        judgement
     }
 
     fn unwritten(&self, judgement: &mut Judgement, reader: usize, failed: Option<usize>, key: &str, value: &Value) {
@@ -123,29 +110,22 @@ impl Case<'_> {
                 format!("{read}, and nobody ever wrote {value}."),
             ),
         };
-        let mut ids = vec![reader];
-        ids.extend(failed);
-        let finding = self.finding(class, Some(key.to_owned()), sentence, ids, true);
-        judgement.outcome = Outcome::Fail;
-        judgement.detail = format!("{key}: {}; {}", class.title(), judgement.detail);
+        let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
+        let finding = self.finding(anomaly.on(Some(key)).proved(true));
+        judgement.conclude(Outcome::Fail, &format!("{key}: {}", class.title()));
         judgement.findings.push(finding);
     }
 
     fn sessions(&self, values: &Values, judgement: &mut Judgement) {
         let cycles = sessions::cycles(values, self.model);
         if cycles.is_empty() {
-            judgement.detail = format!(
-                "an order of each key's versions obeys what every client saw; {}",
-                judgement.detail
-            );
-            return;
+            let why = "an order of each key's versions obeys what every client saw";
+            return judgement.conclude(Outcome::Pass, why);
         }
-        judgement.outcome = Outcome::Fail;
-        judgement.detail = format!("violated on {} keys; {}", cycles.len(), judgement.detail);
-        let mut findings: Vec<Finding> = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
-        findings.sort_by_key(|finding| finding.time_ns);
-        findings.truncate(self.options.findings_max);
-        judgement.findings = findings;
+        judgement.conclude(Outcome::Fail, &format!("violated on {} keys", cycles.len()));
+        judgement.findings = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
+        judgement.findings.sort_by_key(|finding| finding.time_ns);
+        judgement.findings.truncate(self.options.findings_max);
     }
 
     fn cycle(&self, values: &Values, cycle: &Cycle) -> Finding {
@@ -181,7 +161,8 @@ impl Case<'_> {
             sentences.join(" "),
             self.model.violated()
         );
-        self.finding(AnomalyClass::SessionGuarantee, Some(key.clone()), sentence, ids, true)
+        let anomaly = Anomaly::new(AnomalyClass::SessionGuarantee, ids, sentence);
+        self.finding(anomaly.on(Some(key)).proved(true))
     }
 
     fn sequential(&self, values: &Values, judgement: &mut Judgement) {
@@ -196,8 +177,7 @@ impl Case<'_> {
         if let Ok(refuted) = refuted
             && refuted.outcome == Outcome::Fail
         {
-            judgement.outcome = Outcome::Fail;
-            judgement.detail = format!("operations depend on each other in a cycle; {}", judgement.detail);
+            judgement.conclude(Outcome::Fail, "operations depend on each other in a cycle");
             judgement.findings = refuted
                 .findings
                 .into_iter()
@@ -212,35 +192,24 @@ impl Case<'_> {
             Answer::Order(order) => match sequential::replay(values, &order) {
                 Ok(()) => {
                     judgement.certificates_verified = 1;
-                    judgement.detail = format!("one order of all operations was replayed; {}", judgement.detail);
+                    judgement.conclude(Outcome::Pass, "one order of all operations was replayed");
                 }
-                Err(error) => {
-                    judgement.outcome = Outcome::Error;
-                    judgement.detail = format!("the checker contradicts itself, please report it: {error}");
-                }
+                Err(error) => judgement.contradicted(&error),
             },
             Answer::None(blocked) => {
-                judgement.outcome = Outcome::Fail;
-                judgement.detail = format!("every order was tried; {}", judgement.detail);
+                judgement.conclude(Outcome::Fail, "every order was tried");
                 let ids: Vec<usize> = blocked.iter().map(|index| values.done[*index].id).collect();
-                let described: Vec<String> = ids.iter().map(|id| self.describe(*id)).collect();
                 let sentence = format!(
                     "No order of all operations that keeps each client's own explains them. However they are ordered, \
                      some of these are left over: {}.",
-                    described.join("; ")
+                    ids.iter().map(|id| self.describe(*id)).join("; ")
                 );
-                judgement
-                    .findings
-                    .push(self.finding(AnomalyClass::NotSequential, None, sentence, ids, false));
+                let anomaly = Anomaly::new(AnomalyClass::NotSequential, ids, sentence);
+                judgement.findings.push(self.finding(anomaly));
             }
             Answer::Open(limit) => {
-                judgement.outcome = Outcome::Unknown;
-                judgement.detail = format!(
-                    "undecided after {} steps: raise {}; {}",
-                    budget.steps_used(),
-                    limit.flag(),
-                    judgement.detail
-                );
+                let why = format!("undecided after {} steps: raise {}", budget.steps_used(), limit.flag());
+                judgement.conclude(Outcome::Unknown, &why);
             }
         }
     }
@@ -297,38 +266,17 @@ impl Case<'_> {
     /// Describes the request and its time for people.
     fn describe(&self, id: usize) -> String {
         let operation = &self.operations[id];
-        format!(
-            "client {}{} at {}: {}",
-            operation.process,
-            operation.node.on(),
-            explain::seconds(operation.invoked_ns),
-            self.specification.label(operation)
-        )
+        let (client, at) = (client(operation), explain::seconds(operation.invoked_ns));
+        format!("{client} at {at}: {}", self.specification.label(operation))
     }
 
-    fn finding(
-        &self,
-        class: AnomalyClass,
-        key: Option<String>,
-        sentence: String,
-        mut ids: Vec<usize>,
-        is_proved: bool,
-    ) -> Finding {
-        ids.sort_unstable();
-        ids.dedup();
-        let drawn: Vec<DrawnOperation> = ids
-            .iter()
-            .map(|id| draw(self.specification, &self.operations[*id]))
-            .collect();
-        let on_key = |operation: &&Operation| match &key {
+    fn finding(&self, anomaly: Anomaly) -> Finding {
+        let on_key = |operation: &&Operation| match &anomaly.key {
             Some(key) => operation.input.get("key").and_then(Value::as_text) == Some(key),
             None => true,
         };
-        let minimised = Minimised {
-            from: self.operations.iter().filter(on_key).count(),
-            to: drawn.len(),
-            proved_again: is_proved,
-        };
-        explain::model_finding(self.events, self.model, (class, key, sentence), drawn, minimised)
+        let from = self.operations.iter().filter(on_key).count();
+        let draw = |id| draw(self.specification, &self.operations[id]);
+        anomaly.finding(self.model.name(), self.events, from, draw)
     }
 }

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
-use super::{Found, Invariant, client, wrong, wrong_function};
-use crate::explain::{capital, seconds};
+use super::{Found, Invariant, wrong, wrong_function};
+use crate::explain::{capital, client, seconds};
 use crate::spec::ParseOperation;
 
 /// The invariant of the causal-reverse workload.

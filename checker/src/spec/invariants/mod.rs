@@ -8,14 +8,15 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Minimised, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Value};
 
 use super::ParseOperation;
 use super::fields::label;
 use crate::consistency::Consistency;
-use crate::explain;
-use crate::judge::{JudgeError, Judgement, Options, only};
+use crate::explain::{Anomaly, labelled};
+use crate::judge::{JudgeError, Judgement, NOTHING_OBSERVED, Options, only};
 
 mod bank;
 mod causal_reverse;
@@ -44,105 +45,58 @@ pub(crate) struct Found<'a> {
     /// The properties that hold, for people.
     pub holds: Vec<String>,
     key: Option<&'a str>,
-    violations: Vec<Violation<'a>>,
-}
-
-#[derive(Debug)]
-struct Violation<'a> {
-    class: AnomalyClass,
-    key: Option<&'a str>,
-    operations: Vec<&'a Operation>,
-    sentence: String,
+    /// All operations of the history, in order of their invocations.
+    operations: &'a [Operation],
+    violations: Vec<Anomaly>,
 }
 
 impl<'a> Found<'a> {
     /// Records that these operations contradict each other.
     pub fn violated(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
-        let mut operations = operations.to_vec();
-        operations.sort_by_key(|operation| operation.invoked);
-        operations.dedup_by_key(|operation| operation.invoked);
-        self.violations.push(Violation {
-            class,
-            key: self.key,
-            operations,
-            sentence,
-        });
+        let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
+        let anomaly = Anomaly::new(class, operations.iter().map(index), sentence);
+        self.violations.push(anomaly.on(self.key).proved(true));
     }
 }
 
 /// Judges a history by an invariant, each key by itself.
 pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    only(&[Consistency::Invariant], I::NAME, options)?;
+    let model = Consistency::Invariant;
+    only(&[model], I::NAME, options)?;
     let operations = pair(events)?;
     let mut by_key: BTreeMap<Option<&str>, Vec<&Operation>> = BTreeMap::new();
     for operation in &operations {
         let key = operation.input.get("key").and_then(Value::as_text);
         by_key.entry(key).or_default().push(operation);
     }
-    let mut found = Found::default();
+    let mut found = Found {
+        operations: &operations,
+        ..Found::default()
+    };
     for (key, operations) in &by_key {
         found.key = *key;
         I::check(operations, &mut found)?;
     }
-    let judgement = Judgement::counted(I::NAME, Consistency::Invariant, &operations);
-    let (indeterminate, failed) = (judgement.indeterminate, judgement.failed);
-    let counted = format!(
-        "{} operations on {}, {} of them observed a value, {indeterminate} indeterminate, {failed} failed",
-        operations.len(),
-        explain::keys(by_key.len()),
-        found.reads,
-    );
-    let (outcome, detail) = match (found.violations.len(), found.reads) {
-        (0, 0) => (
-            Outcome::Vacuous,
-            format!("no operation observed a value, so nothing could have been wrong; {counted}"),
-        ),
-        (0, _) => {
-            found.holds.dedup();
-            let holds = match found.holds.as_slice() {
-                [] => String::new(),
-                holds => format!("{}; ", holds.iter().take(3).cloned().collect::<Vec<_>>().join("; ")),
-            };
-            (Outcome::Pass, format!("{holds}{counted}"))
-        }
-        (count, _) => (Outcome::Fail, format!("{count} contradictions; {counted}")),
-    };
-    let findings = found.violations.iter().take(options.findings_max).map(|violation| {
-        let minimised = Minimised {
-            from: by_key[&violation.key].len(),
-            to: violation.operations.len(),
-            proved_again: true,
-        };
-        explain::model_finding(
-            events,
-            Consistency::Invariant,
-            (
-                violation.class,
-                violation.key.map(str::to_owned),
-                violation.sentence.clone(),
-            ),
-            violation
-                .operations
-                .iter()
-                .map(|operation| explain::labelled(operation, label(operation)))
-                .collect(),
-            minimised,
-        )
+    let findings = found.violations.iter().take(options.findings_max).map(|anomaly| {
+        let from = by_key[&anomaly.key.as_deref()].len();
+        let draw = |id| labelled(&operations[id], label(&operations[id]));
+        anomaly.clone().finding(model.name(), events, from, draw)
     });
-    Ok(Judgement {
-        outcome,
+    let mut judgement = Judgement {
         partitions: by_key.len(),
         reads: found.reads,
         engine: "invariant".to_owned(),
-        detail,
         findings: findings.collect(),
-        ..judgement
-    })
-}
-
-/// Describes the client of an operation: `client 3 (on n2)`.
-fn client(operation: &Operation) -> String {
-    format!("client {}{}", operation.process, operation.node.on())
+        ..Judgement::counted(I::NAME, model, &operations)
+    };
+    judgement.detail = judgement.counts();
+    match found.violations.len() {
+        0 if found.reads == 0 => judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
+        0 if found.holds.is_empty() => {}
+        0 => judgement.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
+        count => judgement.conclude(Outcome::Fail, &format!("{count} contradictions")),
+    }
+    Ok(judgement)
 }
 
 /// Returns the error for a malformed operation, like [`Fields`](super::Fields) for specifications.

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
-use super::{Found, Invariant, client, wrong, wrong_function};
-use crate::explain::seconds;
+use super::{Found, Invariant, wrong, wrong_function};
+use crate::explain::{client, seconds};
 use crate::spec::ParseOperation;
 
 /// The invariant of the total-queue workload.

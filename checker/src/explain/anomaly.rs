@@ -1,0 +1,67 @@
+//! Anomalies that a few operations show without a search, and their findings.
+
+use itertools::Itertools;
+use tribunal_history::{AnomalyClass, DrawnOperation, Event, Finding, Minimised};
+
+use super::circumstances;
+
+/// A violation, before its operations are drawn.
+#[derive(Clone, Debug)]
+pub struct Anomaly {
+    pub class: AnomalyClass,
+    pub key: Option<String>,
+    pub sentence: String,
+    /// Indexes of the operations that show it, sorted.
+    pub shown: Vec<usize>,
+    is_proved: bool,
+}
+
+impl Anomaly {
+    /// Creates an anomaly that the operations with these indexes show.
+    pub fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: String) -> Self {
+        Self {
+            class,
+            key: None,
+            sentence,
+            shown: shown.into_iter().sorted().dedup().collect(),
+            is_proved: false,
+        }
+    }
+
+    /// Sets the key that it concerns.
+    pub fn on(self, key: Option<impl ToString>) -> Self {
+        let key = key.map(|key| key.to_string());
+        Self { key, ..self }
+    }
+
+    /// Sets whether its operations were confirmed to be illegal by themselves.
+    pub fn proved(self, is_proved: bool) -> Self {
+        Self { is_proved, ..self }
+    }
+
+    /// Returns the finding, with the faults and leaders of its time. Its operations were chosen from `from` in all.
+    pub fn finding(
+        self,
+        property: &str,
+        events: &[Event],
+        from: usize,
+        draw: impl Fn(usize) -> DrawnOperation,
+    ) -> Finding {
+        let drawn = self.shown.into_iter().map(draw).collect_vec();
+        let begins = drawn.iter().map(|operation| operation.invoked_ns);
+        let (begun_ns, last_ns) = begins.minmax().into_option().unwrap_or_default();
+        let ends = drawn.iter().filter_map(|operation| operation.completed_ns);
+        Finding {
+            key: self.key,
+            context: circumstances::context(events, begun_ns, begun_ns, last_ns),
+            minimised: Minimised {
+                from,
+                to: drawn.len(),
+                proved_again: self.is_proved,
+            },
+            time_ns: ends.max().unwrap_or(last_ns),
+            operations: drawn,
+            ..Finding::new(property, self.class, self.sentence)
+        }
+    }
+}
