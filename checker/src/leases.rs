@@ -17,8 +17,8 @@ use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Event, NodeState, O
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
-use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::Refusal;
+use crate::spec::{Fields, ParseOperation};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lease";
@@ -111,28 +111,17 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
 
 /// Returns the lease that an operation concerns, if any.
 fn lease_of(operation: &Operation) -> Result<Option<i64>, ParseOperation> {
-    let wrong = |expected, found: &Value| ParseOperation {
-        seq: operation.invoked,
-        specification: SPECIFICATION,
-        function: operation.function.clone(),
-        expected,
-        found: found.to_string(),
-    };
-    let field = |value: &Value| value.get("lease").and_then(Value::as_int);
+    let fields = Fields::named(SPECIFICATION, operation);
+    let lease = |value: &Value| value.get("lease").and_then(Value::as_int).map(Some);
     match operation.function.as_str() {
-        "grant" if operation.ending == Ending::Ok => match field(&operation.output) {
-            Some(lease) => Ok(Some(lease)),
-            None => Err(wrong("an output with \"lease\", a number", &operation.output)),
-        },
+        "grant" if fields.is_done() => {
+            lease(&operation.output).ok_or_else(|| fields.wrong_output("an output with \"lease\", a number"))
+        }
         "grant" | "read" | "write" => Ok(None),
-        "attach" | "renew" | "look" | "revoke" => match field(&operation.input) {
-            Some(lease) => Ok(Some(lease)),
-            None => Err(wrong("an input with \"lease\", a number", &operation.input)),
-        },
-        _ => Err(wrong(
-            "one of grant, attach, renew, revoke, look, read, write",
-            &operation.input,
-        )),
+        "attach" | "renew" | "look" | "revoke" => {
+            lease(&operation.input).ok_or_else(|| fields.wrong_input("an input with \"lease\", a number"))
+        }
+        _ => Err(fields.wrong_input("one of grant, attach, renew, revoke, look, read, write")),
     }
 }
 

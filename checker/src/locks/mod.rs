@@ -17,7 +17,7 @@ use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Value};
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
-use crate::spec::ParseOperation;
+use crate::spec::{Fields, ParseOperation};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lock";
@@ -78,36 +78,22 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
 
 /// Returns the key of an answered change, the value that it builds on, and whether it was made.
 fn change(operation: &Operation) -> Result<Option<(&str, &Value, bool)>, ParseOperation> {
-    let wrong = |seq, expected, found: &Value| ParseOperation {
-        seq,
-        specification: SPECIFICATION,
-        function: operation.function.clone(),
-        expected,
-        found: found.to_string(),
-    };
+    let fields = Fields::named(SPECIFICATION, operation);
     match operation.function.as_str() {
         "change" => {}
         "grant" | "lock" | "look" | "unlock" | "read" | "write" => return Ok(None),
-        _ => {
-            let expected = "one of grant, lock, look, change, unlock, read, write";
-            return Err(wrong(operation.invoked, expected, &operation.input));
-        }
+        _ => return Err(fields.wrong_input("one of grant, lock, look, change, unlock, read, write")),
     }
     let key = operation.input.get("key").and_then(Value::as_text);
     let Some((key, expected)) = key.zip(operation.input.get("expect")) else {
-        let expected = "an input with \"key\", a text, and \"expect\"";
-        return Err(wrong(operation.invoked, expected, &operation.input));
+        return Err(fields.wrong_input("an input with \"key\", a text, and \"expect\""));
     };
     if operation.ending != Ending::Ok {
         return Ok(None);
     }
     match operation.output.get("changed").and_then(Value::as_bool) {
         Some(changed) => Ok(Some((key, expected, changed))),
-        None => {
-            let expected = "an output with \"changed\", true or false";
-            let seq = operation.completed.unwrap_or(operation.invoked);
-            Err(wrong(seq, expected, &operation.output))
-        }
+        None => Err(fields.wrong_output("an output with \"changed\", true or false")),
     }
 }
 

@@ -4,9 +4,10 @@
 use tribunal_history::{Ending, Operation, Value};
 
 use super::SPECIFICATION;
-use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Few, Key, Keys, Kv, Order, Range, Request, Ret, Select};
 use crate::spec::etcd_kv::{Target, Txn, TxnRet, shown};
+use crate::spec::fields::{list, text};
+use crate::spec::{Fields, ParseOperation};
 
 /// Maximum nesting of transactions; etcd's own limit is lower for any sensible use.
 const DEPTH_MAX: usize = 16;
@@ -28,17 +29,9 @@ pub(crate) enum Asked {
 
 /// Parses an operation.
 pub(super) fn parse(operation: &Operation) -> Result<Asked, ParseOperation> {
-    let wrong = |seq, expected, found: &Value| ParseOperation {
-        seq,
-        specification: SPECIFICATION,
-        function: operation.function.clone(),
-        expected,
-        found: found.to_string(),
-    };
-    let asked = read(&operation.function, &operation.input).ok_or_else(|| {
-        let expected = "a request as the workload `requests` records it";
-        wrong(operation.invoked, expected, &operation.input)
-    })?;
+    let fields = Fields::named(SPECIFICATION, operation);
+    let asked = read(&operation.function, &operation.input)
+        .ok_or_else(|| fields.wrong_input("a request as the workload `requests` records it"))?;
     let Asked::Keys(txn, _) = asked else {
         return Ok(asked);
     };
@@ -52,14 +45,7 @@ pub(super) fn parse(operation: &Operation) -> Result<Asked, ParseOperation> {
             answers: Few::One(answer),
         }),
     };
-    let answered = answered.ok_or_else(|| {
-        let expected = "an answer as the workload `requests` records it";
-        wrong(
-            operation.completed.unwrap_or(operation.invoked),
-            expected,
-            &operation.output,
-        )
-    })?;
+    let answered = answered.ok_or_else(|| fields.wrong_output("an answer as the workload `requests` records it"))?;
     let revision = operation.revision.and_then(|revision| u64::try_from(revision.0).ok());
     let txn_ret = Some(answered);
     Ok(Asked::Keys(txn, Some(Ret { revision, txn: txn_ret })))
@@ -183,11 +169,6 @@ fn named(operation: &Value) -> Option<(&str, &Value)> {
     }
 }
 
-/// Returns the string in a field; empty if it is absent.
-fn text<'a>(input: &'a Value, name: &str) -> Option<&'a str> {
-    input.get(name).map_or(Some(""), Value::as_text)
-}
-
 fn end(input: &Value) -> Option<Option<Key>> {
     text(input, "end").map(|end| Some(end).filter(|end| !end.is_empty()).map(Key::from))
 }
@@ -200,13 +181,6 @@ fn number(input: &Value, name: &str) -> Option<u64> {
 
 fn flag(input: &Value, name: &str) -> Option<bool> {
     input.get(name).map_or(Some(false), Value::as_bool)
-}
-
-fn list(value: &Value) -> Option<&[Value]> {
-    match value {
-        Value::List(list) => Some(list),
-        _ => None,
-    }
 }
 
 fn txn_answer(txn: &Txn, input: &Value, output: &Value) -> Option<TxnRet> {

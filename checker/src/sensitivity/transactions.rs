@@ -19,6 +19,7 @@ use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::consistency::Consistency;
 use crate::judge::{JudgeError, Judgement, Options};
+use crate::spec::fields;
 use crate::transactions::{Kind, judge_operations};
 
 /// Injects up to `each` errors of each kind.
@@ -194,15 +195,9 @@ struct Step<'a> {
 
 impl<'a> Step<'a> {
     fn of(raw: &'a Value) -> Option<Self> {
-        let Value::List(parts) = raw else { return None };
-        let [function, key, value] = parts.as_slice() else {
-            return None;
-        };
-        Some(Self {
-            writes: function.as_name() != Some("r"),
-            key,
-            value,
-        })
+        let (function, key, value) = fields::step(raw)?;
+        let writes = function != "r";
+        Some(Self { writes, key, value })
     }
 
     /// Returns the written values that a read shows.
@@ -217,10 +212,7 @@ impl<'a> Step<'a> {
 }
 
 fn raw_steps(transaction: &Value) -> &[Value] {
-    match transaction.get("value").unwrap_or(transaction) {
-        Value::List(steps) => steps,
-        _ => &[],
-    }
+    fields::steps(transaction).unwrap_or_default()
 }
 
 fn steps(transaction: &Value) -> impl Iterator<Item = Step<'_>> {

@@ -10,6 +10,9 @@
 //! Each input may have a `key`. A failed compare that did not return the value still tells that the register did not
 //! hold the expected one. If it is recorded as a definite failure, as Jepsen's tests do, it is ignored like any other.
 //!
+//! This is not a case of [`Register`](super::Register): the two accept different histories, and their public types
+//! differ in the key, in deletes and in the result of a failed compare. [`words`](super::words) has what they share.
+//!
 //! ```
 //! use tribunal_checker::spec::{CasRegister, Spec, cas_register::{Action, Op, Ret}};
 //! use tribunal_history::Value;

@@ -16,7 +16,6 @@
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::label;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The sum. Wider than the numbers added, so that no history overflows it.
@@ -98,10 +97,6 @@ impl Recorded for Counter {
             "read" => Ok((Op::Read, None)),
             _ => Err(fields.wrong_function("add or read")),
         }
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {

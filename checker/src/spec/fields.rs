@@ -1,5 +1,6 @@
 //! Parses the fields of a recorded operation, with errors that say what was expected.
 
+use itertools::Itertools;
 use tribunal_history::{Ending, Operation, Seq, Value};
 
 use super::words::Wrong;
@@ -16,9 +17,14 @@ pub struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// The fields of `operation`, as the specification `S` reads them.
     pub fn of<S: Recorded>(operation: &'a Operation) -> Self {
+        Self::named(S::NAME, operation)
+    }
+
+    /// The fields of `operation`, as the specification with this name reads them.
+    pub(crate) fn named(specification: &'static str, operation: &'a Operation) -> Self {
         Self {
             operation,
-            specification: S::NAME,
+            specification,
         }
     }
 
@@ -38,10 +44,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the required value, which must not be nil.
     pub fn value(&self) -> Result<&'a Value, ParseOperation> {
-        match self.operation.input.get("value") {
-            Some(value) if !value.is_null() => Ok(value),
-            _ => Err(self.wrong_input("an input with \"value\"")),
-        }
+        given(&self.operation.input, "value").ok_or_else(|| self.wrong_input("an input with \"value\""))
     }
 
     /// Returns an error if an operation without a result has an output.
@@ -120,7 +123,7 @@ pub fn brief(value: &Value) -> String {
     let [elements, letters] = SHOWN_MAX;
     match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
-            let some = |part: &[Value]| part.iter().map(Value::to_string).collect::<Vec<_>>().join(" ");
+            let some = |part: &[Value]| part.iter().join(" ");
             let (first, last) = (&list[..elements / 2], &list[list.len() - elements / 2..]);
             format!("[{} … {}] ({} elements)", some(first), some(last), list.len())
         }
@@ -138,4 +141,33 @@ pub fn name(value: &Value) -> String {
         Value::Text(text) => format!("{text:?}"),
         _ => value.to_string(),
     }
+}
+
+/// Returns the elements of a list; none for any other value, including a set.
+pub fn list(value: &Value) -> Option<&[Value]> {
+    match value {
+        Value::List(list) => Some(list),
+        _ => None,
+    }
+}
+
+/// Returns the string in a field; empty if the field is absent.
+pub fn text<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
+    value.get(name).map_or(Some(""), Value::as_text)
+}
+
+/// Returns a field unless it is absent or null.
+pub fn given<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+    value.get(name).filter(|field| !field.is_null())
+}
+
+/// Returns the steps of a transaction, which stand alone or under `"value"`.
+pub fn steps(transaction: &Value) -> Option<&[Value]> {
+    list(transaction.get("value").unwrap_or(transaction))
+}
+
+/// Returns the function, the key and the value of a step of a transaction.
+pub fn step(step: &Value) -> Option<(&str, &Value, &Value)> {
+    let [function, key, value] = list(step)?.as_array()?;
+    Some((function.as_name()?, key, value))
 }

@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::label;
 use super::{Class, Fields, ParseOperation, Passage, Recorded, Spec};
 
 /// The values in the queue, the next one first.
@@ -123,10 +122,6 @@ impl Recorded for FifoQueue {
 
     fn observes(op: &Op, _: &Ret) -> bool {
         *op == Op::Dequeue
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {

@@ -23,7 +23,6 @@
 use ecow::EcoString;
 use tribunal_history::{Operation, Value};
 
-use super::fields::label;
 use super::{Class, Fields, ParseOperation, Recorded, Spec, Text};
 
 /// The string under one key.
@@ -156,10 +155,6 @@ impl Recorded for Kv {
             }
         };
         Ok((Op { key, action }, ret))
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {

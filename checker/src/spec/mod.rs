@@ -17,7 +17,7 @@ pub mod cas_register;
 pub mod counter;
 pub mod erased;
 pub mod etcd_kv;
-mod fields;
+pub(crate) mod fields;
 pub mod fifo_queue;
 pub(crate) mod invariants;
 pub mod kv;
@@ -298,7 +298,9 @@ pub trait Recorded: Spec {
     }
 
     /// Describes the operation for people, such as `read k2 → 17`.
-    fn label(operation: &Operation) -> String;
+    fn label(operation: &Operation) -> String {
+        fields::label(operation)
+    }
 
     /// Explains to people why `op` with `ret` is not legal in this state; none if it is.
     fn refusal(&self, op: &Self::Op, ret: &Self::Ret) -> Option<String>;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::label;
+use super::fields::{list, step};
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The values of the registers, as far as they are known.
@@ -138,23 +138,15 @@ impl Recorded for MultiRegister {
             fields.wrong_input("an input with \"value\", a list of [\"read\", KEY, null] and [\"write\", KEY, VALUE]")
         };
         let parts = parts(fields.value()?).ok_or_else(wrong)?;
-        let ret = fields
-            .is_done()
-            .then(|| {
-                let wrong = || fields.wrong_output("the input's list with what was read as output");
-                seen(&parts, &operation.output).ok_or_else(wrong)
-            })
-            .transpose()?;
+        let wrong = || fields.wrong_output("the input's list with what was read as output");
+        let ret = || seen(&parts, &operation.output).ok_or_else(wrong);
+        let ret = fields.is_done().then(ret).transpose()?;
         let op = parts.into_iter().map(|(part, _)| part).collect();
         Ok((Op(op), ret))
     }
 
     fn observes(_: &Op, ret: &Self::Ret) -> bool {
         ret.iter().any(Option::is_some)
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, ret: &Self::Ret) -> Option<String> {
@@ -171,42 +163,25 @@ impl Recorded for MultiRegister {
 }
 
 /// Parses the parts of a transaction, each with the value in it.
-fn parts(list: &Value) -> Option<Vec<(Part, &Value)>> {
-    let Value::List(list) = list else {
-        return None;
-    };
-    list.iter()
-        .map(|part| {
-            let Value::List(part) = part else {
-                return None;
-            };
-            let [function, key, value] = part.as_slice() else {
-                return None;
-            };
-            let write = match function.as_name()? {
-                "read" | "r" => None,
-                "write" | "w" => Some(value.clone()),
-                _ => return None,
-            };
-            // A string has quotes where it would be another key without them.
-            let key = key.to_string().into();
-            Some((Part { key, write }, value))
-        })
-        .collect()
+fn parts(steps: &Value) -> Option<Vec<(Part, &Value)>> {
+    let parts = list(steps)?.iter().map(|part| {
+        let (function, key, value) = step(part)?;
+        let write = match function {
+            "read" | "r" => None,
+            "write" | "w" => Some(value.clone()),
+            _ => return None,
+        };
+        // A string has quotes where it would be another key without them.
+        let key = key.to_string().into();
+        Some((Part { key, write }, value))
+    });
+    parts.collect()
 }
 
 /// Returns the values read, if the output has the same parts as the input.
 fn seen(request: &[(Part, &Value)], output: &Value) -> Option<Vec<Option<Value>>> {
     let response = parts(output)?;
-    let same = response.len() == request.len()
-        && response
-            .iter()
-            .zip(request)
-            .all(|((response, _), (request, _))| response == request);
-    same.then(|| {
-        response
-            .iter()
-            .map(|(part, value)| (part.write.is_none() && !value.is_null()).then(|| (*value).clone()))
-            .collect()
-    })
+    let same = itertools::equal(response.iter().map(|one| &one.0), request.iter().map(|one| &one.0));
+    let read = |(part, value): &(Part, &Value)| (part.write.is_none() && !value.is_null()).then(|| (*value).clone());
+    same.then(|| response.iter().map(read).collect())
 }

@@ -22,6 +22,7 @@
 
 use tribunal_history::{Operation, Value};
 
+pub use super::mutex::Ret;
 use super::{Fields, ParseOperation, Recorded, Spec, fields};
 
 /// The owner of the lock, and how often it acquired it.
@@ -39,15 +40,6 @@ pub enum Op {
     Acquire(Value),
     /// Releases the lock once.
     Release(Value),
-}
-
-/// The result of an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Ret {
-    /// The operation succeeded.
-    Done,
-    /// The operation is not possible in this state.
-    Refused,
 }
 
 impl Spec for ReentrantMutex {
@@ -87,10 +79,8 @@ impl Recorded for ReentrantMutex {
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
         fields.no_output()?;
-        let who = match operation.input.get("value") {
-            None | Some(Value::Null) => Value::Int(i64::from(operation.process.0)),
-            Some(who) => who.clone(),
-        };
+        let client = Value::Int(i64::from(operation.process.0));
+        let who = fields::given(&operation.input, "value").cloned().unwrap_or(client);
         let op = match operation.function.as_str() {
             "acquire" => Op::Acquire(who),
             "release" => Op::Release(who),
@@ -113,11 +103,10 @@ impl Recorded for ReentrantMutex {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         match op {
-            Op::Acquire(who) if self.times > 0 && self.owner != *who => {
+            Op::Release(_) if self.times == 0 => Some("the lock is free".to_owned()),
+            Op::Acquire(who) | Op::Release(who) if self.times > 0 && self.owner != *who => {
                 Some(format!("the lock is held by {}", self.owner))
             }
-            Op::Release(_) if self.times == 0 => Some("the lock is free".to_owned()),
-            Op::Release(who) if self.owner != *who => Some(format!("the lock is held by {}", self.owner)),
             _ => None,
         }
     }

@@ -89,7 +89,7 @@ pub enum Action {
 }
 
 impl Action {
-    fn request(&self) -> Request<&Value> {
+    pub(crate) fn request(&self) -> Request<&Value> {
         match self {
             Self::Read => Request::Read,
             Self::Write(value) => Request::Write(value),
@@ -166,13 +166,9 @@ impl Spec for Register {
 
     fn weaken(op: &Op, ret: Option<&Ret>) -> Option<(Op, Option<Ret>)> {
         match (&op.action, ret) {
-            (Action::Cas { value, .. }, None | Some(Ret::Swapped)) => Some((
-                Op {
-                    key: op.key.clone(),
-                    action: Action::Write(value.clone()),
-                },
-                ret.map(|_| Ret::Written),
-            )),
+            (Action::Cas { value, .. }, None | Some(Ret::Swapped)) => {
+                Some((Op::write(&op.key, value.clone()), ret.map(|_| Ret::Written)))
+            }
             _ => None,
         }
     }

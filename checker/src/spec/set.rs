@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::label;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The elements.
@@ -144,10 +143,6 @@ impl Recorded for Set {
             "read" => Ok((Op::Read, None)),
             _ => Err(fields.wrong_function("add, insert, write or read")),
         }
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {

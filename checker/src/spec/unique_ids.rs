@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::{label, name};
+use super::fields::name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The state of one id.
@@ -92,10 +92,6 @@ impl Recorded for UniqueIds {
 
     fn observes(_: &Op, _: &Ret) -> bool {
         true
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::{label, name};
+use super::fields::name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The number of copies of one value in the queue.
@@ -124,10 +124,6 @@ impl Recorded for UnorderedQueue {
 
     fn observes(op: &Op, _: &Ret) -> bool {
         !op.goes_in
-    }
-
-    fn label(operation: &Operation) -> String {
-        label(operation)
     }
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {

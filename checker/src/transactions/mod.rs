@@ -17,8 +17,8 @@ use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Op
 
 use crate::consistency::Consistency;
 use crate::explain::{self, Anomaly, capital, client, if_any, seconds};
-use crate::judge::{JudgeError, Judgement, Options};
-use crate::spec::{MultiRegister, ParseOperation, Recorded as _};
+use crate::judge::{JudgeError, Judgement, Options, only};
+use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
 
 mod certificate;
 mod cycles;
@@ -96,14 +96,8 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
     let mut found = None;
     for event in events {
         let Event::Invoke(invocation) = event else { continue };
-        let input = invocation.input.get("value").unwrap_or(&invocation.input);
-        let Value::List(steps) = input else { return None };
-        for step in steps {
-            let Value::List(parts) = step else { return None };
-            let [function, _, _] = parts.as_slice() else {
-                return None;
-            };
-            let specification = match function.as_name()? {
+        for step in fields::steps(&invocation.input)? {
+            let specification = match fields::step(step)?.0 {
                 "append" => LIST_APPEND,
                 "w" => RW_REGISTER,
                 "read" | "write" => MultiRegister::NAME,
@@ -122,19 +116,9 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
 fn judge(kind: Kind, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     let operations = pair_without_values(events)?;
     let model = options.consistency.unwrap_or(Consistency::StrictSerializable);
-    if !model.is_of_transactions() {
-        return Err(JudgeError::NoSuchConsistency {
-            specification: kind.name().to_owned(),
-            consistency: model.to_string(),
-            known: {
-                let known = Consistency::OF_TRANSACTIONS.into_iter();
-                let known = known
-                    .chain([Consistency::SerializableLinearizablePerKey])
-                    .map(Consistency::name);
-                known.collect::<Vec<_>>().join(", ")
-            },
-        });
-    }
+    let per_key = [Consistency::SerializableLinearizablePerKey];
+    let models = [&Consistency::OF_TRANSACTIONS[..], &per_key].concat();
+    only(&models, kind.name(), options)?;
     let values = Values::in_events(events, &operations);
     if model == Consistency::SerializableLinearizablePerKey {
         return per_key::judge(kind, events, (&operations, &values), options);

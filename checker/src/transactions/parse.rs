@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use tribunal_history::{Ending, Event, Operation, Seq, Value};
 
-use crate::spec::ParseOperation;
+use crate::spec::{Fields, ParseOperation, fields};
 
 /// The type of the objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,24 +150,15 @@ impl<'a> Parsed<'a> {
         for (index, (operation, values)) in operations.iter().zip(values).enumerate() {
             let reader = Reader { kind, operation };
             let under = values.input.get("key");
-            let request = reader.steps(values.input, operation.invoked, "input")?;
-            let answered = match operation.ending {
-                Ending::Ok => Some(reader.steps(
-                    values.output,
-                    operation.completed.unwrap_or(operation.invoked),
-                    "output",
-                )?),
-                Ending::Fail | Ending::Info => None,
-            };
+            let request = reader.steps(values.input, false)?;
+            let answered = (operation.ending == Ending::Ok).then(|| reader.steps(values.output, true));
+            let answered = answered.transpose()?;
             if answered.is_some_and(|answered| answered.len() != request.len()) {
                 return Err(reader.wrong(true, "as many steps as were asked for", values.output));
             }
             for (number, step) in request.iter().enumerate() {
                 let request = reader.step(step, false)?;
-                let answered = match answered {
-                    Some(answered) => Some(reader.step(&answered[number], true)?),
-                    None => None,
-                };
+                let answered = answered.map(|steps| reader.step(&steps[number], true)).transpose()?;
                 let key = *numbers.entry((under, request.key)).or_insert_with(|| {
                     parsed.keys.push(request.key);
                     parsed.keys.len() as u32 - 1
@@ -259,10 +250,7 @@ impl<'a> Parsed<'a> {
 
 /// Returns the elements of a list that was read.
 pub(super) fn elements(value: &Value) -> &[Value] {
-    match value {
-        Value::List(list) => list,
-        _ => &[],
-    }
+    fields::list(value).unwrap_or_default()
 }
 
 /// A parsed step.
@@ -280,58 +268,35 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn wrong(&self, is_output: bool, expected: &'static str, found: &Value) -> ParseOperation {
-        let operation = self.operation;
-        let end = operation.completed.filter(|_| is_output);
-        ParseOperation {
-            seq: end.unwrap_or(operation.invoked),
-            specification: self.kind.name(),
-            function: operation.function.clone(),
-            expected,
-            found: shortened(found),
-        }
+        let fields = Fields::named(self.kind.name(), self.operation);
+        let error = match is_output {
+            true => fields.wrong_output(expected),
+            false => fields.wrong_input(expected),
+        };
+        let found = shortened(found);
+        ParseOperation { found, ..error }
     }
 
-    fn steps(&self, value: &'a Value, seq: Seq, what: &'static str) -> Result<&'a [Value], ParseOperation> {
-        let inner = value.get("value").unwrap_or(value);
-        match inner {
-            Value::List(steps) => Ok(steps),
-            other => Err(ParseOperation {
-                seq,
-                specification: self.kind.name(),
-                function: self.operation.function.clone(),
-                expected: match what {
-                    "input" => "a list of steps such as [\"r\", \"x\", null] as input",
-                    _ => "the list of steps with what was read as output",
-                },
-                found: shortened(other),
-            }),
-        }
+    fn steps(&self, value: &'a Value, is_output: bool) -> Result<&'a [Value], ParseOperation> {
+        let expected = match is_output {
+            false => "a list of steps such as [\"r\", \"x\", null] as input",
+            true => "the list of steps with what was read as output",
+        };
+        fields::steps(value).ok_or_else(|| self.wrong(is_output, expected, value.get("value").unwrap_or(value)))
     }
 
-    fn step(&self, value: &'a Value, is_output: bool) -> Result<Written<'a>, ParseOperation> {
+    fn step(&self, step: &'a Value, is_output: bool) -> Result<Written<'a>, ParseOperation> {
         let expected = match self.kind {
             Kind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
             Kind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
         };
-        let Value::List(parts) = value else {
-            return Err(self.wrong(is_output, expected, value));
-        };
-        let [function, key, value_of] = parts.as_slice() else {
-            return Err(self.wrong(is_output, expected, value));
-        };
-        let writes = match function.as_name() {
-            Some("r") => false,
-            Some(function) if function == self.kind.writes() => true,
-            _ => return Err(self.wrong(is_output, expected, value)),
-        };
-        if writes && value_of.is_null() {
-            return Err(self.wrong(is_output, "a value other than null to write", value));
+        let parts = fields::step(step).filter(|(function, ..)| ["r", self.kind.writes()].contains(function));
+        let (function, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
+        let writes = function != "r";
+        if writes && value.is_null() {
+            return Err(self.wrong(is_output, "a value other than null to write", step));
         }
-        Ok(Written {
-            writes,
-            key,
-            value: value_of,
-        })
+        Ok(Written { writes, key, value })
     }
 }
 

@@ -11,6 +11,7 @@ use super::parse::{Kind, Values};
 use super::{judge_operations, judge_parsed};
 use crate::consistency::Consistency;
 use crate::judge::{JudgeError, Judgement, Options};
+use crate::spec::fields;
 
 /// The model that is judged here.
 const MODEL: Consistency = Consistency::SerializableLinearizablePerKey;
@@ -57,16 +58,10 @@ fn on_each<'a>(
     let mut by_key: BTreeMap<(Option<&Value>, &Value), Vec<Operation>> = BTreeMap::new();
     for (operation, values) in operations.iter().zip(values) {
         let under = values.input.get("key");
-        let steps = |value: &'a Value| match value.get("value").unwrap_or(value) {
-            Value::List(steps) => steps.as_slice(),
-            _ => &[],
-        };
         let mut on_keys: BTreeMap<&Value, [Vec<Value>; 2]> = BTreeMap::new();
         for (which, value) in [values.input, values.output].into_iter().enumerate() {
-            for step in steps(value) {
-                if let Value::List(parts) = step
-                    && let Some(key) = parts.get(1)
-                {
+            for step in fields::steps(value).unwrap_or_default() {
+                if let Some((_, key, _)) = fields::step(step) {
                     on_keys.entry(key).or_default()[which].push(step.clone());
                 }
             }

@@ -11,7 +11,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use tribunal_history::{Ending, Operation, Value};
 
 use super::SPECIFICATION;
-use crate::spec::ParseOperation;
+use crate::spec::fields::{list, text};
+use crate::spec::{Fields, ParseOperation};
 
 /// The watch id that stands for all watches of a stream.
 const ALL: i64 = -1;
@@ -226,13 +227,7 @@ impl Watch {
 pub fn read(operations: &[Operation]) -> Result<(Known, Vec<Watch>), ParseOperation> {
     let (mut known, mut watches) = (Known::default(), Vec::new());
     for (index, operation) in operations.iter().enumerate() {
-        let wrong = |seq, expected, found: &Value| ParseOperation {
-            seq,
-            specification: SPECIFICATION,
-            function: operation.function.clone(),
-            expected,
-            found: found.to_string(),
-        };
+        let fields = Fields::named(SPECIFICATION, operation);
         let is_answered = operation.ending == Ending::Ok;
         let read = match operation.function.as_str() {
             "watch" if is_answered => stream(operation, index).map(|mut read| watches.append(&mut read)),
@@ -259,17 +254,10 @@ pub fn read(operations: &[Operation]) -> Result<(Known, Vec<Watch>), ParseOperat
             "put" | "delete" | "txn" | "range" | "watch" | "defragment" | "lease-grant" | "lease-revoke" => Some(()),
             _ => {
                 let expected = "one of watch, range, put, delete, txn, compact, defragment, lease-grant, lease-revoke";
-                return Err(wrong(operation.invoked, expected, &operation.input));
+                return Err(fields.wrong_input(expected));
             }
         };
-        read.ok_or_else(|| {
-            let expected = "a request with its answer, as the workload `watch` records them";
-            wrong(
-                operation.completed.unwrap_or(operation.invoked),
-                expected,
-                &operation.output,
-            )
-        })?;
+        read.ok_or_else(|| fields.wrong_output("a request with its answer, as the workload `watch` records them"))?;
     }
     // Answers to writers come first, since they are more reliable than other watches.
     for watch in &watches {
@@ -486,18 +474,6 @@ fn range(input: &Value) -> Option<Range> {
         key: key.to_owned(),
         end: text(input, "end")?.to_owned(),
     })
-}
-
-fn list(value: &Value) -> Option<&[Value]> {
-    match value {
-        Value::List(list) => Some(list),
-        _ => None,
-    }
-}
-
-/// Returns the string in a field; empty if it is absent.
-fn text<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
-    value.get(name).map_or(Some(""), Value::as_text)
 }
 
 /// Returns the number in a field; 0 if it is absent.

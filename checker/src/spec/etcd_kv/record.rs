@@ -3,7 +3,7 @@
 use tribunal_history::{Ending, Operation, Value};
 
 use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Range, Request, Ret, Target, Txn, TxnRet};
-use crate::spec::fields::label;
+use crate::spec::fields::{given, label, list};
 use crate::spec::{Fields, ParseOperation, Recorded, Register, Spec};
 
 /// Maximum nesting of transactions; etcd's own limit is lower for any sensible use.
@@ -31,8 +31,9 @@ impl Recorded for EtcdKv {
                 };
                 return Ok((Op::End { lease }, fields.is_done().then_some(ret)));
             }
-            "lease-grant" | "compact" => {
-                lease_or_revision(operation).ok_or_else(asks)?;
+            function @ ("lease-grant" | "compact") => {
+                let name = if function == "compact" { "revision" } else { "lease" };
+                input.get(name).and_then(Value::as_int).ok_or_else(asks)?;
                 let ret = Ret {
                     revision: None,
                     txn: Some(TxnRet {
@@ -97,10 +98,7 @@ impl Recorded for EtcdKv {
     fn label(operation: &Operation) -> String {
         let input = &operation.input;
         let key = input.get("key").map_or_else(String::new, ToString::to_string);
-        let keys = match input.get("end") {
-            Some(end) if !end.is_null() => format!("{key}..{end}"),
-            _ => key,
-        };
+        let keys = given(input, "end").map(|end| format!("{key}..{end}")).unwrap_or(key);
         let is_done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
             "read" | "write" | "cas" => Register::label(operation),
@@ -138,39 +136,21 @@ fn field(value: &Value, name: &str) -> Value {
     value.get(name).cloned().unwrap_or_default()
 }
 
-fn lease_or_revision(operation: &Operation) -> Option<i64> {
-    let name = match operation.function.as_str() {
-        "compact" => "revision",
-        _ => "lease",
-    };
-    operation.input.get(name)?.as_int()
-}
-
 fn text(input: &Value, name: &str) -> Option<Key> {
     input.get(name)?.as_text().map(Key::from)
 }
 
 /// Parses a non-negative whole number that may be absent or null.
 fn number(input: &Value, name: &str) -> Option<Option<u64>> {
-    match input.get(name) {
-        None | Some(Value::Null) => Some(None),
-        Some(Value::Int(number)) => u64::try_from(*number).ok().map(Some),
-        Some(_) => None,
-    }
+    given(input, name).map_or(Some(None), |number| number.as_int()?.try_into().ok().map(Some))
 }
 
 fn truth(input: &Value, name: &str) -> Option<bool> {
-    match input.get(name) {
-        None | Some(Value::Null) => Some(false),
-        Some(value) => value.as_bool(),
-    }
+    given(input, name).map_or(Some(false), Value::as_bool)
 }
 
 fn end(input: &Value) -> Option<Option<Key>> {
-    match input.get("end") {
-        None | Some(Value::Null) => Some(None),
-        Some(end) => end.as_text().map(|end| Some(end.into())),
-    }
+    given(input, "end").map_or(Some(None), |end| Some(Some(end.as_text()?.into())))
 }
 
 fn range(input: &Value) -> Option<Range> {
@@ -188,10 +168,7 @@ fn put(input: &Value) -> Option<Request> {
     Some(Request::Put {
         key: text(input, "key")?,
         value: input.get("value")?.clone(),
-        lease: match input.get("lease") {
-            None | Some(Value::Null) => 0,
-            Some(lease) => lease.as_int()?,
-        },
+        lease: given(input, "lease").map_or(Some(0), Value::as_int)?,
     })
 }
 
@@ -204,11 +181,7 @@ fn delete(input: &Value) -> Option<Request> {
 
 fn txn(input: &Value, depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
-    let list = |name: &str| match input.get(name) {
-        None | Some(Value::Null) => Some(&[][..]),
-        Some(Value::List(list)) => Some(list.as_slice()),
-        Some(_) => None,
-    };
+    let list = |name: &str| given(input, name).map_or(Some(&[][..]), list);
     let requests = |name: &str| -> Option<Few<Request>> { list(name)?.iter().map(|one| request(one, depth)).collect() };
     Some(Txn {
         compares: list("if")?.iter().map(compare).collect::<Option<_>>()?,
@@ -328,10 +301,7 @@ fn txn_answer(txn: &Txn, output: &Value) -> Option<TxnRet> {
 }
 
 fn answer(request: &Request, output: &Value) -> Option<Answer> {
-    let kvs = |list: &Value| match list {
-        Value::List(list) => list.iter().map(kv).collect::<Option<Few<Kv>>>(),
-        _ => None,
-    };
+    let kvs = |kvs: &Value| list(kvs)?.iter().map(kv).collect::<Option<Few<Kv>>>();
     match request {
         Request::Range(range) => Some(Answer::Range {
             kvs: match output.get("kvs") {
@@ -359,13 +329,12 @@ fn answer(request: &Request, output: &Value) -> Option<Answer> {
 }
 
 fn kv(value: &Value) -> Option<Kv> {
-    let lease = value.get("lease").filter(|lease| !lease.is_null());
     Some(Kv {
         key: text(value, "key")?,
         value: value.get("value").cloned(),
         modified: number(value, "mod")?,
         created: number(value, "create")?,
         version: number(value, "version")?,
-        lease: lease.map_or(Some(None), |lease| lease.as_int().map(Some))?,
+        lease: given(value, "lease").map_or(Some(None), |lease| lease.as_int().map(Some))?,
     })
 }

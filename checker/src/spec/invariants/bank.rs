@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
-use super::{Found, Invariant, wrong, wrong_function};
+use super::{Found, Invariant};
 use crate::explain::{capital, client, seconds};
-use crate::spec::ParseOperation;
+use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the bank workload.
 pub(crate) struct Bank;
@@ -29,6 +29,7 @@ impl Invariant for Bank {
         let mut totals: BTreeMap<i128, Vec<&'a Operation>> = BTreeMap::new();
         let mut empty: Vec<&'a Operation> = Vec::new();
         for operation in operations {
+            let fields = Fields::named(Self::NAME, operation);
             match operation.function.as_str() {
                 "transfer" => {}
                 "read" if operation.ending == Ending::Ok => {
@@ -50,7 +51,7 @@ impl Invariant for Bank {
                     }
                 }
                 "read" => {}
-                _ => return Err(wrong_function(Self::NAME, operation, "transfer or read")),
+                _ => return Err(fields.wrong_function("transfer or read")),
             }
         }
         found.reads += totals.values().map(Vec::len).sum::<usize>() + empty.len();
@@ -98,6 +99,7 @@ impl Invariant for Bank {
 }
 
 /// The accounts that a read shows.
+#[derive(Default)]
 struct Accounts {
     count: usize,
     /// The sum of the balances.
@@ -108,11 +110,8 @@ struct Accounts {
 
 impl Accounts {
     fn of(read: &Operation) -> Result<Self, ParseOperation> {
-        let mut accounts = Self {
-            count: 0,
-            total: 0,
-            wrong: None,
-        };
+        let wrong = || Fields::named(Bank::NAME, read).wrong_output(EXPECTED);
+        let mut accounts = Self::default();
         let mut add = |name: &dyn Fn() -> String, value: &Value| {
             accounts.count += 1;
             let problem = match value {
@@ -124,7 +123,7 @@ impl Accounts {
                     }
                     format!("holds {balance}")
                 }
-                _ => return Err(wrong(Bank::NAME, read, EXPECTED, &read.output)),
+                _ => return Err(wrong()),
             };
             accounts
                 .wrong
@@ -140,7 +139,7 @@ impl Accounts {
                     .zip(balances)
                     .try_for_each(|(at, value): (usize, _)| add(&|| at.to_string(), value))?;
             }
-            other => return Err(wrong(Bank::NAME, read, EXPECTED, other)),
+            _ => return Err(wrong()),
         }
         Ok(accounts)
     }

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
-use super::{Found, Invariant, wrong, wrong_function};
+use super::{Found, Invariant};
 use crate::explain::{capital, client, seconds};
-use crate::spec::ParseOperation;
+use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the causal-reverse workload.
 pub(crate) struct CausalReverse;
@@ -28,19 +28,17 @@ impl Invariant for CausalReverse {
     fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
         let mut writes: BTreeMap<&Value, &'a Operation> = BTreeMap::new();
         for operation in operations {
+            let fields = Fields::named(Self::NAME, operation);
             match operation.function.as_str() {
                 "write" | "insert" | "add" => {
-                    let value = operation.input.get("value").filter(|value| !value.is_null());
-                    let expected = "an input with \"value\"";
-                    let value = value.ok_or_else(|| wrong(Self::NAME, operation, expected, &operation.input))?;
                     // Of several attempts to write one value, the first that may have taken effect counts.
-                    let known = writes.entry(value).or_insert(operation);
+                    let known = writes.entry(fields.value()?).or_insert(operation);
                     if known.ending == Ending::Fail {
                         *known = operation;
                     }
                 }
                 "read" => {}
-                _ => return Err(wrong_function(Self::NAME, operation, "write, insert or read")),
+                _ => return Err(fields.wrong_function("write, insert or read")),
             }
         }
         let mut acknowledged: Vec<&'a Operation> = writes
@@ -56,7 +54,7 @@ impl Invariant for CausalReverse {
             let seen = match &read.output {
                 Value::List(seen) => seen.as_slice(),
                 Value::Null => &[],
-                other => return Err(wrong(Self::NAME, read, "a list of all values as output", other)),
+                _ => return Err(Fields::named(Self::NAME, read).wrong_output("a list of all values as output")),
             };
             found.reads += 1;
             look(read, seen, &writes, &acknowledged, found);

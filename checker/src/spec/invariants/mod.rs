@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Value};
 
 use super::ParseOperation;
 use super::fields::label;
@@ -97,21 +97,4 @@ pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result
         count => judgement.conclude(Outcome::Fail, &format!("{count} contradictions")),
     }
     Ok(judgement)
-}
-
-/// Returns the error for a malformed operation, like [`Fields`](super::Fields) for specifications.
-fn wrong(name: &'static str, operation: &Operation, expected: &'static str, found: &Value) -> ParseOperation {
-    let is_output = operation.ending == Ending::Ok && std::ptr::eq(found, &raw const operation.output);
-    ParseOperation {
-        seq: operation.completed.filter(|_| is_output).unwrap_or(operation.invoked),
-        specification: name,
-        function: operation.function.clone(),
-        expected,
-        found: found.to_string(),
-    }
-}
-
-/// Returns the error for a function that the workload does not have.
-fn wrong_function(name: &'static str, operation: &Operation, expected: &'static str) -> ParseOperation {
-    wrong(name, operation, expected, &operation.function.as_str().into())
 }

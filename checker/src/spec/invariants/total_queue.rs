@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
-use super::{Found, Invariant, wrong, wrong_function};
+use super::{Found, Invariant};
 use crate::explain::{client, seconds};
-use crate::spec::ParseOperation;
+use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the total-queue workload.
 pub(crate) struct TotalQueue;
@@ -43,13 +43,11 @@ impl Invariant for TotalQueue {
         let mut dequeues: Vec<Seq> = Vec::new();
         let mut open_drain: Option<Seq> = None;
         for operation in operations {
+            let fields = Fields::named(Self::NAME, operation);
             let is_done = operation.ending == Ending::Ok;
             match operation.function.as_str() {
                 "enqueue" => {
-                    let value = operation.input.get("value").filter(|value| !value.is_null());
-                    let expected = "an input with \"value\"";
-                    let value = value.ok_or_else(|| wrong(Self::NAME, operation, expected, &operation.input))?;
-                    values.entry(value).or_default().ins.push(operation);
+                    values.entry(fields.value()?).or_default().ins.push(operation);
                 }
                 "dequeue" if operation.ending == Ending::Info => dequeues.push(operation.invoked),
                 "drain" if operation.ending == Ending::Info => {
@@ -67,18 +65,11 @@ impl Invariant for TotalQueue {
                             }
                         }
                         Value::Null => {}
-                        other => {
-                            return Err(wrong(
-                                Self::NAME,
-                                operation,
-                                "a list of all that was left as output",
-                                other,
-                            ));
-                        }
+                        _ => return Err(fields.wrong_output("a list of all that was left as output")),
                     }
                 }
                 "dequeue" | "drain" => {}
-                _ => return Err(wrong_function(Self::NAME, operation, "enqueue, dequeue or drain")),
+                _ => return Err(fields.wrong_function("enqueue, dequeue or drain")),
             }
         }
         found.reads += values.values().map(|known| known.outs.len()).sum::<usize>() + usize::from(!drains.is_empty());
