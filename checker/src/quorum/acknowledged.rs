@@ -11,12 +11,11 @@
 use tribunal_history::evidence::Configuration;
 use tribunal_history::{Evidence, LogIndex};
 
-use super::{Broken, Property, Scene, Scope, holders_text, holds_durably, voters_text};
+use super::{Broken, Invariant, Scene, holders_text, holds_durably, voters_text};
 
 /// The invariant that an acknowledged write is durable on a quorum.
 #[derive(Default)]
 pub struct AcknowledgedOnQuorum {
-    judged: u64,
     /// The configurations that committed entries, each with the first of these entries.
     committed_by: Vec<(LogIndex, Configuration)>,
 }
@@ -24,20 +23,12 @@ pub struct AcknowledgedOnQuorum {
 /// Number of configurations that are remembered; no acknowledgement comes later than so many changes.
 const CONFIGURATIONS_MAX: usize = 16;
 
-impl Property for AcknowledgedOnQuorum {
-    fn id(&self) -> &'static str {
-        "acknowledged-on-quorum"
-    }
+impl Invariant for AcknowledgedOnQuorum {
+    const ID: &'static str = "acknowledged-on-quorum";
+    const TITLE: &'static str = "an acknowledged write is durable on a quorum";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "an acknowledged write is durable on a quorum"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let view = scene.view;
         if let Evidence::Commit { index, .. } = scene.evidence {
             let configuration = view.node(scene.moment.node)?.configuration()?;
@@ -61,14 +52,9 @@ impl Property for AcknowledgedOnQuorum {
         else {
             return None;
         };
-        self.judged += 1;
+        *judged += 1;
         let node = scene.moment.node;
-        let in_force = view
-            .nodes()
-            .filter(|(_, member)| member.leads.is_some())
-            .max_by_key(|(_, member)| member.leads)
-            .or_else(|| view.nodes().find(|(named, _)| *named == node))
-            .and_then(|(_, member)| member.configuration())?;
+        let in_force = view.leader().or(view.node(node))?.configuration()?;
         let committed = view.committed();
         let chain = committed.chain(*index).or_else(|| {
             let log = &mut *scene.witness;
@@ -79,13 +65,8 @@ impl Property for AcknowledgedOnQuorum {
         });
         let entry = (*index, *term, chain);
         let broken = |why: String| {
-            Some(Broken {
-                sentence: format!(
-                    "{node} told a client ok for operation {operation} (entry {index} of term {term}){why}"
-                ),
-                entry: Some((*index, chain)),
-                configuration: Some(in_force.clone()),
-            })
+            let what = format!("{node} told a client ok for operation {operation} (entry {index} of term {term})");
+            Some(Broken::at(*index, chain, what + &why).under(in_force))
         };
         if let Some(other) = committed.term(*index).filter(|other| other != term) {
             return broken(format!(", but the committed entry there is of term {other}"));
@@ -105,9 +86,5 @@ impl Property for AcknowledgedOnQuorum {
             return broken(", which nobody had committed".to_owned());
         }
         broken(format!(", which no majority of {sets} held durably: {who}"))
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

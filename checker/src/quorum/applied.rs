@@ -11,12 +11,11 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Evidence, LogIndex, NodeId, Revision, Term};
 
-use super::{Broken, Property, Scene, Scope};
+use super::{Broken, Invariant, Scene, Scope};
 
 /// The invariant that all nodes apply the same entries to the same effect.
 #[derive(Default)]
 pub struct AppliedAgree {
-    judged: u64,
     /// The applied entries by index.
     applied: BTreeMap<LogIndex, Applied>,
     digests: BTreeMap<LogIndex, (u128, NodeId)>,
@@ -33,16 +32,11 @@ struct Applied {
 /// Number of entries that are remembered; a node that is further behind gets a snapshot, or is not compared.
 const ENTRIES_MAX: usize = 1 << 20;
 
-impl Property for AppliedAgree {
-    fn id(&self) -> &'static str {
-        "applied-agree"
-    }
+impl Invariant for AppliedAgree {
+    const ID: &'static str = "applied-agree";
+    const TITLE: &'static str = "all nodes apply the same entries to the same effect";
 
-    fn title(&self) -> &'static str {
-        "all nodes apply the same entries to the same effect"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         match *scene.evidence {
             Evidence::Apply {
@@ -51,7 +45,7 @@ impl Property for AppliedAgree {
                 revision,
                 operation,
             } => {
-                self.judged += 1;
+                *judged += 1;
                 let member = scene.view.node(node)?;
                 if let Some(before) = member.applied.filter(|before| before.0 + 1 != index.0) {
                     let sentence = format!("{node} applied entry {index} right after entry {before}");
@@ -76,14 +70,11 @@ impl Property for AppliedAgree {
                     return None;
                 };
                 (Applied { by: node, ..other } != mine).then(|| {
-                    let text = |applied: Applied| {
-                        let Applied {
-                            term,
-                            revision,
-                            operation,
-                            by,
-                        } = applied;
-                        format!("{by} applied operation {operation} of term {term} and came to revision {revision}")
+                    let text = |one: Applied| {
+                        format!(
+                            "{} applied operation {} of term {} and came to revision {}",
+                            one.by, one.operation, one.term, one.revision
+                        )
                     };
                     let sentence = format!("At entry {index} {}, but {}", text(mine), text(other));
                     Broken::at(index, None, sentence)
@@ -92,7 +83,7 @@ impl Property for AppliedAgree {
             Evidence::Snapshot {
                 last, digest, revision, ..
             } => {
-                self.judged += 1;
+                *judged += 1;
                 let committed = scene.view.committed();
                 if let Some(chain) = committed.chain(last.index).filter(|chain| *chain != last.chain) {
                     let sentence = format!(
@@ -121,9 +112,5 @@ impl Property for AppliedAgree {
             }
             _ => None,
         }
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

@@ -15,27 +15,20 @@
 use tribunal_history::evidence::{Ballot, Position};
 use tribunal_history::{Evidence, LogIndex, NodeId};
 
-use super::{Broken, Property, Scene};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that a node recovers everything that it reported as durable.
 #[derive(Default)]
-pub struct BootIsFold {
-    judged: u64,
-}
+pub struct BootIsFold;
 
-impl Property for BootIsFold {
-    fn id(&self) -> &'static str {
-        "boot-is-fold"
-    }
+impl Invariant for BootIsFold {
+    const ID: &'static str = "boot-is-fold";
+    const TITLE: &'static str = "a node recovers all that it said was durable";
 
-    fn title(&self) -> &'static str {
-        "a node recovers all that it said was durable"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         if let Evidence::Boot { vote, last, .. } = *scene.evidence
-            && let Some(broken) = self.differs_from_disk(scene, vote, last)
+            && let Some(broken) = differs_from_disk(scene, vote, last, judged)
         {
             return Some(broken);
         }
@@ -47,10 +40,10 @@ impl Property for BootIsFold {
                 if known.member != member {
                     return None;
                 }
-                self.judged += 1;
+                *judged += 1;
                 let recovered = last.map(|last| last.index);
                 if recovered < known.log.last() {
-                    return Some(self.lost(node, known.log.last(), recovered));
+                    return Some(lost(node, known.log.last(), recovered));
                 }
                 if purged.map(|purged| purged.index) < known.purged {
                     let sentence = format!("{node} recovered a log from before it was purged");
@@ -68,7 +61,7 @@ impl Property for BootIsFold {
             Evidence::Apply { index, term, .. } if known.applied.is_none() => {
                 // A state machine without a snapshot starts empty.
                 let is_first = index.0 == 0;
-                self.judged += 1;
+                *judged += 1;
                 (!is_first).then(|| {
                     let sentence = format!(
                         "{node} starts with entry {index} of term {term}, without a snapshot of what was before it"
@@ -79,61 +72,52 @@ impl Property for BootIsFold {
             _ => None,
         }
     }
-
-    fn judged(&self) -> u64 {
-        self.judged
-    }
 }
 
-impl BootIsFold {
-    /// Compares the recovered state with the disk: it is durable before the node reports it, and an independent reader
-    /// finds it there.
-    fn differs_from_disk(
-        &mut self,
-        scene: &mut Scene<'_>,
-        vote: Option<Ballot>,
-        last: Option<Position>,
-    ) -> Option<Broken> {
-        let node = scene.moment.node;
-        let log = scene.witness.log(node)?;
-        self.judged += 1;
-        let (on_disk, vote_on_disk) = (log.end(), log.vote());
-        if on_disk != last {
-            let text = |end: Option<Position>| match end {
-                Some(Position { index, term, .. }) => format!("with entry {index} of term {term}"),
-                None => "with no entry at all".to_owned(),
-            };
-            let why = match log.ends_early() {
-                Some(why) => format!(" ({why})"),
-                None if on_disk.map(|end| (end.index, end.term)) == last.map(|end| (end.index, end.term)) => {
-                    " too, but what comes before it is another log".to_owned()
-                }
-                None => String::new(),
-            };
-            let sentence = format!(
-                "{node} recovered a log that ends {}, and the one on its disk ends {}{why}",
-                text(last),
-                text(on_disk)
-            );
-            let end = last.or(on_disk)?;
-            return Some(Broken::at(end.index, None, sentence));
-        }
-        (vote != vote_on_disk).then(|| {
-            let sentence = format!("{node} recovered another vote than the one on its disk");
-            Broken::new(sentence)
-        })
-    }
-
-    fn lost(&self, node: NodeId, durable: Option<LogIndex>, recovered: Option<LogIndex>) -> Broken {
-        let index = durable.unwrap_or_default();
-        let ends = recovered.map_or_else(
-            || "no entry at all".to_owned(),
-            |last| format!("entry {last} as the last one"),
+/// Compares the recovered state with the disk: it is durable before the node reports it, and an independent reader
+/// finds it there.
+fn differs_from_disk(
+    scene: &mut Scene<'_>,
+    vote: Option<Ballot>,
+    last: Option<Position>,
+    judged: &mut u64,
+) -> Option<Broken> {
+    let node = scene.moment.node;
+    let log = scene.witness.log(node)?;
+    *judged += 1;
+    let (on_disk, vote_on_disk) = (log.end(), log.vote());
+    if on_disk != last {
+        let text = |end: Option<Position>| match end {
+            Some(Position { index, term, .. }) => format!("with entry {index} of term {term}"),
+            None => "with no entry at all".to_owned(),
+        };
+        let why = match log.ends_early() {
+            Some(why) => format!(" ({why})"),
+            None if on_disk.map(|end| (end.index, end.term)) == last.map(|end| (end.index, end.term)) => {
+                " too, but what comes before it is another log".to_owned()
+            }
+            None => String::new(),
+        };
+        let sentence = format!(
+            "{node} recovered a log that ends {}, and the one on its disk ends {}{why}",
+            text(last),
+            text(on_disk)
         );
-        Broken::at(
-            index,
-            None,
-            format!("{node} recovered {ends}, although it had said that entry {index} was durable"),
-        )
+        let end = last.or(on_disk)?;
+        return Some(Broken::at(end.index, None, sentence));
     }
+    (vote != vote_on_disk).then(|| {
+        let sentence = format!("{node} recovered another vote than the one on its disk");
+        Broken::new(sentence)
+    })
+}
+
+fn lost(node: NodeId, durable: Option<LogIndex>, recovered: Option<LogIndex>) -> Broken {
+    let index = durable.unwrap_or_default();
+    let ends = recovered.map_or_else(
+        || "no entry at all".to_owned(),
+        |last| format!("entry {last} as the last one"),
+    );
+    let sentence = format!("{node} recovered {ends}, although it had said that entry {index} was durable");
+    Broken::at(index, None, sentence)
 }

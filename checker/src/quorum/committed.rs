@@ -9,28 +9,18 @@
 
 use tribunal_history::Evidence;
 
-use super::{Broken, Property, Scene, Scope, holders_text, holds_durably, voters_text};
+use super::{Broken, Invariant, Scene, holders_text, holds_durably, voters_text};
 
 /// The invariant that a committed entry is durable on a quorum.
 #[derive(Default)]
-pub struct CommittedOnQuorum {
-    judged: u64,
-}
+pub struct CommittedOnQuorum;
 
-impl Property for CommittedOnQuorum {
-    fn id(&self) -> &'static str {
-        "committed-on-quorum"
-    }
+impl Invariant for CommittedOnQuorum {
+    const ID: &'static str = "committed-on-quorum";
+    const TITLE: &'static str = "a committed entry is durable on a quorum";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "a committed entry is durable on a quorum"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let Evidence::Commit { index, term, chain } = *scene.evidence else {
             return None;
         };
@@ -44,17 +34,13 @@ impl Property for CommittedOnQuorum {
             return Some(Broken::at(index, chain, sentence));
         }
         let member = view.node(scene.moment.node)?;
-        let leader = view
-            .nodes()
-            .filter(|(_, member)| member.leads.is_some())
-            .max_by_key(|(_, member)| member.leads);
         let own = member.configuration()?;
-        let of_leader = leader.and_then(|(_, leader)| leader.configuration());
+        let of_leader = view.leader().and_then(|leader| leader.configuration());
         let candidates = match member.leads {
             Some(_) => vec![own],
             None => of_leader.into_iter().chain([own]).collect(),
         };
-        self.judged += 1;
+        *judged += 1;
         let mut holds = |member_id| holds_durably(view, scene.witness, member_id, (index, term, chain), member.leads);
         if candidates
             .iter()
@@ -63,18 +49,10 @@ impl Property for CommittedOnQuorum {
             return None;
         }
         let who = holders_text(own, view, holds);
-        Some(Broken {
-            sentence: format!(
-                "{} took entry {index} of term {term} as committed, which no majority of {} held durably: {who}",
-                scene.moment.node,
-                voters_text(view, own),
-            ),
-            entry: Some((index, chain)),
-            configuration: Some(own.clone()),
-        })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
+        let (node, voters) = (scene.moment.node, voters_text(view, own));
+        let sentence = format!(
+            "{node} took entry {index} of term {term} as committed, which no majority of {voters} held durably: {who}"
+        );
+        Some(Broken::at(index, chain, sentence).under(own))
     }
 }

@@ -14,28 +14,18 @@
 use tribunal_history::evidence::Chain;
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 
-use super::{Broken, Member, Property, Scene, Scope};
+use super::{Broken, Invariant, Member, Scene};
 
 /// The invariant that a leader holds all entries that were committed before.
 #[derive(Default)]
-pub struct LeaderHasAll {
-    judged: u64,
-}
+pub struct LeaderHasAll;
 
-impl Property for LeaderHasAll {
-    fn id(&self) -> &'static str {
-        "leader-completeness"
-    }
+impl Invariant for LeaderHasAll {
+    const ID: &'static str = "leader-completeness";
+    const TITLE: &'static str = "a leader holds all that was committed before";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "a leader holds all that was committed before"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let view = scene.view;
         match *scene.evidence {
             Evidence::Vote {
@@ -51,7 +41,7 @@ impl Property for LeaderHasAll {
                 if of_term >= term {
                     return None;
                 }
-                self.judged += 1;
+                *judged += 1;
                 lacks(scene.moment.node, member, term, (index, of_term, chain))
             }
             Evidence::Commit { index, term, chain } if !view.committed().covers(index) => {
@@ -61,16 +51,12 @@ impl Property for LeaderHasAll {
                         && member.leads.is_some_and(|leads| leads > by)
                         && !member.says_it_holds(index, term, chain)
                 });
-                self.judged += 1;
+                *judged += 1;
                 let (node, member) = later?;
                 lacks(node, member, member.leads?, (index, term, chain))
             }
             _ => None,
         }
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }
 

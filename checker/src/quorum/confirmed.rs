@@ -17,12 +17,11 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Term};
 
-use super::{Broken, Property, Scene, Scope, voters_text};
+use super::{Broken, Invariant, Scene, voters_text};
 
 /// The invariant that a quorum confirms the leader before a linearizable read.
 #[derive(Default)]
 pub struct ReadsConfirmed {
-    judged: u64,
     /// Number of events so far, which serves as a logical clock.
     heard: u64,
     /// Arrival time of each read in progress, by the node's clock and by `heard`.
@@ -44,20 +43,12 @@ const CONFIGURATIONS_MAX: usize = 16;
 /// Number of read indexes that are remembered: the highest ones.
 const NAMED_MAX: usize = 4096;
 
-impl Property for ReadsConfirmed {
-    fn id(&self) -> &'static str {
-        "reads-confirmed"
-    }
+impl Invariant for ReadsConfirmed {
+    const ID: &'static str = "reads-confirmed";
+    const TITLE: &'static str = "a quorum confirms the leader before a linearizable read";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "a quorum confirms the leader before a linearizable read"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         self.heard += 1;
         let (node, incarnation) = (scene.moment.node, scene.moment.incarnation);
         match *scene.evidence {
@@ -100,7 +91,7 @@ impl Property for ReadsConfirmed {
                 if lease {
                     return None;
                 }
-                self.judged += 1;
+                *judged += 1;
                 self.named_by(scene, term, index, begun)
             }
             Evidence::Read {
@@ -111,7 +102,7 @@ impl Property for ReadsConfirmed {
                 ..
             } => {
                 let (_, begun) = self.begun.remove(&(node, incarnation, read))?;
-                self.judged += 1;
+                *judged += 1;
                 let named = self.named.get(&(term, read_index)).copied();
                 (named.is_none_or(|named| named < begun)).then(|| {
                     let sentence = format!(
@@ -123,10 +114,6 @@ impl Property for ReadsConfirmed {
             }
             _ => None,
         }
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }
 
@@ -165,12 +152,7 @@ impl ReadsConfirmed {
             return None;
         }
         let voters = voters_text(scene.view, configuration);
-        let mut broken = broken(format!(
-            "but no majority of {voters} had answered a message that it sent after the read arrived"
-        ));
-        if let Some(broken) = &mut broken {
-            broken.configuration = Some(configuration.clone());
-        }
-        broken
+        let why = format!("but no majority of {voters} had answered a message that it sent after the read arrived");
+        broken(why).map(|broken| broken.under(configuration))
     }
 }

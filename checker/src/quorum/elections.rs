@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 use tribunal_history::evidence::Configuration;
 use tribunal_history::{Evidence, MemberId, NodeId, Term};
 
-use super::{Broken, Property, Scene, Scope, voters_text};
+use super::{Broken, Invariant, Scene, Scope, voters_text};
 
 /// The invariant that a term has one leader, elected by a majority.
 #[derive(Default)]
 pub struct OneLeader {
-    judged: u64,
     leaders: BTreeMap<Term, (MemberId, NodeId)>,
     /// The candidate of each durable vote of the last terms, by term and voter.
     votes: BTreeMap<(Term, MemberId), MemberId>,
@@ -24,16 +23,11 @@ pub struct OneLeader {
 /// Number of votes that are remembered; elections of older terms are over.
 const VOTES_MAX: usize = 512;
 
-impl Property for OneLeader {
-    fn id(&self) -> &'static str {
-        "one-leader"
-    }
+impl Invariant for OneLeader {
+    const ID: &'static str = "one-leader";
+    const TITLE: &'static str = "one leader in a term, elected by a majority";
 
-    fn title(&self) -> &'static str {
-        "one leader in a term, elected by a majority"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let (term, leader, is_committed, voter) = match *scene.evidence {
             Evidence::Vote {
@@ -59,38 +53,24 @@ impl Property for OneLeader {
             Some((known, said_by)) if *known != leader => {
                 return Some(Broken::new(format!(
                     "term {term} has two leaders: {} by the word of {said_by}, and {} by that of {node}",
-                    name(scene, *known),
-                    name(scene, leader),
+                    scene.view.name(*known),
+                    scene.view.name(leader),
                 )));
             }
             Some(_) => return None,
             None => {}
         }
         self.leaders.insert(term, (leader, node));
-        self.judged += 1;
+        *judged += 1;
         if scene.scope != Scope::Exact || leader != voter {
             return None;
         }
         let configuration: &Configuration = scene.view.node(node)?.configuration()?;
         let voted = |member| self.votes.get(&(term, member)) == Some(&leader);
-        (!configuration.is_quorum(voted)).then(|| Broken {
-            sentence: format!(
-                "{node} leads term {term} without durable votes of a majority of {}",
-                voters_text(scene.view, configuration)
-            ),
-            entry: None,
-            configuration: Some(configuration.clone()),
+        (!configuration.is_quorum(voted)).then(|| {
+            let voters = voters_text(scene.view, configuration);
+            let sentence = format!("{node} leads term {term} without durable votes of a majority of {voters}");
+            Broken::new(sentence).under(configuration)
         })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
-    }
-}
-
-fn name(scene: &Scene<'_>, member: MemberId) -> String {
-    match scene.view.node_of(member) {
-        Some(node) => node.to_string(),
-        None => format!("member {member}"),
     }
 }

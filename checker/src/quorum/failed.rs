@@ -10,12 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{Evidence, LogIndex, NodeId, Revision};
 
-use super::{Broken, Property, Scene};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that a failed operation has no effect.
 #[derive(Default)]
 pub struct FailedStaysOut {
-    judged: u64,
     failed: BTreeSet<u64>,
     /// Operations that had an effect, with the index of their entries.
     effective: BTreeMap<u64, LogIndex>,
@@ -26,16 +25,11 @@ pub struct FailedStaysOut {
 /// Number of operations that are remembered: those with the highest numbers, which are the latest.
 const OPERATIONS_MAX: usize = 1 << 20;
 
-impl Property for FailedStaysOut {
-    fn id(&self) -> &'static str {
-        "failed-stays-out"
-    }
+impl Invariant for FailedStaysOut {
+    const ID: &'static str = "failed-stays-out";
+    const TITLE: &'static str = "an operation that failed is not committed";
 
-    fn title(&self) -> &'static str {
-        "an operation that failed is not committed"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, _judged: &mut u64) -> Option<Broken> {
         let Evidence::Apply {
             index,
             operation,
@@ -57,15 +51,11 @@ impl Property for FailedStaysOut {
         self.failed.contains(&operation).then(|| broken(operation, index))
     }
 
-    fn failed(&mut self, operation: u64) -> Option<Broken> {
-        self.judged += 1;
+    fn failed(&mut self, operation: u64, judged: &mut u64) -> Option<Broken> {
+        *judged += 1;
         self.failed.insert(operation);
         let index = *self.effective.get(&operation)?;
         Some(broken(operation, index))
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }
 

@@ -15,31 +15,24 @@
 
 use tribunal_history::{Evidence, LogIndex};
 
-use super::{Broken, Property, Scene};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that no committed entry is truncated, and none is purged too early.
 #[derive(Default)]
-pub struct CommittedKept {
-    judged: u64,
-}
+pub struct CommittedKept;
 
-impl Property for CommittedKept {
-    fn id(&self) -> &'static str {
-        "committed-kept"
-    }
+impl Invariant for CommittedKept {
+    const ID: &'static str = "committed-kept";
+    const TITLE: &'static str = "no committed entry is cut off or purged too early";
 
-    fn title(&self) -> &'static str {
-        "no committed entry is cut off or purged too early"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         match *scene.evidence {
-            Evidence::Truncate { after } => self.truncated(scene, after),
+            Evidence::Truncate { after } => truncated(scene, after, judged),
             Evidence::Purge { upto } => {
                 let member = scene.view.node(scene.moment.node)?;
                 let durable = scene.witness.log(scene.moment.node).map(|log| log.snapshot());
                 let snapshot = durable.unwrap_or(member.snapshot);
-                self.judged += 1;
+                *judged += 1;
                 (snapshot.is_none_or(|snapshot| snapshot.index < upto.index)).then(|| {
                     let has = snapshot.map_or_else(
                         || "has no durable snapshot".to_owned(),
@@ -53,43 +46,36 @@ impl Property for CommittedKept {
             _ => None,
         }
     }
-
-    fn judged(&self) -> u64 {
-        self.judged
-    }
 }
 
-impl CommittedKept {
-    fn truncated(&mut self, scene: &Scene<'_>, after: Option<LogIndex>) -> Option<Broken> {
-        let node = scene.moment.node;
-        let member = scene.view.node(node)?;
-        self.judged += 1;
-        let own = [member.commit.map(|(index, _)| index), member.applied];
-        let kept = after.map_or_else(|| "the beginning".to_owned(), |after| format!("entry {after}"));
-        if let Some(own) = own.into_iter().flatten().max().filter(|own| Some(*own) > after) {
-            let sentence = format!("{node} cuts its log after {kept}, although it took entry {own} as committed");
-            return Some(Broken::at(own, None, sentence));
-        }
-        let committed = scene.view.committed();
-        let (last, committed_in, _) = committed.last()?;
-        if member.vote.is_some_and(|vote| vote.term < committed_in) {
+fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, judged: &mut u64) -> Option<Broken> {
+    let node = scene.moment.node;
+    let member = scene.view.node(node)?;
+    *judged += 1;
+    let own = [member.commit.map(|(index, _)| index), member.applied];
+    let kept = after.map_or_else(|| "the beginning".to_owned(), |after| format!("entry {after}"));
+    if let Some(own) = own.into_iter().flatten().max().filter(|own| Some(*own) > after) {
+        let sentence = format!("{node} cuts its log after {kept}, although it took entry {own} as committed");
+        return Some(Broken::at(own, None, sentence));
+    }
+    let committed = scene.view.committed();
+    let (last, committed_in, _) = committed.last()?;
+    if member.vote.is_some_and(|vote| vote.term < committed_in) {
+        return None;
+    }
+    let end = member.log.last()?.min(last);
+    let first = after.map_or(0, |after| after.0 + 1);
+    let mut cut = None;
+    for index in (first..=end.0).map(LogIndex) {
+        let Some(term) = committed.term(index) else {
+            continue;
+        };
+        if member.log.term(index) != Some(term) {
             return None;
         }
-        let end = member.log.last()?.min(last);
-        let first = after.map_or(0, |after| after.0 + 1);
-        let mut cut = None;
-        for index in (first..=end.0).map(LogIndex) {
-            let Some(term) = committed.term(index) else {
-                continue;
-            };
-            if member.log.term(index) != Some(term) {
-                return None;
-            }
-            cut.get_or_insert((index, term));
-        }
-        let (index, term) = cut?;
-        let sentence =
-            format!("{node} cuts its log after {kept}, and with it the committed entry {index} of term {term}");
-        Some(Broken::at(index, committed.chain(index), sentence))
+        cut.get_or_insert((index, term));
     }
+    let (index, term) = cut?;
+    let sentence = format!("{node} cuts its log after {kept}, and with it the committed entry {index} of term {term}");
+    Some(Broken::at(index, committed.chain(index), sentence))
 }

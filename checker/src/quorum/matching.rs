@@ -8,31 +8,25 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::evidence::{Chain, Position};
+use tribunal_history::evidence::Chain;
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 
-use super::{Broken, Property, Scene, picture};
+use super::{Broken, Invariant, Scene, picture};
 
 /// The invariant that entries with equal index and term mean equal logs.
 #[derive(Default)]
 pub struct LogsMatch {
-    judged: u64,
     chains: BTreeMap<(LogIndex, Term), (Chain, NodeId)>,
 }
 
 /// Number of entries that are remembered; the oldest are dropped first.
 const PLACES_MAX: usize = 1 << 16;
 
-impl Property for LogsMatch {
-    fn id(&self) -> &'static str {
-        "logs-match"
-    }
+impl Invariant for LogsMatch {
+    const ID: &'static str = "logs-match";
+    const TITLE: &'static str = "equal index and term mean equal logs";
 
-    fn title(&self) -> &'static str {
-        "equal index and term mean equal logs"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let (index, term, chain) = match *scene.evidence {
             Evidence::Persist { to, term, chain, .. } => (to, term, chain),
             Evidence::Commit {
@@ -40,17 +34,9 @@ impl Property for LogsMatch {
                 term,
                 chain: Some(chain),
             } => (index, term, chain),
-            Evidence::Purge {
-                upto: Position { index, term, chain },
-            }
-            | Evidence::Snapshot {
-                last: Position { index, term, chain },
-                ..
-            }
-            | Evidence::Boot {
-                last: Some(Position { index, term, chain }),
-                ..
-            } => (index, term, chain),
+            Evidence::Purge { upto: last }
+            | Evidence::Snapshot { last, .. }
+            | Evidence::Boot { last: Some(last), .. } => (last.index, last.term, last.chain),
             _ => return None,
         };
         let node = scene.moment.node;
@@ -67,7 +53,7 @@ impl Property for LogsMatch {
             }
             return None;
         };
-        self.judged += 1;
+        *judged += 1;
         (other != chain).then(|| {
             let (one, two) = (picture::chain_text(chain), picture::chain_text(other));
             let sentence = format!(
@@ -75,9 +61,5 @@ impl Property for LogsMatch {
             );
             Broken::at(index, Some(other), sentence)
         })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

@@ -36,8 +36,7 @@ mod view;
 mod votes;
 mod wal;
 
-use std::collections::BTreeMap;
-
+use itertools::Itertools;
 use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, NodeId, Outcome, Term};
 
@@ -105,10 +104,14 @@ pub struct Broken {
 impl Broken {
     fn at(entry: LogIndex, chain: Option<Chain>, sentence: String) -> Self {
         Self {
-            sentence,
             entry: Some((entry, chain)),
-            configuration: None,
+            ..Self::new(sentence)
         }
+    }
+
+    fn under(mut self, configuration: &Configuration) -> Self {
+        self.configuration = Some(configuration.clone());
+        self
     }
 
     fn new(sentence: String) -> Self {
@@ -145,6 +148,50 @@ pub trait Property: Send {
     fn judged(&self) -> u64;
 }
 
+/// The rule of a [`Property`]. Its methods add the events that they judge to `judged`.
+trait Invariant: Default + Send + 'static {
+    const ID: &'static str;
+    const TITLE: &'static str;
+    /// True if it can only be judged in [`Scope::Exact`].
+    const NEEDS_ONE_ORDER: bool = false;
+
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken>;
+
+    fn failed(&mut self, _operation: u64, _judged: &mut u64) -> Option<Broken> {
+        None
+    }
+}
+
+/// An invariant, with the number of events that it judged.
+#[derive(Default)]
+struct Counted<I>(I, u64);
+
+impl<I: Invariant> Property for Counted<I> {
+    fn id(&self) -> &'static str {
+        I::ID
+    }
+
+    fn title(&self) -> &'static str {
+        I::TITLE
+    }
+
+    fn applies(&self, scope: Scope) -> bool {
+        scope == Scope::Exact || !I::NEEDS_ONE_ORDER
+    }
+
+    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+        self.0.hear(scene, &mut self.1)
+    }
+
+    fn failed(&mut self, operation: u64) -> Option<Broken> {
+        self.0.failed(operation, &mut self.1)
+    }
+
+    fn judged(&self) -> u64 {
+        self.1
+    }
+}
+
 /// The result for a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
@@ -173,20 +220,20 @@ impl Auditor {
     /// Creates an auditor with all properties that its scope allows.
     pub fn new(scope: Scope) -> Self {
         let all: Vec<Box<dyn Property>> = vec![
-            Box::<acknowledged::AcknowledgedOnQuorum>::default(),
-            Box::<committed::CommittedOnQuorum>::default(),
-            Box::<own_term::CommitsOwnTerm>::default(),
-            Box::<elections::OneLeader>::default(),
-            Box::<votes::VotesKept>::default(),
-            Box::<matching::LogsMatch>::default(),
-            Box::<completeness::LeaderHasAll>::default(),
-            Box::<kept::CommittedKept>::default(),
-            Box::<boot::BootIsFold>::default(),
-            Box::<applied::AppliedAgree>::default(),
-            Box::<reads::ReadIndexFresh>::default(),
-            Box::<confirmed::ReadsConfirmed>::default(),
-            Box::<once::CommittedOnce>::default(),
-            Box::<failed::FailedStaysOut>::default(),
+            Box::<Counted<acknowledged::AcknowledgedOnQuorum>>::default(),
+            Box::<Counted<committed::CommittedOnQuorum>>::default(),
+            Box::<Counted<own_term::CommitsOwnTerm>>::default(),
+            Box::<Counted<elections::OneLeader>>::default(),
+            Box::<Counted<votes::VotesKept>>::default(),
+            Box::<Counted<matching::LogsMatch>>::default(),
+            Box::<Counted<completeness::LeaderHasAll>>::default(),
+            Box::<Counted<kept::CommittedKept>>::default(),
+            Box::<Counted<boot::BootIsFold>>::default(),
+            Box::<Counted<applied::AppliedAgree>>::default(),
+            Box::<Counted<reads::ReadIndexFresh>>::default(),
+            Box::<Counted<confirmed::ReadsConfirmed>>::default(),
+            Box::<Counted<once::CommittedOnce>>::default(),
+            Box::<Counted<failed::FailedStaysOut>>::default(),
         ];
         let applicable = all.into_iter().filter(|property| property.applies(scope));
         Self {
@@ -271,11 +318,8 @@ impl Auditor {
 }
 
 fn finding(property: &dyn Property, broken: Broken, time_ns: u64, view: &View, witness: &mut dyn Witness) -> Finding {
-    let in_force = view.nodes().filter(|(_, member)| member.leads.is_some());
-    let in_force = in_force
-        .max_by_key(|(_, member)| member.leads)
-        .or_else(|| view.nodes().next())
-        .and_then(|(_, member)| member.configuration().cloned());
+    let leader = view.leader().or_else(|| Some(view.nodes().next()?.1));
+    let in_force = leader.and_then(Member::configuration).cloned();
     let configuration = broken.configuration.or(in_force);
     Finding {
         context: led_then(view, witness),
@@ -324,28 +368,15 @@ fn holds_durably(
 
 /// Formats a configuration for people.
 fn voters_text(view: &View, configuration: &Configuration) -> String {
-    let name = |member: &MemberId| match view.node_of(*member) {
-        Some(node) => node.to_string(),
-        None => format!("member {member}"),
-    };
-    let sets = configuration.voters.iter();
-    let sets: Vec<String> = sets
-        .map(|set| set.iter().map(name).collect::<Vec<_>>().join(", "))
-        .collect();
-    sets.join(" and of ")
+    let names = |set: &Vec<MemberId>| set.iter().map(|member| view.name(*member)).join(", ");
+    configuration.voters.iter().map(names).join(" and of ")
 }
 
 /// Names the voters that hold an entry, for people.
 fn holders_text(configuration: &Configuration, view: &View, mut holds: impl FnMut(MemberId) -> bool) -> String {
-    let mut names: BTreeMap<MemberId, String> = BTreeMap::new();
-    for member in configuration.voters.iter().flatten() {
-        if holds(*member) {
-            let name = view.node_of(*member).map(|node| node.to_string());
-            names.insert(*member, name.unwrap_or_else(|| format!("member {member}")));
-        }
-    }
-    let mut names: Vec<String> = names.into_values().collect();
-    names.sort();
+    let voters = configuration.voters.iter().flatten().copied().sorted().dedup();
+    let holders = voters.filter(|member| holds(*member));
+    let names = holders.map(|member| view.name(member)).sorted().collect_vec();
     match names.as_slice() {
         [] => "none of them has it".to_owned(),
         [one] => format!("only {one} has it"),

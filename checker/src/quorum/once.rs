@@ -9,35 +9,29 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Evidence, LogIndex};
 
-use super::{Broken, Property, Scene};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that an operation is committed at most once.
 #[derive(Default)]
 pub struct CommittedOnce {
-    judged: u64,
     committed_at: BTreeMap<u64, LogIndex>,
 }
 
 /// Number of operations that are remembered: those with the highest numbers, which are the latest.
 const OPERATIONS_MAX: usize = 1 << 20;
 
-impl Property for CommittedOnce {
-    fn id(&self) -> &'static str {
-        "committed-once"
-    }
+impl Invariant for CommittedOnce {
+    const ID: &'static str = "committed-once";
+    const TITLE: &'static str = "an operation is committed at most once";
 
-    fn title(&self) -> &'static str {
-        "an operation is committed at most once"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let Evidence::Apply { index, operation, .. } = *scene.evidence else {
             return None;
         };
         if operation == 0 {
             return None;
         }
-        self.judged += 1;
+        *judged += 1;
         let first = *self.committed_at.entry(operation).or_insert(index);
         if self.committed_at.len() > OPERATIONS_MAX {
             self.committed_at.pop_first();
@@ -49,9 +43,5 @@ impl Property for CommittedOnce {
             );
             Broken::at(index, None, sentence)
         })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

@@ -9,42 +9,28 @@
 
 use tribunal_history::Evidence;
 
-use super::{Broken, Property, Scene, Scope};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that a leader commits by counting only in its own term.
 #[derive(Default)]
-pub struct CommitsOwnTerm {
-    judged: u64,
-}
+pub struct CommitsOwnTerm;
 
-impl Property for CommitsOwnTerm {
-    fn id(&self) -> &'static str {
-        "commits-own-term"
-    }
+impl Invariant for CommitsOwnTerm {
+    const ID: &'static str = "commits-own-term";
+    const TITLE: &'static str = "a leader commits by counting only in its own term";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "a leader commits by counting only in its own term"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let Evidence::Commit { index, term, chain } = *scene.evidence else {
             return None;
         };
         let leads = scene.view.node(scene.moment.node)?.leads?;
-        self.judged += 1;
+        *judged += 1;
         (term != leads && !scene.view.committed().covers(index)).then(|| {
             let node = scene.moment.node;
             let sentence =
                 format!("{node} led term {leads} and committed up to entry {index}, which is of term {term}");
             Broken::at(index, chain, sentence)
         })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

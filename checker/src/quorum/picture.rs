@@ -1,10 +1,10 @@
 //! The state of every member at the time of a violation.
 
-use tribunal_history::LogIndex;
 use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Picture, Standing};
+use tribunal_history::{LogIndex, MemberId};
 
-use super::{Held, Member, View, Witness};
+use super::{Held, View, Witness};
 
 /// Draws the members of a configuration, and every other node that has reported an event.
 pub fn draw(
@@ -19,7 +19,7 @@ pub fn draw(
         let mut drawn = MemberPicture {
             node: Some(node),
             member: member.member,
-            standing: standing(configuration, member),
+            standing: standing(configuration, member.member),
             is_up: witness.is_up(node),
             term: member.vote.map(|vote| vote.term),
             leads: member.leads,
@@ -69,14 +69,10 @@ pub fn draw(
     });
     for id in silent {
         if members.iter().all(|drawn| drawn.member != id) {
-            let nobody = Member {
-                member: id,
-                ..Member::default()
-            };
             members.push(MemberPicture {
                 node: None,
                 member: id,
-                standing: standing(configuration, &nobody),
+                standing: standing(configuration, id),
                 note: "it has never said anything".to_owned(),
                 ..MemberPicture::default()
             });
@@ -90,16 +86,16 @@ pub fn draw(
     }
 }
 
-fn standing(configuration: Option<&Configuration>, member: &Member) -> Standing {
+fn standing(configuration: Option<&Configuration>, member: MemberId) -> Standing {
     let Some(configuration) = configuration else {
         return Standing::Unknown;
     };
-    let votes = |set: &Vec<_>| set.contains(&member.member);
+    let votes = |set: &Vec<_>| set.contains(&member);
     match configuration.voters.as_slice() {
         [_, new] if votes(new) => Standing::Voter,
         [old, _] if votes(old) => Standing::LeavingVoter,
         sets if sets.iter().any(votes) => Standing::Voter,
-        _ if configuration.learners.contains(&member.member) => Standing::Learner,
+        _ if configuration.learners.contains(&member) => Standing::Learner,
         _ => Standing::Stranger,
     }
 }

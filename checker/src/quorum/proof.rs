@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::evidence::{Configuration, Stamped};
+use tribunal_history::evidence::{Configuration, Position, Stamped};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Term};
 
 use super::DurableLog;
@@ -70,8 +70,10 @@ struct Known {
 }
 
 impl Known {
-    /// Drops the claims on entries after `last`.
-    fn keep(&mut self, last: Option<LogIndex>) {
+    /// Drops the claims on entries after `last`, and ends the configurations in them.
+    fn truncate(&mut self, last: Option<LogIndex>, at: u64) {
+        let cut = self.configured.iter_mut().filter(|one| Some(one.index) > last);
+        cut.for_each(|one| one.until = one.until.min(at));
         self.claims.retain(|claim| Some(claim.from) <= last);
         for claim in &mut self.claims {
             claim.to = claim.to.min(last.unwrap_or_default());
@@ -85,11 +87,6 @@ impl Known {
             from: at,
             until: u64::MAX,
         });
-    }
-
-    fn cut_configurations(&mut self, after: Option<LogIndex>, at: u64) {
-        let cut = self.configured.iter_mut().filter(|one| Some(one.index) > after);
-        cut.for_each(|one| one.until = one.until.min(at));
     }
 
     /// Returns the configurations that can apply to an entry at a time: the one at the entry, and the newest one.
@@ -154,8 +151,7 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
                                 "{node} had said that entry {said} was durable, and started again with {had} as its last"
                             ),
                         );
-                        known.keep(last);
-                        known.cut_configurations(last, *time_ns);
+                        known.truncate(last, *time_ns);
                     }
                 }
                 Evidence::Persist { from, to, term, .. } => members.entry(own).or_default().claims.push(Claim {
@@ -164,11 +160,7 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
                     term: *term,
                     at: *time_ns,
                 }),
-                Evidence::Truncate { after } => {
-                    let known = members.entry(own).or_default();
-                    known.keep(*after);
-                    known.cut_configurations(*after, *time_ns);
-                }
+                Evidence::Truncate { after } => members.entry(own).or_default().truncate(*after, *time_ns),
                 Evidence::Vote {
                     term,
                     voted_for,
@@ -176,16 +168,15 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
                 } => leads = (*committed && *voted_for == own).then_some(*term),
                 Evidence::Configured {
                     index, configuration, ..
+                }
+                | Evidence::Snapshot {
+                    last: Position { index, .. },
+                    configuration,
+                    ..
                 } => members
                     .entry(own)
                     .or_default()
                     .configure(*index, configuration, *time_ns),
-                Evidence::Snapshot {
-                    last, configuration, ..
-                } => members
-                    .entry(own)
-                    .or_default()
-                    .configure(last.index, configuration, *time_ns),
                 Evidence::Commit { index, .. } => committed = committed.max(Some(*index)),
                 Evidence::Ack {
                     operation, index, term, ..
@@ -226,20 +217,11 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
             .flat_map(|(_, known)| known.configurations(write.index, write.at))
             .any(|configuration| configuration.is_quorum(held));
         if !is_held {
-            let Acknowledged {
-                node,
-                operation,
-                index,
-                term,
-                ..
-            } = write;
-            against(
-                "unheld",
-                format!(
-                    "{node} acknowledged operation {operation} (entry {index} of term {term}), and no majority is known to \
-                     have held it durably"
-                ),
+            let what = format!(
+                "{} acknowledged operation {} (entry {} of term {}), and no majority is known to have held it durably",
+                write.node, write.operation, write.index, write.term
             );
+            against("unheld", what);
         }
         let is_proved = is_held && !early.contains(&number);
         proof.proved += u64::from(is_proved);

@@ -12,12 +12,11 @@ use std::fmt;
 
 use tribunal_history::{Evidence, Incarnation, LogIndex, NodeId};
 
-use super::{Broken, Property, Scene, Scope};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that a linearizable read waits for all that was acknowledged.
 #[derive(Default)]
 pub struct ReadIndexFresh {
-    judged: u64,
     /// The highest index that a client has seen the effect of, with the operation that showed it.
     floor: Option<(LogIndex, Known)>,
     /// The floor at the arrival of each read in progress.
@@ -43,20 +42,12 @@ impl fmt::Display for Known {
 /// Number of reads that are remembered per incarnation; one that is answered after so many others is not judged.
 const READS_MAX: u64 = 4096;
 
-impl Property for ReadIndexFresh {
-    fn id(&self) -> &'static str {
-        "read-index-fresh"
-    }
+impl Invariant for ReadIndexFresh {
+    const ID: &'static str = "read-index-fresh";
+    const TITLE: &'static str = "a linearizable read waits for all that was acknowledged";
+    const NEEDS_ONE_ORDER: bool = true;
 
-    fn title(&self) -> &'static str {
-        "a linearizable read waits for all that was acknowledged"
-    }
-
-    fn applies(&self, scope: Scope) -> bool {
-        scope == Scope::Exact
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let life = |read| (node, scene.moment.incarnation, read);
         match *scene.evidence {
@@ -81,7 +72,7 @@ impl Property for ReadIndexFresh {
             } => {
                 let applied = scene.view.node(node).and_then(|member| member.applied);
                 let floor = self.begun.remove(&life(read))?;
-                self.judged += 1;
+                *judged += 1;
                 if applied < Some(read_index) {
                     let has = applied.map_or_else(|| "nothing".to_owned(), |applied| format!("entry {applied}"));
                     let sentence = format!(
@@ -102,10 +93,6 @@ impl Property for ReadIndexFresh {
             }
             _ => None,
         }
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }
 

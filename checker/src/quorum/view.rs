@@ -50,6 +50,18 @@ impl View {
         self.node_of(member)
     }
 
+    /// Names a member for people, by its node if that is known.
+    pub(super) fn name(&self, member: MemberId) -> String {
+        let node = self.node_of(member);
+        node.map_or_else(|| format!("member {member}"), |node| node.to_string())
+    }
+
+    /// Returns the leader of the latest term.
+    pub(super) fn leader(&self) -> Option<&Member> {
+        let leaders = self.nodes.values().filter(|member| member.leads.is_some());
+        leaders.max_by_key(|member| member.leads)
+    }
+
     /// Returns the committed entries.
     pub fn committed(&self) -> &Committed {
         &self.committed

@@ -11,25 +11,19 @@ use std::collections::BTreeMap;
 use tribunal_history::evidence::Ballot;
 use tribunal_history::{Evidence, MemberId};
 
-use super::{Broken, Property, Scene};
+use super::{Broken, Invariant, Scene};
 
 /// The invariant that a member votes once in a term, and never in an earlier one.
 #[derive(Default)]
 pub struct VotesKept {
-    judged: u64,
     votes: BTreeMap<MemberId, Ballot>,
 }
 
-impl Property for VotesKept {
-    fn id(&self) -> &'static str {
-        "votes-kept"
-    }
+impl Invariant for VotesKept {
+    const ID: &'static str = "votes-kept";
+    const TITLE: &'static str = "a member votes once in a term and never goes back";
 
-    fn title(&self) -> &'static str {
-        "a member votes once in a term and never goes back"
-    }
-
-    fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
+    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let known = scene.view.node(node);
         let (member, vote, verb) = match *scene.evidence {
@@ -54,14 +48,8 @@ impl Property for VotesKept {
             self.votes.insert(member, vote);
         }
         let before = before.filter(|_| !is_suspect)?;
-        self.judged += 1;
-        let text = |vote: Ballot| {
-            let candidate = match scene.view.node_of(vote.voted_for) {
-                Some(node) => node.to_string(),
-                None => format!("member {}", vote.voted_for),
-            };
-            format!("for {candidate} in term {}", vote.term)
-        };
+        *judged += 1;
+        let text = |vote: Ballot| format!("for {} in term {}", scene.view.name(vote.voted_for), vote.term);
         let is_kept = vote.is_some_and(|vote| {
             let goes_on = vote.voted_for == before.voted_for && vote.committed >= before.committed;
             let follows = vote.committed && !before.committed;
@@ -74,9 +62,5 @@ impl Property for VotesKept {
                 text(before)
             ))
         })
-    }
-
-    fn judged(&self) -> u64 {
-        self.judged
     }
 }

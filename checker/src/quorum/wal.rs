@@ -94,29 +94,18 @@ impl DurableLog {
     /// Reads all changes since the last call.
     pub fn refresh(&mut self, files: &impl Files) {
         let changes = files.changes();
-        let Some(seen) = self.seen else {
-            *self = Self {
-                seen: Some(changes),
-                may_go_on: true,
-                ..Self::default()
-            };
-            self.find_snapshot(files);
-            self.read_on(files);
-            return;
-        };
-        if seen == changes {
+        if self.seen == Some(changes) {
             return;
         }
-        if seen.otherwise != changes.otherwise {
-            self.seen = None;
-            return self.refresh(files);
+        if self.seen.is_none_or(|seen| seen.otherwise != changes.otherwise) {
+            *self = Self::default();
         }
-        self.seen = Some(changes);
-        if seen.names != changes.names {
+        let seen = self.seen.replace(changes);
+        if seen.is_none_or(|seen| seen.names != changes.names) {
             self.may_go_on = true;
             self.find_snapshot(files);
         }
-        self.read_on(files);
+        self.ends_early = self.read_on(files).err();
     }
 
     /// Returns the last vote.
@@ -195,15 +184,12 @@ impl DurableLog {
         self.snapshot_path = newest;
     }
 
-    fn read_on(&mut self, files: &impl Files) {
-        self.ends_early = None;
+    /// Reads the remaining segments. An error is damage after which nothing counts.
+    fn read_on(&mut self, files: &impl Files) -> Result<(), String> {
         loop {
-            if let Err(what) = self.read_segment(files) {
-                self.ends_early = Some(what);
-                return;
-            }
+            self.read_segment(files)?;
             if !self.may_go_on {
-                return;
+                return Ok(());
             }
             let read = self.segment.map(|segment| segment.number);
             let number_of = |path: &String| {
@@ -214,21 +200,19 @@ impl DurableLog {
             let next = paths.iter().filter_map(number_of).find(|number| Some(*number) > read);
             let Some(number) = next else {
                 self.may_go_on = false;
-                return;
+                return Ok(());
             };
             if read.is_some_and(|read| number != read + 1) {
-                self.ends_early = Some(format!("segment {:x} is missing", number - 1));
-                return;
+                return Err(format!("segment {:x} is missing", number - 1));
             }
             let path = path_of(number);
             let head = files.read_at(&path, 0, SEGMENT_HEAD as usize);
             let Some(first_batch) = segment_head(head.as_ref(), number) else {
                 // The segment is incomplete, and no write to it was acknowledged.
-                return;
+                return Ok(());
             };
             if self.segment.is_some_and(|segment| segment.next_batch != first_batch) {
-                self.ends_early = Some(format!("segment {number:x} does not follow the one before"));
-                return;
+                return Err(format!("segment {number:x} does not follow the one before"));
             }
             self.segment = Some(Segment {
                 number,
