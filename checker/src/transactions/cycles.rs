@@ -54,50 +54,29 @@ enum Rule {
     NoneAdjacent,
 }
 
-/// The order that a cycle may use beside dependencies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Level {
-    Plain,
-    Process,
-    Realtime,
-}
+/// The names of cycles by their dependencies: alone, with the order of a client, and with real time.
+const CLASSES: [[AnomalyClass; 3]; 5] = {
+    use AnomalyClass as A;
+    [
+        [A::G0, A::G0Process, A::G0Realtime],
+        [A::G1c, A::G1cProcess, A::G1cRealtime],
+        [A::GSingle, A::GSingleProcess, A::GSingleRealtime],
+        [A::GNonadjacent, A::GNonadjacentProcess, A::GNonadjacentRealtime],
+        [A::G2Item, A::G2ItemProcess, A::G2ItemRealtime],
+    ]
+};
 
 /// One search for a kind of cycle. Those that more models forbid come first.
 struct Stage {
     class: AnomalyClass,
-    level: Level,
     kinds: u16,
     rule: Rule,
 }
 
 fn stages() -> impl Iterator<Item = Stage> {
-    use AnomalyClass as A;
-    let levels = [
-        (Level::Plain, 0, [A::G0, A::G1c, A::GSingle, A::GNonadjacent, A::G2Item]),
-        (
-            Level::Process,
-            kind::PROCESS | kind::BY_PROCESS,
-            [
-                A::G0Process,
-                A::G1cProcess,
-                A::GSingleProcess,
-                A::GNonadjacentProcess,
-                A::G2ItemProcess,
-            ],
-        ),
-        (
-            Level::Realtime,
-            // Real time implies the order of each client.
-            kind::TIME | kind::BY_TIME | kind::BY_PROCESS,
-            [
-                A::G0Realtime,
-                A::G1cRealtime,
-                A::GSingleRealtime,
-                A::GNonadjacentRealtime,
-                A::G2ItemRealtime,
-            ],
-        ),
-    ];
+    // Real time implies the order of each client.
+    let by_time = kind::TIME | kind::BY_TIME | kind::BY_PROCESS;
+    let levels = [0, kind::PROCESS | kind::BY_PROCESS, by_time];
     let writes = kind::WW | kind::WW_ON;
     let rules = [
         (writes, Rule::Any),
@@ -106,10 +85,9 @@ fn stages() -> impl Iterator<Item = Stage> {
         (OF_SNAPSHOTS, Rule::NoneAdjacent),
         (OF_ORDER, Rule::Any),
     ];
-    levels.into_iter().flat_map(move |(level, more, classes)| {
-        classes.into_iter().zip(rules).map(move |(class, (kinds, rule))| Stage {
-            class,
-            level,
+    levels.into_iter().enumerate().flat_map(move |(level, more)| {
+        CLASSES.iter().zip(rules).map(move |(classes, (kinds, rule))| Stage {
+            class: classes[level],
             kinds: kinds | more,
             rule,
         })
@@ -201,7 +179,7 @@ fn says_more(more: AnomalyClass, less: AnomalyClass) -> bool {
 }
 
 /// The last edge on the way to a state.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Came {
     from: u32,
     kind: u16,
@@ -229,8 +207,8 @@ impl<'a> Search<'a> {
         Self {
             graph,
             times,
-            seen: Vec::new(),
-            came: Vec::new(),
+            seen: vec![0; 2 * graph.nodes()],
+            came: vec![Came::default(); 2 * graph.nodes()],
             stamp: 0,
             queue: VecDeque::new(),
             through: Vec::new(),
@@ -240,18 +218,6 @@ impl<'a> Search<'a> {
 
     /// Returns the shortest cycle of a stage in a component; none if there is none of this kind.
     fn shortest(&mut self, stage: &Stage, parts: &Components, part: u32, members: &[u32]) -> Option<Cycle> {
-        if self.seen.is_empty() {
-            let states = 2 * self.graph.nodes();
-            self.seen = vec![0; states];
-            self.came = vec![
-                Came {
-                    from: 0,
-                    kind: 0,
-                    key: NO_KEY
-                };
-                states
-            ];
-        }
         let mut best: Option<Vec<Step>> = None;
         // Short cycles first, so that no search goes deep if there is a short cycle elsewhere.
         let mut reach = 2;
@@ -261,7 +227,7 @@ impl<'a> Search<'a> {
                     break;
                 }
                 let limit = best.as_ref().map_or(reach, |best| reach.min(best.len() as u32 - 1));
-                if let Some(steps) = self.from(stage, parts, part, start, limit, true) {
+                if let Some(steps) = self.from(stage, parts, part, start, limit) {
                     best = Some(steps);
                 }
             }
@@ -275,30 +241,18 @@ impl<'a> Search<'a> {
             best = members
                 .iter()
                 .take(TRIED_WITHOUT_BUDGET)
-                .find_map(|&start| self.from(stage, parts, part, start, u32::MAX, false));
+                .find_map(|&start| self.from(stage, parts, part, start, u32::MAX));
         }
         let steps = merged(best?);
         Some(Cycle {
-            class: class(&steps, stage.level),
+            class: class(&steps),
             steps,
         })
     }
 
     /// Returns the shortest cycle through `start` of at most `limit` transactions.
-    fn from(
-        &mut self,
-        stage: &Stage,
-        parts: &Components,
-        part: u32,
-        start: u32,
-        limit: u32,
-        is_budgeted: bool,
-    ) -> Option<Vec<Step>> {
-        let view = View {
-            kinds: stage.kinds & !kind::TIME,
-            is_split: false,
-        };
-        let is_timed = stage.level == Level::Realtime;
+    fn from(&mut self, stage: &Stage, parts: &Components, part: u32, start: u32, limit: u32) -> Option<Vec<Step>> {
+        let is_timed = stage.kinds & kind::TIME != 0;
         self.stamp += 1;
         self.queue.clear();
         let first = 2 * start;
@@ -318,7 +272,7 @@ impl<'a> Search<'a> {
                 }
             }
             if (is_first || node != start) && cost < limit {
-                self.expand(stage, view, parts, part, state, cost + 1, is_budgeted);
+                self.expand(stage, parts, part, state, cost + 1);
             }
             is_first = false;
             at = self.queue.pop_front()?;
@@ -326,25 +280,15 @@ impl<'a> Search<'a> {
     }
 
     /// Queues the states that are one step away. Helper nodes are passed at once, since they cost nothing.
-    #[expect(clippy::too_many_arguments, reason = "one search, told what it may do")]
-    fn expand(
-        &mut self,
-        stage: &Stage,
-        view: View,
-        parts: &Components,
-        part: u32,
-        state: u32,
-        cost: u32,
-        is_budgeted: bool,
-    ) {
+    fn expand(&mut self, stage: &Stage, parts: &Components, part: u32, state: u32, cost: u32) {
+        let kinds = stage.kinds & !kind::TIME;
+        let view = View { kinds, is_split: false };
         self.through.clear();
         self.through.push(state);
         while let Some(state) = self.through.pop() {
             let flag = state % 2;
             for edge in self.graph.edges(state / 2) {
-                if is_budgeted {
-                    self.steps_left = self.steps_left.saturating_sub(1);
-                }
+                self.steps_left = self.steps_left.saturating_sub(1);
                 if !view.has(edge.kind) || !parts.has(part, edge.to) {
                     continue;
                 }
@@ -419,22 +363,18 @@ fn merged(steps: Vec<Step>) -> Vec<Step> {
             _ => merged.push(step),
         }
     }
-    if merged.len() > 2
-        && let (Some(first), Some(last)) = (merged.first().copied(), merged.last().copied())
+    if let [first, _, .., last] = &mut merged[..]
         && first.kind == kind::PROCESS
         && last.kind == kind::PROCESS
     {
+        last.to = first.to;
         merged.remove(0);
-        if let Some(last) = merged.last_mut() {
-            last.to = first.to;
-        }
     }
     merged
 }
 
 /// Names a cycle by its edges, whatever the search was for.
-fn class(steps: &[Step], level: Level) -> AnomalyClass {
-    use AnomalyClass as A;
+fn class(steps: &[Step]) -> AnomalyClass {
     let misses = |step: &Step| step.kind & (kind::RW | kind::RW_ON) != 0;
     let missed = steps.iter().filter(|step| misses(step)).count();
     let adjacent = (0..steps.len()).any(|at| misses(&steps[at]) && misses(&steps[(at + 1) % steps.len()]));
@@ -453,26 +393,9 @@ fn class(steps: &[Step], level: Level) -> AnomalyClass {
         _ if !adjacent => 3,
         _ => 4,
     };
-    let level = match level {
-        _ if rests_on(kind::TIME | kind::BY_TIME) => Level::Realtime,
-        _ if rests_on(kind::PROCESS | kind::BY_PROCESS) => Level::Process,
-        _ => Level::Plain,
-    };
-    match level {
-        Level::Plain => [A::G0, A::G1c, A::GSingle, A::GNonadjacent, A::G2Item][which],
-        Level::Process => [
-            A::G0Process,
-            A::G1cProcess,
-            A::GSingleProcess,
-            A::GNonadjacentProcess,
-            A::G2ItemProcess,
-        ][which],
-        Level::Realtime => [
-            A::G0Realtime,
-            A::G1cRealtime,
-            A::GSingleRealtime,
-            A::GNonadjacentRealtime,
-            A::G2ItemRealtime,
-        ][which],
+    match CLASSES[which] {
+        [.., realtime] if rests_on(kind::TIME | kind::BY_TIME) => realtime,
+        [_, process, _] if rests_on(kind::PROCESS | kind::BY_PROCESS) => process,
+        [plain, ..] => plain,
     }
 }

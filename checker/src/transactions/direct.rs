@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Value};
 
-use super::parse::Parsed;
+use super::parse::{Kind, Parsed};
+use crate::explain::{client, if_any, seconds};
 
 /// An anomaly without a cycle.
 #[derive(Clone, Debug)]
@@ -20,7 +22,8 @@ pub(super) struct Direct {
 }
 
 /// All such anomalies: the first few of each class, and their number.
-pub(super) struct Directs {
+pub(super) struct Directs<'p> {
+    parsed: &'p Parsed<'p>,
     /// The anomalies to report.
     pub found: Vec<Direct>,
     /// The number of anomalies of each class.
@@ -28,10 +31,11 @@ pub(super) struct Directs {
     max: usize,
 }
 
-impl Directs {
+impl<'p> Directs<'p> {
     /// Creates a collection that reports at most `max` anomalies of each class.
-    pub(super) fn new(max: usize) -> Self {
+    pub(super) fn new(parsed: &'p Parsed<'p>, max: usize) -> Self {
         Self {
+            parsed,
             found: Vec::new(),
             counts: BTreeMap::new(),
             max,
@@ -51,17 +55,38 @@ impl Directs {
             });
         }
     }
+
+    /// Adds a wrong read by the last of `operations`. The sentence names it and the key, and goes on with `rest`.
+    pub(super) fn read(&mut self, class: AnomalyClass, key: u32, operations: &[u32], rest: impl FnOnce() -> String) {
+        let (parsed, reader) = (self.parsed, operations[operations.len() - 1]);
+        let name = parsed.keys[key as usize];
+        let sentence = || format!("{} read {name} {}.", describe_first(parsed, reader), rest());
+        self.add(class, key, operations, sentence);
+    }
+
+    /// Adds a lost update if several `operations` read the same `state` of a key and then changed it.
+    pub(super) fn updates(&mut self, key: u32, operations: &[u32], state: impl FnOnce() -> String) {
+        let (parsed, &[one, other, ..]) = (self.parsed, operations) else {
+            return;
+        };
+        self.add(AnomalyClass::LostUpdate, key, &[one, other], || {
+            let both = format!("{} and {} both", describe_first(parsed, one), describe(parsed, other));
+            let (name, state) = (parsed.keys[key as usize], state());
+            let did = match parsed.kind {
+                Kind::Lists => "appended",
+                Kind::Registers => "wrote",
+            };
+            let more = if_any(operations.len() - 2, |n| format!(" So did {n} more."));
+            format!("{both} read {name} as {state} and then {did} to it, as if the other did not exist.{more}")
+        });
+    }
 }
 
 /// Describes a transaction for people.
 pub(super) fn describe(parsed: &Parsed<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
-    format!(
-        "the transaction of client {}{} at {}",
-        operation.process,
-        operation.node.on(),
-        crate::explain::seconds(operation.invoked_ns)
-    )
+    let at = seconds(operation.invoked_ns);
+    format!("the transaction of {} at {at}", client(operation))
 }
 
 /// Like [`describe`], for the beginning of a sentence.
@@ -78,9 +103,8 @@ pub(super) fn shown(value: &Value) -> String {
         Value::Null => "nil".to_owned(),
         Value::List(list) => {
             let first = list.len().saturating_sub(ELEMENTS_MAX);
-            let elements: Vec<String> = list[first..].iter().map(Value::to_string).collect();
             let before = if first > 0 { "… " } else { "" };
-            format!("[{before}{}]", elements.join(" "))
+            format!("[{before}{}]", list[first..].iter().join(" "))
         }
         other => other.to_string(),
     }

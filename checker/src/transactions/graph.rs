@@ -4,6 +4,8 @@
 //! helper, and "ended before the other began" a chain of them. So the number of edges is linear in the number of steps,
 //! not in the number of pairs of transactions.
 
+use std::iter;
+
 /// Kinds of edges.
 pub(crate) mod kind {
     /// The target overwrote what the source wrote.
@@ -44,15 +46,8 @@ pub(crate) mod kind {
     pub const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
 }
 
-/// An edge of a [`Builder`], with its source.
-#[derive(Clone, Copy, Debug)]
-struct Given {
-    from: u32,
-    edge: Edge,
-}
-
 /// An edge of a [`Graph`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Edge {
     /// The target.
     pub to: u32,
@@ -70,7 +65,8 @@ pub(crate) struct Builder {
     /// The number of nodes that are transactions; they come first.
     transactions: u32,
     nodes: u32,
-    edges: Vec<Given>,
+    /// The edges with their sources.
+    edges: Vec<(u32, Edge)>,
 }
 
 impl Builder {
@@ -92,10 +88,7 @@ impl Builder {
     /// Adds an edge, unless it leads back to its source.
     pub(crate) fn edge(&mut self, from: u32, to: u32, kind: u16, key: u32) {
         if from != to {
-            self.edges.push(Given {
-                from,
-                edge: Edge { to, key, kind },
-            });
+            self.edges.push((from, Edge { to, key, kind }));
         }
     }
 
@@ -119,22 +112,17 @@ impl Builder {
         let given = &self.edges[..count];
         let nodes = self.nodes as usize;
         let mut begins = vec![0u32; nodes + 1];
-        for given in given {
-            begins[given.from as usize + 1] += 1;
+        for &(from, _) in given {
+            begins[from as usize + 1] += 1;
         }
         for node in 0..nodes {
             begins[node + 1] += begins[node];
         }
         let mut next = begins.clone();
-        let empty = Edge {
-            to: 0,
-            key: NO_KEY,
-            kind: 0,
-        };
-        let mut edges = vec![empty; count];
-        for given in given {
-            let at = &mut next[given.from as usize];
-            edges[*at as usize] = given.edge;
+        let mut edges = vec![Edge::default(); count];
+        for &(from, edge) in given {
+            let at = &mut next[from as usize];
+            edges[*at as usize] = edge;
             *at += 1;
         }
         Graph {
@@ -213,11 +201,13 @@ impl Components {
 
     /// Returns whether a node, or one half of it, is in the component.
     pub(crate) fn has(&self, part: u32, node: u32) -> bool {
-        if self.is_split {
-            self.of[2 * node as usize] == part || self.of[2 * node as usize + 1] == part
-        } else {
-            self.of[node as usize] == part
-        }
+        self.halves(node).contains(&part)
+    }
+
+    /// Returns the component of a node, or those of its two halves.
+    fn halves(&self, node: u32) -> &[u32] {
+        let count = if self.is_split { 2 } else { 1 };
+        &self.of[count * node as usize..][..count]
     }
 
     /// Returns the transactions of each component that has a cycle.
@@ -229,11 +219,7 @@ impl Components {
             members.push((part, Vec::new()));
         }
         for node in 0..self.transactions {
-            let halves: &[u32] = if self.is_split {
-                &self.of[2 * node as usize..2 * node as usize + 2]
-            } else {
-                &self.of[node as usize..=node as usize]
-            };
+            let halves = self.halves(node);
             for (number, part) in halves.iter().enumerate() {
                 let at = at[*part as usize];
                 if at != u32::MAX && (number == 0 || halves[0] != *part) {
@@ -309,9 +295,40 @@ pub(crate) fn components(graph: &Graph, view: View) -> Components {
     }
 }
 
+/// Returns the number of predecessors of each state.
+pub(super) fn waits(graph: &Graph, view: View) -> Vec<u32> {
+    let mut waits = vec![0u32; graph.nodes() * if view.is_split { 2 } else { 1 }];
+    for state in 0..waits.len() as u32 {
+        successors(graph, view, state).for_each(|to| waits[to as usize] += 1);
+    }
+    waits
+}
+
+/// Returns all states in a topological order (Kahn 1962); none if there is a cycle.
+pub(super) fn topological(graph: &Graph, view: View) -> Option<Vec<u32>> {
+    let mut waits = waits(graph, view);
+    let is_ready = |state: &u32| waits[*state as usize] == 0;
+    let mut order: Vec<u32> = (0..waits.len() as u32).filter(is_ready).collect();
+    for at in 0..waits.len() {
+        for to in successors(graph, view, *order.get(at)?) {
+            waits[to as usize] -= 1;
+            if waits[to as usize] == 0 {
+                order.push(to);
+            }
+        }
+    }
+    Some(order)
+}
+
+/// Returns the successors of a state; see [`successor`].
+pub(super) fn successors(graph: &Graph, view: View, state: u32) -> impl Iterator<Item = u32> {
+    let mut next = 0;
+    iter::from_fn(move || successor(graph, view, state, &mut next))
+}
+
 /// Returns the next successor of a state and advances `next`. A state is a node, or in a split view its begin (`2 *
 /// node`) or its commit (`2 * node + 1`).
-pub(super) fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u32> {
+fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u32> {
     if !view.is_split {
         let edges = graph.edges(state);
         while let Some(edge) = edges.get(*next as usize) {

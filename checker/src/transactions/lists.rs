@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Value};
 
 use super::direct::{Directs, ELEMENTS_MAX, describe, describe_first, shown};
@@ -21,6 +22,7 @@ use super::parse::{Parsed, Step, elements};
 const NEAR_MAX: usize = 64;
 
 /// The reads and writes of one key.
+#[derive(Clone, Default)]
 struct Key<'a> {
     /// The longest list that was read.
     longest: &'a [Value],
@@ -85,9 +87,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         for (at, element) in key.longest.iter().enumerate() {
             if parsed.note(number as u32, element, at).is_some() && !key.is_broken {
                 key.is_broken = true;
-                directs.add(AnomalyClass::DuplicateElements, number as u32, &[key.read_by], || {
-                    duplicate(parsed, number, key.read_by, element)
-                });
+                duplicate(directs, number as u32, key.read_by, element);
             }
             let writer = parsed.writer(number as u32, element);
             key.writers.push(writer.map(|writer| writer.operation));
@@ -140,16 +140,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                     let disagrees = view.disagrees(list);
                     let is_new = view.known.is_none() || disagrees;
                     if disagrees {
-                        directs.add(AnomalyClass::Internal, key, &[operation], || {
-                            format!(
-                                "{} read {} as {}, though after what it had read and appended itself it should have \
-                                 been {}.",
-                                describe_first(parsed, operation),
-                                parsed.keys[key as usize],
-                                cut(list, list.len()),
-                                view.expected()
-                            )
-                        });
+                        view.report(directs, operation, key, list);
                     }
                     view.known = Some(list);
                     view.appended.clear();
@@ -179,10 +170,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             if parsed.operations[operation as usize].ending == Ending::Fail {
                 continue;
             }
-            for step in parsed.steps(operation as usize) {
-                let Step::Write { key: number, value } = *step else {
-                    continue;
-                };
+            for (number, value) in parsed.writes(operation) {
                 let before = last[number as usize].replace((operation, value));
                 let Some((_, earlier)) = before.filter(|(by, _)| *by == operation) else {
                     continue;
@@ -212,20 +200,12 @@ impl<'a, 'p> Lists<'a, 'p> {
         let name = parsed.keys[number as usize];
         let key = &mut self.keys[number as usize];
         let is_prefix = key.longest.starts_with(list);
-        let (mut aborted, mut phantom) = (
-            key.first_aborted.filter(|at| *at < list.len()),
-            key.first_phantom.filter(|at| *at < list.len()),
-        );
+        let (mut aborted, mut phantom) = (None, None);
         if is_prefix {
             // Reported once per key, for the first read that shows it.
-            if aborted.is_some() {
-                key.first_aborted = None;
-            }
-            if phantom.is_some() {
-                key.first_phantom = None;
-            }
+            aborted = key.first_aborted.take_if(|at| *at < list.len());
+            phantom = key.first_phantom.take_if(|at| *at < list.len());
         } else {
-            (aborted, phantom) = (None, None);
             if !key.is_broken {
                 let longest = key.longest;
                 directs.add(
@@ -249,10 +229,8 @@ impl<'a, 'p> Lists<'a, 'p> {
             key.is_broken = true;
             let mut sorted: Vec<&Value> = list.iter().collect();
             sorted.sort_unstable();
-            if let Some(twice) = sorted.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]) {
-                directs.add(AnomalyClass::DuplicateElements, number, &[operation], || {
-                    duplicate(parsed, number as usize, operation, twice)
-                });
+            if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+                duplicate(directs, number, operation, pair[0]);
             }
             for (at, element) in list.iter().enumerate() {
                 match parsed.writer(number, element) {
@@ -267,25 +245,13 @@ impl<'a, 'p> Lists<'a, 'p> {
             }
         }
         if let Some(at) = phantom {
-            directs.add(AnomalyClass::PhantomValue, number, &[operation], || {
-                format!(
-                    "{} read {name} as {}, and nobody ever appended {} to it.",
-                    describe_first(parsed, operation),
-                    cut(list, at + 1),
-                    list[at]
-                )
-            });
+            let rest = || format!("as {}, and nobody ever appended {} to it", cut(list, at + 1), list[at]);
+            directs.read(AnomalyClass::PhantomValue, number, &[operation], rest);
         }
         if let Some((at, writer)) = aborted.and_then(|at| Some((at, parsed.writer(number, &list[at])?))) {
-            let operations = [writer.operation, operation];
-            directs.add(AnomalyClass::G1a, number, &operations, || {
-                format!(
-                    "{} read {name} as {}, with the {} of {}, which had definitely failed.",
-                    describe_first(parsed, operation),
-                    cut(list, at + 1),
-                    list[at],
-                    describe(parsed, writer.operation)
-                )
+            directs.read(AnomalyClass::G1a, number, &[writer.operation, operation], || {
+                let (read, element, writer) = (cut(list, at + 1), &list[at], describe(parsed, writer.operation));
+                format!("as {read}, with the {element} of {writer}, which had definitely failed")
             });
         }
     }
@@ -300,15 +266,9 @@ impl<'a, 'p> Lists<'a, 'p> {
             self.again.push((operation, number, writer.operation));
         }
         if !writer.is_final && parsed.ending(writer) != Ending::Fail {
-            let operations = [writer.operation, operation];
-            directs.add(AnomalyClass::G1b, number, &operations, || {
-                format!(
-                    "{} read {} as {}, in the middle of {}, which appended more to it.",
-                    describe_first(parsed, operation),
-                    parsed.keys[number as usize],
-                    cut(list, list.len()),
-                    describe(parsed, writer.operation)
-                )
+            directs.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
+                let (read, writer) = (cut(list, list.len()), describe(parsed, writer.operation));
+                format!("as {read}, in the middle of {writer}, which appended more to it")
             });
         }
     }
@@ -319,31 +279,18 @@ impl<'a, 'p> Lists<'a, 'p> {
         let parsed = self.parsed;
         let mut by_state: BTreeMap<(u32, usize), Vec<u32>> = BTreeMap::new();
         for read in &self.outside {
-            let steps = parsed.steps(read.operation as usize);
             let key = &self.keys[read.key as usize];
-            let mut appends = false;
-            let mut ahead = None;
-            for step in steps {
-                if let Step::Write { key: written, value } = step
-                    && *written == read.key
-                {
-                    appends = true;
-                    if parsed.position(*written, value).is_some_and(|at| at < read.length) {
-                        ahead = Some(*value);
-                    }
-                }
+            if key.is_broken {
+                continue;
             }
-            if let (Some(value), false) = (ahead, key.is_broken) {
-                directs.add(AnomalyClass::Internal, read.key, &[read.operation], || {
-                    format!(
-                        "{} read {} as {} before it appended {} to it, which is in there already.",
-                        describe_first(parsed, read.operation),
-                        parsed.keys[read.key as usize],
-                        cut(&key.longest[..read.length], read.length),
-                        value
-                    )
+            let appended = || parsed.writes(read.operation).filter(|(key, _)| *key == read.key);
+            let was_read = |value| parsed.position(read.key, value).is_some_and(|at| at < read.length);
+            if let Some((_, value)) = appended().filter(|(_, value)| was_read(*value)).last() {
+                directs.read(AnomalyClass::Internal, read.key, &[read.operation], || {
+                    let list = cut(&key.longest[..read.length], read.length);
+                    format!("as {list} before it appended {value} to it, which is in there already")
                 });
-            } else if appends && !key.is_broken {
+            } else if appended().next().is_some() {
                 by_state
                     .entry((read.key, read.length))
                     .or_default()
@@ -351,23 +298,8 @@ impl<'a, 'p> Lists<'a, 'p> {
             }
         }
         for ((number, length), operations) in by_state {
-            let [one, other, ..] = operations.as_slice() else {
-                continue;
-            };
-            let key = &self.keys[number as usize];
-            directs.add(AnomalyClass::LostUpdate, number, &[*one, *other], || {
-                let more = match operations.len() {
-                    2 => String::new(),
-                    more => format!(" So did {} more.", more - 2),
-                };
-                format!(
-                    "{} and {} both read {} as {} and then appended to it, as if the other did not exist.{more}",
-                    describe_first(parsed, *one),
-                    describe(parsed, *other),
-                    parsed.keys[number as usize],
-                    cut(&key.longest[..length], length)
-                )
-            });
+            let list = &self.keys[number as usize].longest[..length];
+            directs.updates(number, &operations, || cut(list, length));
         }
     }
 
@@ -379,27 +311,18 @@ impl<'a, 'p> Lists<'a, 'p> {
                 readers[read.key as usize].push((read.length, node));
             }
         }
-        let later = self.appended_later(nodes);
+        // By key: the transactions whose appends no read shows.
+        let later = nodes.writers(self.parsed, |key, value| self.parsed.position(key, value).is_none());
         for (number, key) in self.keys.iter().enumerate() {
-            let writers: Vec<Option<u32>> = key
-                .writers
-                .iter()
-                .map(|writer| writer.and_then(|writer| nodes.of(writer)))
-                .collect();
+            let writers = key.writers.iter().map(|writer| nodes.of((*writer)?)).collect_vec();
             if key.is_broken {
                 continue;
             }
             let number = number as u32;
-            // The next writer from each index on, and the last one before it.
-            let mut next: Vec<Option<u32>> = vec![None; writers.len() + 1];
-            for at in (0..writers.len()).rev() {
-                next[at] = writers[at].or(next[at + 1]);
-            }
+            // The last writer before each index.
             let mut before: Vec<Option<u32>> = vec![None; writers.len() + 1];
             for at in 0..writers.len() {
                 before[at + 1] = writers[at].or(before[at]);
-            }
-            for at in 0..writers.len() {
                 if let (Some(earlier), Some(writer)) = (before[at], writers[at]) {
                     builder.edge(earlier, writer, kind::WW, number);
                 }
@@ -411,12 +334,10 @@ impl<'a, 'p> Lists<'a, 'p> {
                     builder.edge(from, reader, kind::WR, number);
                 }
                 // If the writer that was read appended more later, that is another anomaly.
-                let missed = (length..writers.len())
-                    .find(|at| writers[*at].is_some() && writers[*at] != from)
-                    .and_then(|at| writers[at]);
-                match missed {
+                let rest = || writers[length..].iter().flatten().copied();
+                match rest().find(|writer| Some(*writer) != from) {
                     Some(missed) => builder.edge(reader, missed, kind::RW, number),
-                    None if next[length].is_none() => of_whole.push(reader),
+                    None if rest().next().is_none() => of_whole.push(reader),
                     None => {}
                 }
             }
@@ -449,10 +370,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             if key.is_broken {
                 continue;
             }
-            for step in parsed.steps(read.operation as usize) {
-                let Step::Write { key: written, .. } = *step else {
-                    continue;
-                };
+            for (written, _) in parsed.writes(read.operation) {
                 if later[written as usize].len() < 2 || !is_of(written, reader) {
                     continue;
                 }
@@ -474,25 +392,6 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
     }
 
-    /// Returns, for each key, the transactions whose appends no read shows.
-    fn appended_later(&self, nodes: &Nodes) -> Vec<Vec<u32>> {
-        let parsed = self.parsed;
-        let mut later: Vec<Vec<u32>> = vec![Vec::new(); self.keys.len()];
-        for operation in 0..parsed.operations.len() as u32 {
-            let Some(node) = nodes.of(operation) else { continue };
-            for step in parsed.steps(operation as usize) {
-                if let Step::Write { key, value } = *step {
-                    let is_shown = parsed.position(key, value).is_some();
-                    let later = &mut later[key as usize];
-                    if !is_shown && later.last() != Some(&node) {
-                        later.push(node);
-                    }
-                }
-            }
-        }
-        later
-    }
-
     /// Elements that no read shows were appended after all others.
     fn depend_later(&self, builder: &mut Builder, key: u32, last: Option<u32>, mut readers: Vec<u32>, later: &[u32]) {
         if later.is_empty() {
@@ -505,13 +404,10 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         readers.sort_unstable();
         readers.dedup();
-        let both: Vec<u32> = later
-            .iter()
-            .copied()
-            .filter(|writer| readers.binary_search(writer).is_ok())
-            .collect();
+        let is_writer = |reader: &u32| later.binary_search(reader).is_ok();
+        let (both, readers): (Vec<u32>, Vec<u32>) = readers.into_iter().partition(is_writer);
         let helper = builder.helper();
-        for &reader in readers.iter().filter(|reader| both.binary_search(reader).is_err()) {
+        for reader in readers {
             builder.edge(reader, helper, kind::RW, key);
         }
         for &writer in later {
@@ -532,12 +428,8 @@ impl<'a, 'p> Lists<'a, 'p> {
             if !self.keys[read.key as usize].is_broken {
                 continue;
             }
-            let steps = parsed.steps(read.operation as usize);
-            let list = steps.iter().find_map(|step| match *step {
-                Step::Read { key, value } if key == read.key => value,
-                _ => None,
-            });
-            let last = list.and_then(|list| elements(list).last());
+            let first = parsed.reads(read.operation).find(|(key, _)| *key == read.key);
+            let last = first.and_then(|(_, list)| elements(list).last());
             let writer = last.and_then(|last| parsed.writer(read.key, last));
             let from = writer.and_then(|writer| nodes.of(writer.operation));
             if let (Some(from), Some(reader)) = (from, nodes.of(read.operation)) {
@@ -554,43 +446,21 @@ impl<'a, 'p> Lists<'a, 'p> {
 
 /// Returns the longest read of each key.
 fn longest<'a>(parsed: &Parsed<'a>) -> Vec<Key<'a>> {
-    let mut keys: Vec<Key<'a>> = parsed
-        .keys
-        .iter()
-        .map(|_| Key {
-            longest: &[],
-            read_by: 0,
-            writers: Vec::new(),
-            is_broken: false,
-            first_aborted: None,
-            first_phantom: None,
-        })
-        .collect();
-    for operation in 0..parsed.operations.len() {
-        for step in parsed.steps(operation) {
-            if let Step::Read {
-                key,
-                value: Some(value),
-            } = *step
-            {
-                let list = elements(value);
-                let key = &mut keys[key as usize];
-                if list.len() > key.longest.len() {
-                    key.longest = list;
-                    key.read_by = operation as u32;
-                }
+    let mut keys = vec![Key::default(); parsed.keys.len()];
+    for operation in 0..parsed.operations.len() as u32 {
+        for (key, value) in parsed.reads(operation) {
+            let (key, list) = (&mut keys[key as usize], elements(value));
+            if list.len() > key.longest.len() {
+                (key.longest, key.read_by) = (list, operation);
             }
         }
     }
     keys
 }
 
-fn duplicate(parsed: &Parsed<'_>, key: usize, reader: u32, element: &Value) -> String {
-    format!(
-        "{} read {} with {element} in it more than once, which was appended at most once.",
-        describe_first(parsed, reader),
-        parsed.keys[key]
-    )
+fn duplicate(directs: &mut Directs, key: u32, reader: u32, element: &Value) {
+    let rest = || format!("with {element} in it more than once, which was appended at most once");
+    directs.read(AnomalyClass::DuplicateElements, key, &[reader], rest);
 }
 
 /// Formats the first `length` elements for people, or the whole list if it is short.
@@ -617,32 +487,19 @@ struct View<'a> {
 
 impl View<'_> {
     fn disagrees(&self, list: &[Value]) -> bool {
-        match self.known {
-            Some(known) => {
-                list.len() != known.len() + self.appended.len()
-                    || !list.starts_with(known)
-                    || !self.appended.iter().copied().eq(&list[known.len()..])
-            }
-            None => {
-                list.len() < self.appended.len()
-                    || !self
-                        .appended
-                        .iter()
-                        .copied()
-                        .eq(&list[list.len() - self.appended.len()..])
-            }
-        }
+        let (before, own) = list.split_at(list.len().saturating_sub(self.appended.len()));
+        self.known.is_some_and(|known| known != before) || self.appended.iter().copied().ne(own)
     }
 
-    fn expected(&self) -> String {
-        let appended: Vec<String> = self.appended.iter().map(|value| value.to_string()).collect();
-        match self.known {
-            Some(known) => {
-                let mut whole = known.to_vec();
-                whole.extend(self.appended.iter().map(|value| (*value).clone()));
-                shown(&Value::List(whole))
-            }
-            None => format!("[… {}]", appended.join(" ")),
-        }
+    /// Reports a read that disagrees with this view.
+    fn report(&self, directs: &mut Directs, operation: u32, key: u32, list: &[Value]) {
+        directs.read(AnomalyClass::Internal, key, &[operation], || {
+            let (read, mut appended) = (cut(list, list.len()), self.appended.iter().copied());
+            let expected = match self.known {
+                Some(known) => shown(&Value::List(known.iter().chain(appended).cloned().collect())),
+                None => format!("[… {}]", appended.join(" ")),
+            };
+            format!("as {read}, though after what it had read and appended itself it should have been {expected}")
+        });
     }
 }

@@ -41,7 +41,7 @@ use lists::Lists;
 use nodes::Nodes;
 use order::Answer;
 pub(crate) use parse::Kind;
-use parse::{Parsed, Step, Values, elements};
+use parse::{Parsed, Step, Values};
 use registers::Registers;
 use versions::{Accesses, Versions};
 use words::Records;
@@ -146,9 +146,8 @@ fn judge_parsed(
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
     let parsed = Parsed::read(kind, operations, values)?;
-    let mut directs = Directs::new(options.findings_max);
+    let mut directs = Directs::new(&parsed, options.findings_max);
     let case = Case {
-        kind,
         events,
         operations,
         values,
@@ -180,7 +179,6 @@ fn judge_parsed(
 }
 
 struct Case<'a, 'p> {
-    kind: Kind,
     events: &'p [Event],
     operations: &'a [Operation],
     /// The inputs and outputs of the operations, which may have been paired without them.
@@ -291,7 +289,7 @@ impl<'a> Case<'a, '_> {
 
     /// Returns a passing judgement with the counts as its detail.
     fn judgement(&self, reads: usize) -> Judgement {
-        let counted = Judgement::counted(self.kind.name(), self.model, self.operations);
+        let counted = Judgement::counted(self.parsed.kind.name(), self.model, self.operations);
         Judgement {
             partitions: self.parsed.keys.len(),
             reads,
@@ -320,63 +318,40 @@ impl<'a> Case<'a, '_> {
             return judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong");
         }
         let times = self.needs_time().then_some(times);
-        let replayed = match order {
-            Some(Answer::Order(order)) => {
-                let is_split = cycles::view_of(self.model).is_split;
-                Some(certificate::replay_registers(
-                    self.parsed,
-                    nodes,
-                    &order,
-                    is_split,
-                    times,
-                ))
-            }
+        let view = cycles::view_of(self.model);
+        let order = match order {
+            Some(Answer::Order(order)) => order,
             Some(_) => {
                 let why = "nothing contradicts it, but the order of versions is open in part, and no order of all \
                            transactions was found within the steps that are spent on it";
                 return judgement.conclude(Outcome::Unknown, why);
             }
-            None if self.kind == Kind::Lists && self.model.implies(Consistency::Serializable) => {
-                let kinds = cycles::view_of(self.model).kinds;
-                Some(certificate::replay(self.parsed, nodes, graph, kinds, times))
+            None if self.parsed.kind == Kind::Lists && self.model.implies(Consistency::Serializable) => {
+                // Without an order the replay reports that transactions are left out.
+                let states = graph::topological(graph, view).unwrap_or_default();
+                states.into_iter().filter(|node| !graph.is_helper(*node)).collect()
             }
-            None => None,
+            None => {
+                let tolerated = directs.counts.values().sum();
+                let tolerated = if_any(tolerated, |n| format!("; {n} anomalies that the model allows"));
+                return judgement.conclude(Outcome::Pass, &format!("no cycle of dependencies{tolerated}"));
+            }
         };
-        if let Some(replayed) = replayed {
-            match replayed {
-                Ok(()) => {
-                    judgement.certificates_verified = 1;
-                    judgement.detail = format!("{}; one order of them all was replayed", judgement.detail);
-                }
-                Err(error) => judgement.contradicted(&error),
-            }
-            return;
+        if let Err(error) = certificate::replay(self.parsed, nodes, &order, view.is_split, times) {
+            return judgement.contradicted(&error);
         }
-        let tolerated: usize = directs.counts.values().sum();
-        let tolerated = if_any(tolerated, |n| format!("; {n} anomalies that the model allows"));
-        judgement.detail = format!("no cycle of dependencies{tolerated}; {}", judgement.detail);
+        judgement.certificates_verified = 1;
+        judgement.detail += "; one order of them all was replayed";
     }
 
     /// Describes the violated models, the anomalies with their numbers, and the models that still hold.
     fn failed(&self, stands: &dyn Fn(Consistency) -> bool, directs: &Directs, cycles: &[Cycle], more: usize) -> String {
-        let stands = |model: &Consistency| {
-            self.model.implies(*model) && directs.counts.keys().all(|class| !model.forbids(*class)) && stands(*model)
-        };
-        let standing: Vec<Consistency> = Consistency::OF_TRANSACTIONS.into_iter().filter(stands).collect();
-        let strongest: Vec<&str> = standing
-            .iter()
-            .filter(|model| !standing.iter().any(|other| other != *model && other.implies(**model)))
-            .map(|model| model.name())
-            .collect();
-        let broken: Vec<Consistency> = Consistency::OF_TRANSACTIONS
-            .into_iter()
-            .filter(|model| self.model.implies(*model) && !standing.contains(model))
-            .collect();
-        let weakest: Vec<&str> = broken
-            .iter()
-            .filter(|model| !broken.iter().any(|other| other != *model && model.implies(*other)))
-            .map(|model| model.name())
-            .collect();
+        let stands = |model: &Consistency| directs.counts.keys().all(|class| !model.forbids(*class)) && stands(*model);
+        let models = Consistency::OF_TRANSACTIONS.into_iter();
+        let (standing, broken): (Vec<_>, Vec<_>) = models.filter(|model| self.model.implies(*model)).partition(stands);
+        let is_stronger = |one: &Consistency, other: &Consistency| one != other && one.implies(*other);
+        let is_strongest = |model: &&Consistency| !standing.iter().any(|other| is_stronger(other, model));
+        let is_weakest = |model: &&Consistency| !broken.iter().any(|other| is_stronger(model, other));
         let mut found: Vec<String> = directs
             .counts
             .iter()
@@ -391,13 +366,13 @@ impl<'a> Case<'a, '_> {
             }
         }
         let more = if_any(more, |n| format!(" and {n} more cycles"));
-        let standing = match strongest.as_slice() {
+        let standing = match standing.as_slice() {
             [] => "no model of isolation stands".to_owned(),
-            strongest => format!("still standing: {}", strongest.join(", ")),
+            all => format!("still standing: {}", all.iter().filter(is_strongest).join(", ")),
         };
         format!(
             "violated: {} and everything stronger; {standing}; found: {}{more}",
-            weakest.join(", "),
+            broken.iter().filter(is_weakest).join(", "),
             found.join(", ")
         )
     }
@@ -421,10 +396,7 @@ impl<'a> Case<'a, '_> {
     }
 
     fn cycle_finding(&self, cycle: &Cycle, nodes: &Nodes) -> Finding {
-        let records = Records {
-            kind: self.kind,
-            parsed: self.parsed,
-        };
+        let records = Records { parsed: self.parsed };
         let count = cycle.steps.len();
         let names: Vec<String> = (1..=count).map(|number| format!("T{number}")).collect();
         let sources = cycle.steps.iter().map(|step| nodes.operations[step.from as usize]);
@@ -480,20 +452,9 @@ impl<'a> Case<'a, '_> {
             .find(|step| step.kind & (kind::TIME | kind::PROCESS) != 0)?;
         let index = |node: u32| nodes.operations[node as usize];
         let (reader, writer) = (index(missed.from), index(missed.to));
-        let steps = |index: u32| self.parsed.steps(index as usize).iter().copied();
-        let read = steps(reader).find_map(|step| match step {
-            Step::Read { key, value } if key == missed.key => Some(value.unwrap_or(&Value::Null)),
-            _ => None,
-        })?;
-        let read = match self.kind {
-            Kind::Lists => direct::shown(&Value::List(elements(read).to_vec())),
-            Kind::Registers => direct::shown(read),
-        };
-        let written = steps(writer).filter_map(|step| match step {
-            Step::Write { key, value } if key == missed.key => Some(value.to_string()),
-            _ => None,
-        });
-        let what = match self.kind {
+        let records = Records { parsed: self.parsed };
+        let read = self.shown(records.reads(reader, missed.key).next()?);
+        let what = match self.parsed.kind {
             Kind::Lists => "append",
             Kind::Registers => "write",
         };
@@ -507,7 +468,7 @@ impl<'a> Case<'a, '_> {
             capital(&client(late)),
             self.parsed.keys[missed.key as usize],
             seconds(late.invoked_ns),
-            written.collect::<Vec<_>>().join(" and "),
+            records.writes(writer, missed.key).join(" and "),
             seconds(early.completed_ns?),
         ))
     }
@@ -521,9 +482,7 @@ impl<'a> Case<'a, '_> {
         nodes: &Nodes,
         versions: &Versions,
     ) -> Option<Finding> {
-        let weakest = Consistency::OF_TRANSACTIONS
-            .into_iter()
-            .find(|model| model.forbids(class))?;
+        let weakest = refute::weakest_forbidding(class)?;
         let few = refute::smallest(self.operations, nodes, &versions.accesses, weakest, among)?;
         let indexes: Vec<u32> = few.iter().map(|node| nodes.operations[*node as usize]).collect();
         let keys = indexes
@@ -578,27 +537,23 @@ impl<'a> Case<'a, '_> {
 
     /// Describes the steps for people, such as `append x 3, r y → [1 2]`.
     fn label(&self, index: u32) -> String {
-        let steps = self.parsed.steps(index as usize).iter().map(|step| {
-            let name = |key: u32| self.parsed.keys[key as usize];
+        let mut steps = self.parsed.steps(index as usize).iter().map(|step| {
+            let name = self.parsed.keys[step.key() as usize];
             match *step {
-                Step::Write { key, value } => match self.kind {
-                    Kind::Lists => format!("append {} {value}", name(key)),
-                    Kind::Registers => format!("w {} {value}", name(key)),
-                },
-                Step::Read { key, value: None } => format!("r {}", name(key)),
-                Step::Read {
-                    key,
-                    value: Some(value),
-                } => {
-                    let shown = match self.kind {
-                        Kind::Lists => direct::shown(&Value::List(elements(value).to_vec())),
-                        Kind::Registers => direct::shown(value),
-                    };
-                    format!("r {} → {shown}", name(key))
-                }
+                Step::Write { value, .. } => format!("{} {name} {value}", self.parsed.kind.writes()),
+                Step::Read { value: None, .. } => format!("r {name}"),
+                Step::Read { value: Some(read), .. } => format!("r {name} → {}", self.shown(read)),
             }
         });
-        steps.collect::<Vec<_>>().join(", ")
+        steps.join(", ")
+    }
+
+    /// Formats a value that was read.
+    fn shown(&self, read: &Value) -> String {
+        match (self.parsed.kind, read) {
+            (Kind::Lists, Value::Null) => "[]".to_owned(),
+            _ => direct::shown(read),
+        }
     }
 }
 

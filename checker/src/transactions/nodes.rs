@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::{Ending, Operation, ProcessId};
+use tribunal_history::{Ending, Operation, ProcessId, Value};
 
 use super::cycles::Times;
 use super::graph::{Builder, NO_KEY, kind};
+use super::parse::Parsed;
 
 /// The transactions that took effect, numbered in the order in which they began: those that ended ok, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
@@ -51,6 +52,18 @@ impl Nodes {
         self.of.get(operation as usize).copied().filter(|node| *node != NONE)
     }
 
+    /// Returns for each key the nodes that wrote a value to it that `counts`, in order.
+    pub(super) fn writers(&self, parsed: &Parsed<'_>, counts: impl Fn(u32, &Value) -> bool) -> Vec<Vec<u32>> {
+        let mut writers = vec![Vec::new(); parsed.keys.len()];
+        for (node, operation) in (0..).zip(&self.operations) {
+            for (key, _) in parsed.writes(*operation).filter(|(key, value)| counts(*key, value)) {
+                writers[key as usize].push(node);
+            }
+        }
+        writers.iter_mut().for_each(Vec::dedup);
+        writers
+    }
+
     /// Returns the times at which the transactions began and ended.
     pub(super) fn times(&self, operations: &[Operation]) -> Times {
         let of = |node: &u32| &operations[*node as usize];
@@ -89,28 +102,16 @@ impl Nodes {
         let mut helper: Option<u32> = None;
         let mut is_used = true;
         for (_, is_end, node) in moments {
-            match (is_end, helper) {
-                (false, None) => {}
-                (false, Some(helper)) => {
-                    builder.edge(helper, node, kind::TIME, NO_KEY);
-                    is_used = true;
-                }
-                (true, before) => {
-                    let current = match before.filter(|_| !is_used) {
-                        Some(current) => current,
-                        None => {
-                            let new = builder.helper();
-                            if let Some(before) = before {
-                                builder.edge(before, new, kind::TIME, NO_KEY);
-                            }
-                            helper = Some(new);
-                            is_used = false;
-                            new
-                        }
-                    };
-                    builder.edge(node, current, kind::TIME, NO_KEY);
+            if is_end && is_used {
+                let next = builder.helper();
+                if let Some(before) = helper.replace(next) {
+                    builder.edge(before, next, kind::TIME, NO_KEY);
                 }
             }
+            is_used = !is_end;
+            let Some(helper) = helper else { continue };
+            let (from, to) = if is_end { (node, helper) } else { (helper, node) };
+            builder.edge(from, to, kind::TIME, NO_KEY);
         }
     }
 }

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::graph::{Graph, View, successor};
-use super::versions::{Accesses, INITIAL, waits};
+use super::graph::{Graph, View, successors, waits};
+use super::versions::{Accesses, INITIAL};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,8 +203,7 @@ impl<'a> Search<'a> {
         let mut through = vec![state];
         while let Some(state) = through.pop() {
             self.trail.push(Step::State(state));
-            let mut next = 0;
-            while let Some(to) = successor(self.graph, self.view, state, &mut next) {
+            for to in successors(self.graph, self.view, state) {
                 self.waits[to as usize] -= 1;
                 if self.waits[to as usize] > 0 {
                     continue;
@@ -279,8 +278,7 @@ impl<'a> Search<'a> {
                 }
                 Step::Open(key, before) => self.open[key as usize] = before,
                 Step::State(state) => {
-                    let mut next = 0;
-                    while let Some(to) = successor(self.graph, self.view, state, &mut next) {
+                    for to in successors(self.graph, self.view, state) {
                         if self.waits[to as usize] == 0 && !self.graph.is_helper(self.node(to)) {
                             self.ready.remove(&self.entry(to));
                         }

@@ -29,7 +29,8 @@ impl Kind {
         }
     }
 
-    fn writes(self) -> &'static str {
+    /// Returns the function of a step that writes.
+    pub(super) fn writes(self) -> &'static str {
         match self {
             Self::Lists => "append",
             Self::Registers => "w",
@@ -116,6 +117,8 @@ pub(super) struct Writer {
 
 /// All transactions of a history, with the writer of each value.
 pub(super) struct Parsed<'a> {
+    /// The type of the objects.
+    pub kind: Kind,
     /// The recorded operations.
     pub operations: &'a [Operation],
     /// The keys, in the order of their first use.
@@ -139,6 +142,7 @@ impl<'a> Parsed<'a> {
     /// Parses all operations.
     pub(super) fn read(kind: Kind, operations: &'a [Operation], values: &[Values<'a>]) -> Result<Self, ParseOperation> {
         let mut parsed = Self {
+            kind,
             operations,
             keys: Vec::new(),
             steps: Vec::new(),
@@ -222,6 +226,22 @@ impl<'a> Parsed<'a> {
     /// Returns the steps of an operation.
     pub(super) fn steps(&self, operation: usize) -> &[Step<'a>] {
         &self.steps[self.begins[operation] as usize..self.begins[operation + 1] as usize]
+    }
+
+    /// Returns the keys and values that an operation writes.
+    pub(super) fn writes(&self, operation: u32) -> impl Iterator<Item = (u32, &'a Value)> {
+        self.steps(operation as usize).iter().filter_map(|step| match *step {
+            Step::Write { key, value } => Some((key, value)),
+            Step::Read { .. } => None,
+        })
+    }
+
+    /// Returns the keys and values that an operation read; nothing unless it ended ok.
+    pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, &'a Value)> {
+        self.steps(operation as usize).iter().filter_map(|step| match *step {
+            Step::Read { key, value } => Some((key, value?)),
+            Step::Write { .. } => None,
+        })
     }
 
     /// Returns the writer of `value` to `key`.

@@ -9,11 +9,12 @@ use std::collections::{BTreeSet, VecDeque};
 use tribunal_history::{AnomalyClass, Operation};
 
 use super::cycles::{Cycle, view_of};
-use super::graph::{Builder, Graph, View, successor};
+use super::graph::{Builder, Graph, View, successors};
 use super::nodes::Nodes;
 use super::order::{Answer, search};
 use super::versions::{Accesses, INITIAL, Inferred};
 use crate::consistency::Consistency;
+use crate::minimise;
 
 /// Maximum number of transactions whose orders are tried.
 const TRIED_MAX: usize = 256;
@@ -38,25 +39,17 @@ pub(super) fn smallest(
         }
         search(&accesses.only(kept), &builder.build(), view_of(model), &times.ended) == Answer::None
     };
-    let mut left: Vec<u32> = among.into_iter().take(TRIED_MAX + 1).collect();
+    let left: Vec<u32> = among.into_iter().take(TRIED_MAX + 1).collect();
     if left.len() > TRIED_MAX || !has_none(&left) {
         return None;
     }
-    let mut chunk = left.len();
-    while chunk > 1 {
-        chunk = chunk.div_ceil(2);
-        let mut at = 0;
-        while at < left.len() {
-            let mut fewer = left.clone();
-            fewer.drain(at..left.len().min(at + chunk));
-            if has_none(&fewer) {
-                left = fewer;
-            } else {
-                at += chunk;
-            }
-        }
-    }
-    Some(left)
+    Some(minimise::smallest(left, |fewer| Some(has_none(fewer))))
+}
+
+/// Returns the weakest model that forbids an anomaly.
+pub(super) fn weakest_forbidding(class: AnomalyClass) -> Option<Consistency> {
+    let mut models = Consistency::OF_TRANSACTIONS.into_iter();
+    models.find(|model| model.forbids(class))
 }
 
 /// Names the anomaly of a history that has no legal order under a model, but no cycle either.
@@ -73,10 +66,7 @@ pub(super) fn class_of(model: Consistency) -> AnomalyClass {
 
 /// Returns the transactions that a cycle rests on. `builder` has the edges in the order in which they were found.
 pub(super) fn support(accesses: &Accesses, cycle: &Cycle, inferred: &[Inferred], builder: &Builder) -> BTreeSet<u32> {
-    let weakest = Consistency::OF_TRANSACTIONS
-        .into_iter()
-        .find(|model| model.forbids(cycle.class));
-    let view = view_of(weakest.unwrap_or(Consistency::StrictSerializable));
+    let view = view_of(weakest_forbidding(cycle.class).unwrap_or(Consistency::StrictSerializable));
     let mut support: BTreeSet<u32> = cycle.steps.iter().map(|step| step.from).collect();
     let of = |from: u32, to: u32| inferred.iter().find(|one| (one.from, one.to) == (from, to));
     let steps = cycle.steps.iter().filter_map(|step| of(step.from, step.to));
@@ -118,8 +108,7 @@ fn path(graph: &Graph, view: View, (from, to): (u32, u32)) -> Vec<u32> {
         if state == to {
             break;
         }
-        let mut next = 0;
-        while let Some(after) = successor(graph, view, state, &mut next) {
+        for after in successors(graph, view, state) {
             if came[after as usize] == NEW {
                 came[after as usize] = state;
                 queue.push_back(after);

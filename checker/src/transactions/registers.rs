@@ -14,13 +14,14 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
 
 use super::cycles::Times;
-use super::direct::{Directs, describe, describe_first, shown};
+use super::direct::{Directs, describe, shown};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Parsed, Step, Writer};
+use super::parse::{Parsed, Step};
 use super::versions::{Accesses, INITIAL};
 
 /// A read of a key before the transaction itself wrote to it.
@@ -80,16 +81,9 @@ impl<'a, 'p> Registers<'a, 'p> {
                     let value = value.unwrap_or(&Value::Null);
                     match views.insert(key, (value, false)) {
                         Some((known, _)) if known != value => {
-                            directs.add(AnomalyClass::Internal, key, &[operation], || {
-                                format!(
-                                    "{} read {} as {}, though after what it had read and written itself it should \
-                                     have been {}.",
-                                    describe_first(parsed, operation),
-                                    parsed.keys[key as usize],
-                                    shown(value),
-                                    shown(known)
-                                )
-                            });
+                            let why = "though after what it had read and written itself it should have been";
+                            let rest = || format!("as {}, {why} {}", shown(value), shown(known));
+                            directs.read(AnomalyClass::Internal, key, &[operation], rest);
                             let is_own = parsed
                                 .writer(key, value)
                                 .is_some_and(|writer| writer.operation == operation);
@@ -120,93 +114,47 @@ impl<'a, 'p> Registers<'a, 'p> {
         if value.is_null() {
             return None;
         }
-        let name = parsed.keys[key as usize];
-        let Some(Writer {
-            operation: writer,
-            is_final,
-        }) = parsed.writer(key, value)
-        else {
-            directs.add(AnomalyClass::PhantomValue, key, &[operation], || {
-                format!(
-                    "{} read {name} as {}, which nobody ever wrote.",
-                    describe_first(parsed, operation),
-                    shown(value)
-                )
-            });
+        let Some(written) = parsed.writer(key, value) else {
+            let rest = || format!("as {}, which nobody ever wrote", shown(value));
+            directs.read(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
         };
+        let writer = written.operation;
         self.seen[writer as usize] = true;
         if writer == operation {
-            directs.add(AnomalyClass::Internal, key, &[operation], || {
-                format!(
-                    "{} read {name} as {} before it wrote that itself.",
-                    describe_first(parsed, operation),
-                    shown(value)
-                )
-            });
+            let rest = || format!("as {} before it wrote that itself", shown(value));
+            directs.read(AnomalyClass::Internal, key, &[operation], rest);
             return None;
         }
-        let class = match parsed.operations[writer as usize].ending {
-            Ending::Fail => AnomalyClass::G1a,
-            _ if !is_final => AnomalyClass::G1b,
+        let (class, what) = match parsed.ending(written) {
+            Ending::Fail => (AnomalyClass::G1a, "which had definitely failed"),
+            _ if !written.is_final => (AnomalyClass::G1b, "which overwrote that itself"),
             _ => return Some(writer),
         };
-        directs.add(class, key, &[writer, operation], || {
-            let what = match class {
-                AnomalyClass::G1a => "which had definitely failed",
-                _ => "which overwrote that itself",
-            };
-            format!(
-                "{} read {name} as {}, the value of {}, {what}.",
-                describe_first(parsed, operation),
-                shown(value),
-                describe(parsed, writer)
-            )
-        });
+        let rest = || format!("as {}, the value of {}, {what}", shown(value), describe(parsed, writer));
+        directs.read(class, key, &[writer, operation], rest);
         Some(writer)
     }
 
     /// Finds transactions that read the same value of a key and then each wrote to it.
     fn lost_updates(&self, directs: &mut Directs) {
-        let parsed = self.parsed;
         let mut by_value: BTreeMap<(u32, &Value), Vec<u32>> = BTreeMap::new();
         for read in self.outside.iter().filter(|read| read.writes) {
             by_value.entry((read.key, read.value)).or_default().push(read.operation);
         }
         for ((key, value), operations) in by_value {
-            let [one, other, ..] = operations.as_slice() else {
-                continue;
-            };
-            directs.add(AnomalyClass::LostUpdate, key, &[*one, *other], || {
-                let more = match operations.len() {
-                    2 => String::new(),
-                    more => format!(" So did {} more.", more - 2),
-                };
-                format!(
-                    "{} and {} both read {} as {} and then wrote to it, as if the other did not exist.{more}",
-                    describe_first(parsed, *one),
-                    describe(parsed, *other),
-                    parsed.keys[key as usize],
-                    shown(value)
-                )
-            });
+            directs.updates(key, &operations, || shown(value));
         }
     }
 
     /// Adds the dependencies to the graph, including those that follow from real time if `times` are given.
     pub(super) fn depend(&self, nodes: &Nodes, times: Option<&Times>, builder: &mut Builder) {
-        let mut keys: Vec<Key> = self.parsed.keys.iter().map(|_| Key::default()).collect();
-        for operation in 0..self.parsed.operations.len() as u32 {
-            let Some(node) = nodes.of(operation) else { continue };
-            for step in self.parsed.steps(operation as usize) {
-                if let Step::Write { key, .. } = *step {
-                    let writers = &mut keys[key as usize].writers;
-                    if writers.last() != Some(&node) {
-                        writers.push(node);
-                    }
-                }
-            }
-        }
+        let key = |writers| Key {
+            writers,
+            ..Key::default()
+        };
+        let writers = nodes.writers(self.parsed, |_, _| true);
+        let mut keys = writers.into_iter().map(key).collect_vec();
         for read in &self.outside {
             let Some(reader) = nodes.of(read.operation) else {
                 continue;
@@ -266,10 +214,8 @@ impl<'a, 'p> Registers<'a, 'p> {
                     builder.edge(reader, writer, kind::RW | kind::BY_PROCESS, read.key);
                 }
             }
-            for step in parsed.steps(index as usize) {
-                if let (Step::Write { key, .. }, Some(node)) = (*step, nodes.of(index)) {
-                    known.insert((operation.process, key), node);
-                }
+            if let Some(node) = nodes.of(index) {
+                known.extend(parsed.writes(index).map(|(key, _)| ((operation.process, key), node)));
             }
         }
     }
@@ -290,10 +236,8 @@ impl<'a, 'p> Registers<'a, 'p> {
                 .take(SINGLE_EDGES_MAX)
                 .filter(|missed| **missed != reader)
             {
-                for step in self.parsed.steps(read.operation as usize) {
-                    if let Step::Write { key, .. } = *step
-                        && keys[key as usize].writers.binary_search(&missed).is_ok()
-                    {
+                for (key, _) in self.parsed.writes(read.operation) {
+                    if keys[key as usize].writers.binary_search(&missed).is_ok() {
                         builder.edge(reader, missed, kind::FIRST_WINS, key);
                     }
                 }
@@ -315,11 +259,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             });
             let own: Vec<(u32, u32)> = own.collect();
             if node.is_some() {
-                let writes = self.parsed.steps(index as usize).iter().filter_map(|step| match *step {
-                    Step::Write { key, .. } => Some(key),
-                    Step::Read { .. } => None,
-                });
-                accesses.push(own.into_iter(), writes);
+                accesses.push(own.into_iter(), self.parsed.writes(index).map(|(key, _)| key));
             }
         }
         accesses
@@ -358,18 +298,18 @@ impl Key {
     fn depend(&self, number: u32, builder: &mut Builder) {
         if !self.of_nil.is_empty() && !self.writers.is_empty() {
             // A reader of nil comes before every other writer, whether that began earlier or later than the reader.
-            let up = Chain::up(&self.writers, kind::RW_ON, number, builder);
-            let down = Chain::down(&self.writers, kind::RW_ON, number, builder);
+            let up = chain(Chain::Up, &self.writers, number, builder);
+            let down = chain(Chain::Down, &self.writers, number, builder);
             for &reader in &self.of_nil {
                 let (before, after) = match self.writers.binary_search(&reader) {
                     Ok(own) => (own.checked_sub(1), own + 1),
                     Err(index) => (index.checked_sub(1), index),
                 };
                 if let Some(before) = before {
-                    builder.edge(reader, down.from(before), kind::RW, number);
+                    builder.edge(reader, down[before], kind::RW, number);
                 }
                 if after < self.writers.len() {
-                    builder.edge(reader, up.from(after), kind::RW, number);
+                    builder.edge(reader, up[after], kind::RW, number);
                 }
             }
         }
@@ -391,10 +331,10 @@ impl Key {
         if self.writers.len() < 2 || self.readers.is_empty() {
             return;
         }
-        let up = Chain::up(&self.writers, kind::RW_ON, number, builder);
+        let up = chain(Chain::Up, &self.writers, number, builder);
         let mut by_end = self.writers.clone();
         by_end.sort_by_key(|writer| ended(*writer));
-        let before = Chain::before(&by_end, kind::WW_ON, number, builder);
+        let before = chain(Chain::Before, &by_end, number, builder);
         for (&writer, readers) in &self.readers {
             // Writers that began after this one had ended overwrote its value, so its readers missed them.
             let after = self.writers.partition_point(|other| began(*other) <= ended(writer));
@@ -408,11 +348,11 @@ impl Key {
                             builder.edge(reader, other, kind::RW | kind::BY_TIME, number);
                         }
                         if after + own + 1 < self.writers.len() {
-                            let rest = up.from(after + own + 1);
+                            let rest = up[after + own + 1];
                             builder.edge(reader, rest, kind::RW | kind::BY_TIME, number);
                         }
                     }
-                    Err(_) => builder.edge(reader, up.from(after), kind::RW | kind::BY_TIME, number),
+                    Err(_) => builder.edge(reader, up[after], kind::RW | kind::BY_TIME, number),
                 }
             }
             // Writers that had ended before a read of this value began were overwritten by it.
@@ -422,15 +362,10 @@ impl Key {
             let until = by_end.partition_point(|other| ended(*other) < last);
             // No two transactions end at the same position, except those without an end, which come after `until`.
             let own = by_end[..until].binary_search_by_key(&ended(writer), |other| ended(*other));
-            let Ok(own) = own else {
-                if until > 0 {
-                    before.join(until - 1, writer, builder);
-                }
-                continue;
-            };
-            if own > 0 {
-                before.join(own - 1, writer, builder);
+            if let Some(last) = own.unwrap_or(until).checked_sub(1) {
+                builder.edge(before[last], writer, kind::WW_ON, number);
             }
+            let Ok(own) = own else { continue };
             // The reader missed every writer that began after this one had ended, which is covered above.
             let together = by_end[own + 1..until]
                 .iter()
@@ -442,56 +377,32 @@ impl Key {
     }
 }
 
-/// A chain of helpers for the writers of a key. Each helper stands for one writer more than the previous one.
-struct Chain {
-    helpers: Vec<u32>,
-    key: u32,
+/// The writers of a key that a helper in a [`chain`] stands for.
+#[derive(Clone, Copy)]
+enum Chain {
+    /// The helper leads to its writer and all later ones.
+    Up,
+    /// The helper leads to its writer and all earlier ones.
+    Down,
+    /// Its writer and all earlier ones lead to the helper.
+    Before,
 }
 
-impl Chain {
-    /// Creates a chain for the writers from an index on: each helper leads to its writer and to the next helper.
-    fn up(writers: &[u32], on: u16, key: u32, builder: &mut Builder) -> Self {
-        let helpers: Vec<u32> = writers.iter().map(|_| builder.helper()).collect();
-        for at in 0..writers.len() {
-            builder.edge(helpers[at], writers[at], on, key);
-            if at + 1 < writers.len() {
-                builder.edge(helpers[at], helpers[at + 1], on, key);
-            }
+/// Adds a helper for each writer of a key, and returns the helpers.
+fn chain(chain: Chain, writers: &[u32], key: u32, builder: &mut Builder) -> Vec<u32> {
+    let helpers = writers.iter().map(|_| builder.helper()).collect_vec();
+    for (&helper, &writer) in helpers.iter().zip(writers) {
+        match chain {
+            Chain::Up | Chain::Down => builder.edge(helper, writer, kind::RW_ON, key),
+            Chain::Before => builder.edge(writer, helper, kind::WW | kind::BY_TIME, key),
         }
-        Self { helpers, key }
     }
-
-    /// Creates a chain for the writers up to an index: each helper leads to its writer and to the previous helper.
-    fn down(writers: &[u32], on: u16, key: u32, builder: &mut Builder) -> Self {
-        let helpers: Vec<u32> = writers.iter().map(|_| builder.helper()).collect();
-        for at in 0..writers.len() {
-            builder.edge(helpers[at], writers[at], on, key);
-            if at > 0 {
-                builder.edge(helpers[at], helpers[at - 1], on, key);
-            }
+    for (&one, &next) in helpers.iter().tuple_windows() {
+        match chain {
+            Chain::Up => builder.edge(one, next, kind::RW_ON, key),
+            Chain::Down => builder.edge(next, one, kind::RW_ON, key),
+            Chain::Before => builder.edge(one, next, kind::WW_ON, key),
         }
-        Self { helpers, key }
     }
-
-    /// Creates a reverse chain for the writers up to an index: each writer leads to its helper, and each helper to the
-    /// next.
-    fn before(writers: &[u32], on: u16, key: u32, builder: &mut Builder) -> Self {
-        let helpers: Vec<u32> = writers.iter().map(|_| builder.helper()).collect();
-        for at in 0..writers.len() {
-            builder.edge(writers[at], helpers[at], kind::WW | kind::BY_TIME, key);
-            if at + 1 < writers.len() {
-                builder.edge(helpers[at], helpers[at + 1], on, key);
-            }
-        }
-        Self { helpers, key }
-    }
-
-    fn from(&self, index: usize) -> u32 {
-        self.helpers[index]
-    }
-
-    /// Adds edges from all writers up to `index` to `to`.
-    fn join(&self, index: usize, to: u32, builder: &mut Builder) {
-        builder.edge(self.helpers[index], to, kind::WW_ON, self.key);
-    }
+    helpers
 }

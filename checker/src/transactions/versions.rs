@@ -8,10 +8,10 @@
 //! memory are linear in the number of transactions, times the number of concurrent ones (Jagadish, 1990). Without
 //! sessions and real time there may be many chains; inference stops when it would need more than [`MARKS_MAX`] marks.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use super::cycles::{self, Cycle, Times};
-use super::graph::{Builder, Graph, View, kind, successor};
+use super::graph::{Builder, Graph, View, kind, successors, topological};
 use super::order::{Answer, search};
 use super::refute;
 use crate::consistency::Consistency;
@@ -118,7 +118,7 @@ impl Versions {
         }
     }
 
-    /// Adds the dependencies that follow under a model, and returns the graph.
+    /// Adds the dependencies that follow under a model, until there is a cycle or a limit is reached. Returns the graph.
     pub(super) fn complete(&mut self, builder: &mut Builder, model: Consistency) -> Graph {
         let view = cycles::view_of(model);
         let time = view.kinds & kind::BY_TIME;
@@ -128,13 +128,20 @@ impl Versions {
         };
         // Real time implies the order of each client.
         let session = if time == 0 { view.kinds & kind::BY_PROCESS } else { 0 };
-        complete(
-            &self.accesses,
-            builder,
-            view,
-            beside | time | session,
-            &mut self.inferred,
-        )
+        let readers = readers(&self.accesses);
+        for _ in 0..ROUNDS_MAX {
+            let graph = builder.build();
+            let mut round = Round::new(&self.accesses, &readers, &graph, view);
+            if !round.run() || round.found.is_empty() {
+                return graph;
+            }
+            let known = builder.len();
+            for (found, kind) in round.found {
+                builder.edge(found.from, found.to, kind | beside | time | session, found.key);
+                self.inferred.push(Inferred { known, ..found });
+            }
+        }
+        builder.build()
     }
 
     /// Does the same for each model that `model` implies, the weakest first, so that each edge is marked with the
@@ -174,7 +181,7 @@ pub(super) struct Inferred {
     pub to: u32,
     /// The key.
     pub key: u32,
-    /// Two states, as in [`successor`]. The dependency follows because the first comes before the second.
+    /// Two states, as in [`successors`]. The dependency follows because the first comes before the second.
     pub because: (u32, u32),
     /// The number of edges that were known before.
     pub known: usize,
@@ -185,32 +192,6 @@ const MARKS_MAX: usize = 1 << 26;
 
 /// Maximum number of passes over all transactions.
 const ROUNDS_MAX: usize = 64;
-
-/// Adds all dependencies that follow in this view to `builder`, with the flags `beside`, until there is a cycle or the
-/// limits are reached. Returns the graph.
-fn complete(
-    accesses: &Accesses,
-    builder: &mut Builder,
-    view: View,
-    beside: u16,
-    inferred: &mut Vec<Inferred>,
-) -> Graph {
-    let readers = readers(accesses);
-    for _ in 0..ROUNDS_MAX {
-        let graph = builder.build();
-        let mut round = Round::new(accesses, &readers, &graph, view);
-        if !round.run() || round.found.is_empty() {
-            return graph;
-        }
-        let known = builder.len();
-        for (mut found, kind) in round.found {
-            found.known = known;
-            builder.edge(found.from, found.to, kind | beside, found.key);
-            inferred.push(found);
-        }
-    }
-    builder.build()
-}
 
 /// Returns the reads of each version as (key, writer, reader), sorted.
 fn readers(accesses: &Accesses) -> Vec<(u32, u32, u32)> {
@@ -277,12 +258,10 @@ impl<'a> Round<'a> {
 
     /// Returns whether the pass was completed: there is no cycle, and the limit was not reached.
     fn run(&mut self) -> bool {
-        let mut waits = waits(self.graph, self.view);
-        let is_ready = |state: &u32| waits[*state as usize] == 0;
-        let mut ready: VecDeque<u32> = (0..waits.len() as u32).filter(is_ready).collect();
-        let mut done = 0;
-        while let Some(state) = ready.pop_front() {
-            done += 1;
+        let Some(order) = topological(self.graph, self.view) else {
+            return false;
+        };
+        for state in order {
             let node = state / self.halves;
             let is_helper = self.graph.is_helper(node);
             if !is_helper {
@@ -298,20 +277,14 @@ impl<'a> Round<'a> {
                 }
             }
             let marks = std::mem::take(&mut self.marks[state as usize]);
-            let mut next = 0;
-            while let Some(to) = successor(self.graph, self.view, state, &mut next) {
+            for to in successors(self.graph, self.view, state) {
                 merge(&mut self.marks[to as usize], &marks);
-                let waits = &mut waits[to as usize];
-                *waits -= 1;
-                if *waits == 0 {
-                    ready.push_back(to);
-                }
             }
             if !is_helper {
                 self.marks[state as usize] = marks;
             }
         }
-        done == waits.len()
+        true
     }
 
     /// Returns the position in a chain up to which transactions had committed, or begun, before a state.
@@ -426,19 +399,6 @@ impl<'a> Round<'a> {
         };
         self.found.push((found, kind));
     }
-}
-
-/// Returns the number of predecessors of each state.
-pub(super) fn waits(graph: &Graph, view: View) -> Vec<u32> {
-    let halves = if view.is_split { 2 } else { 1 };
-    let mut waits = vec![0u32; graph.nodes() * halves];
-    for state in 0..waits.len() as u32 {
-        let mut next = 0;
-        while let Some(to) = successor(graph, view, state, &mut next) {
-            waits[to as usize] += 1;
-        }
-    }
-    waits
 }
 
 fn merge(into: &mut Vec<u32>, from: &[u32]) {

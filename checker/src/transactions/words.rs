@@ -12,8 +12,6 @@ use super::parse::{Kind, Parsed, Step, elements};
 
 /// The source of the explanations.
 pub(super) struct Records<'a, 'p> {
-    /// The type of the objects.
-    pub kind: Kind,
     /// The recorded transactions.
     pub parsed: &'p Parsed<'a>,
 }
@@ -40,37 +38,25 @@ impl<'a> Records<'a, '_> {
         &self.parsed.operations[index as usize]
     }
 
-    fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = &'a Value> {
-        let is_ok = self.operation(index).ending == Ending::Ok;
-        self.parsed
-            .steps(index as usize)
-            .iter()
-            .filter_map(move |step| match *step {
-                Step::Read { key: read, value } if read == key && is_ok => value,
-                _ => None,
-            })
+    /// Returns the values that a transaction read from a key.
+    pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = &'a Value> {
+        let reads = self.parsed.reads(index);
+        reads.filter_map(move |(read, value)| (read == key).then_some(value))
     }
 
     /// Returns the first read of a key, unless the transaction wrote to the key before.
     fn reads_outside(&self, index: u32, key: u32) -> Option<&'a Value> {
-        let steps = self.parsed.steps(index as usize).iter();
-        let first = steps.filter(|step| match step {
-            Step::Read { key: named, .. } | Step::Write { key: named, .. } => *named == key,
-        });
-        match first.copied().next() {
+        let mut steps = self.parsed.steps(index as usize).iter().copied();
+        match steps.find(|step| step.key() == key) {
             Some(Step::Read { value, .. }) => value,
             _ => None,
         }
     }
 
-    fn writes(&self, index: u32, key: u32) -> impl Iterator<Item = &'a Value> {
-        self.parsed
-            .steps(index as usize)
-            .iter()
-            .filter_map(move |step| match *step {
-                Step::Write { key: written, value } if written == key => Some(value),
-                _ => None,
-            })
+    /// Returns the values that a transaction wrote to a key.
+    pub(super) fn writes(&self, index: u32, key: u32) -> impl Iterator<Item = &'a Value> {
+        let writes = self.parsed.writes(index);
+        writes.filter_map(move |(written, value)| (written == key).then_some(value))
     }
 
     /// Explains why `from`, called `a`, comes before `to`, called `b`.
@@ -101,7 +87,7 @@ impl<'a> Records<'a, '_> {
         if of & kind::BY_PROCESS != 0 {
             return self.in_session(from, to, of, key, [a, b]);
         }
-        match (self.kind, of & !(kind::BY_TIME | kind::BY_LATER_READ)) {
+        match (self.parsed.kind, of & !(kind::BY_TIME | kind::BY_LATER_READ)) {
             (Kind::Lists, kind::WW) => self.list_overwrites(from, to, key, [a, b]),
             (Kind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
                 let is_own = |element: &&Value| self.writes(to, key).any(|own| own == *element);
@@ -183,19 +169,14 @@ impl<'a> Records<'a, '_> {
         let name = self.parsed.keys[key as usize];
         self.writes(from, key).next()?;
         self.writes(to, key).next()?;
-        let keys = self.parsed.steps(from as usize).iter().filter_map(|step| match *step {
-            Step::Read { key, .. } => Some(key),
-            Step::Write { .. } => None,
-        });
-        let missed = keys.filter_map(|read_key| {
+        let (read_name, read, missed) = self.parsed.reads(from).find_map(|(read_key, _)| {
             let read = self.reads_outside(from, read_key)?;
-            let missed = self.writes(to, read_key).find(|value| match self.kind {
+            let missed = self.writes(to, read_key).find(|value| match self.parsed.kind {
                 Kind::Lists => !elements(read).contains(value),
                 Kind::Registers => read.is_null(),
             })?;
             Some((self.parsed.keys[read_key as usize], shown(read), missed))
-        });
-        let (read_name, read, missed) = missed.into_iter().next()?;
+        })?;
         Some(Reason::new(format!(
             "{a} read {read_name} as {read}, without the {missed} of {b}, and both wrote {name}: of two that do, the later one \
              has seen the earlier one"
