@@ -69,6 +69,7 @@ pub mod online;
 pub mod quorum;
 pub mod requests;
 pub mod revisions;
+mod running;
 pub mod sensitivity;
 mod sort;
 pub mod spec;

@@ -37,6 +37,7 @@ use tribunal_history::Value;
 use crate::budget::Budget;
 use crate::linearizability;
 use crate::linearizability::{Answer, Search, Wgl, brute, elements, greedy, initial, queues, window, zones};
+use crate::running::Least;
 use crate::spec::erased::{Entry, Partition, erase, restore};
 use crate::spec::{Class, Erased, Spec};
 
@@ -422,40 +423,19 @@ fn drop_hidden(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
             finders.entry(value).or_default().push((end(entry), entry.call));
         }
     }
-    let makers = least_from(makers);
-    for finders in finders.values_mut() {
-        *finders = least_from(std::mem::take(finders));
-    }
+    // Comparing every write with every other would take minutes where a hundred thousand writes share a few values.
+    let makers = Least::new(makers);
+    let finders = BTreeMap::from_iter(finders.into_iter().map(|(value, all)| (value, Least::new(all))));
     let is_hidden = |index: &usize| {
         let (entry, Class::Write(value)) = (&entries[*index], &classes[*index]) else {
             return false;
         };
-        let first_found = finders
-            .get(value)
-            .map_or(u64::MAX, |finders| least_after(finders, entry.call));
+        let first_found = finders.get(value).map_or(u64::MAX, |finders| finders.after(entry.call));
         let is_last = last_made.get(value) == Some(&end(entry));
-        first_found == u64::MAX || !is_last && least_after(&makers, end(entry)) < first_found
+        first_found == u64::MAX || !is_last && makers.after(end(entry)) < first_found
     };
     let hidden = (0..entries.len()).filter(is_hidden).collect();
     without_some(prover, entries, hidden)
-}
-
-/// Sorts pairs by their first number, and replaces each second number by the least one from there on. Comparing every
-/// write with every other would take minutes where a hundred thousand writes share a few values.
-fn least_from(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    pairs.sort_unstable();
-    let mut least = u64::MAX;
-    for (_, second) in pairs.iter_mut().rev() {
-        least = least.min(*second);
-        *second = least;
-    }
-    pairs
-}
-
-/// Returns the least second number of the pairs whose first is greater than `first`.
-fn least_after(pairs: &[(u64, u64)], first: u64) -> u64 {
-    let after = pairs.partition_point(|pair| pair.0 <= first);
-    pairs.get(after).map_or(u64::MAX, |pair| pair.1)
 }
 
 /// Restricts the entries to as few parts of the object as possible; none if it does not consist of several parts.

@@ -298,11 +298,8 @@ impl Case<'_> {
     fn with_maker(&self, entry: u32) -> Vec<u32> {
         let revision = self.revision(entry);
         let made_it = |other: &u32| {
-            let ret = self.entries[*other as usize].ret.as_ref();
-            let made = ret
-                .and_then(|ret| ret.txn.as_ref())
-                .is_some_and(|txn| txn.has_written());
-            made && self.revision(*other) == revision
+            let response = self.entries[*other as usize].response();
+            response.is_some_and(|txn| txn.has_written()) && self.revision(*other) == revision
         };
         let mut shown = vec![entry];
         shown.extend((0..self.entries.len() as u32).find(made_it));

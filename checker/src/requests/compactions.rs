@@ -10,7 +10,8 @@
 use tribunal_history::{Event, FaultKind, NemesisAction};
 
 use super::History;
-use crate::spec::etcd_kv::{Answer, Op, Refusal, Request, Txn, TxnRet};
+use crate::running::Greatest;
+use crate::spec::etcd_kv::{Answer, Refusal, Request, Txn, TxnRet};
 
 /// A compaction request.
 #[derive(Clone, Copy, Debug)]
@@ -29,9 +30,9 @@ pub(super) struct Compaction {
 #[derive(Debug)]
 pub(super) struct Compactions {
     /// By the sequence number of a response: all revisions before this one had been compacted by then.
-    done: Vec<(u64, u64)>,
+    done: Greatest,
     /// By the sequence number of a request: all revisions before this one may have been compacted after that.
-    begun: Vec<(u64, u64)>,
+    begun: Greatest,
     /// Sequence number at which a compaction began that was not requested by a client.
     others: Option<u64>,
 }
@@ -52,11 +53,7 @@ impl Compactions {
             .iter()
             .filter(|refused| refused.reason == Some(Refusal::Compacted))
         {
-            let mut oldest = None;
-            refused
-                .txn
-                .each(&mut |request| oldest = oldest.into_iter().chain(request.revision()).min());
-            done.extend(oldest.map(|oldest: u64| (refused.end, oldest + 1)));
+            done.extend(refused.txn.oldest().map(|oldest| (refused.end, oldest + 1)));
         }
         let others = history.events.iter().find_map(|event| match event {
             Event::Nemesis(event) if event.kind == FaultKind::Compact && event.action == NemesisAction::Start => {
@@ -65,15 +62,15 @@ impl Compactions {
             _ => None,
         });
         Self {
-            done: greatest_so_far(done),
-            begun: greatest_so_far(begun),
+            done: Greatest::new(done),
+            begun: Greatest::new(begun),
             others,
         }
     }
 
     /// Returns the revision before which everything had been compacted by a sequence number.
     pub fn done_by(&self, seq: u64) -> u64 {
-        before(&self.done, seq)
+        self.done.before(seq).unwrap_or(0)
     }
 
     /// Returns the revision before which everything may have been compacted by a sequence number.
@@ -81,7 +78,7 @@ impl Compactions {
         if self.others.is_some_and(|other| other < seq) {
             return u64::MAX;
         }
-        before(&self.begun, seq)
+        self.begun.before(seq).unwrap_or(0)
     }
 }
 
@@ -89,9 +86,7 @@ impl History<'_> {
     /// Returns the first answer that contradicts a compaction, with an explanation.
     pub(super) fn against_compactions(&self, compactions: &Compactions) -> Option<(usize, String)> {
         let reads = self.entries.iter().filter_map(|entry| {
-            let (Op::Txn(txn), ret) = (&entry.op, entry.ret.as_ref()?.txn.as_ref()?) else {
-                return None;
-            };
+            let (txn, ret) = (entry.op.txn()?, entry.response()?);
             // Requests that may see an earlier state have a call of 0, so they are never wrong here.
             let compacted = compactions.done_by(entry.call);
             let revision = oldest_read(txn, ret).filter(|revision| *revision < compacted)?;
@@ -147,19 +142,4 @@ fn oldest_read(txn: &Txn, ret: &TxnRet) -> Option<u64> {
         _ => request.revision(),
     });
     read.min()
-}
-
-fn greatest_so_far(mut moments: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    moments.sort_unstable();
-    let mut greatest = 0;
-    for (_, revision) in &mut moments {
-        greatest = greatest.max(*revision);
-        *revision = greatest;
-    }
-    moments
-}
-
-fn before(moments: &[(u64, u64)], seq: u64) -> u64 {
-    let later = moments.partition_point(|(moment, _)| *moment < seq);
-    later.checked_sub(1).map_or(0, |last| moments[last].1)
 }

@@ -1,11 +1,13 @@
 //! Formats requests and answers in one line, for people.
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 
+use itertools::Itertools;
 use tribunal_history::Value;
 
 use super::parse::Asked;
-use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
+use crate::explain::if_any;
+use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
 
 /// Maximum number of keys that are shown of an answer.
 const SHOWN_MAX: usize = 4;
@@ -17,100 +19,60 @@ pub(super) fn label(function: &str, asked: &Asked) -> String {
         Asked::Compact(revision) => return format!("compact revision {revision}"),
         Asked::Defragment => return "defragment".to_owned(),
     };
-    let mut text = match function {
+    let text = match function {
         "txn" => txn.to_string(),
         _ => txn.then[0].to_string(),
     };
-    let mut said = String::new();
-    // Writing to a `String` cannot fail.
-    let _ = ret.map(|ret| say(&mut said, txn, ret));
-    if !said.is_empty() {
-        let _ = write!(text, " → {said}");
+    let Some(ret) = ret else { return text };
+    let branch = (!txn.compares.is_empty()).then(|| if ret.succeeded { "then" } else { "else" }.to_owned());
+    match branch.into_iter().chain(answers(ret)).join("; ") {
+        said if said.is_empty() => text,
+        said => format!("{text} → {said}"),
     }
-    text
 }
 
-fn say(text: &mut String, txn: &Txn, ret: &TxnRet) -> fmt::Result {
-    if !txn.compares.is_empty() {
-        text.write_str(if ret.succeeded { "then" } else { "else" })?;
-    }
-    for answer in &ret.answers {
-        let comma = if text.is_empty() { "" } else { "; " };
-        match answer {
-            Answer::Range { kvs, count } if kvs.is_empty() => match count {
-                None | Some(0) => write!(text, "{comma}nothing")?,
-                Some(count) => write!(text, "{comma}{count} keys")?,
-            },
-            Answer::Range { kvs, .. } => write!(text, "{comma}{}", Shown(kvs))?,
-            Answer::Put { prev: Some(Some(prev)) } => {
-                write!(
-                    text,
-                    "{comma}was {}",
-                    Plain(prev.value.as_ref().unwrap_or(&Value::Null))
-                )?;
-            }
-            Answer::Put { .. } => {}
-            Answer::Delete { deleted, .. } => write!(text, "{comma}{deleted} deleted")?,
-            Answer::Txn(ret) => {
-                // The conditions of the nested transaction are left out here.
-                let mut said = String::new();
-                say(&mut said, &Txn::default(), ret)?;
-                if !said.is_empty() {
-                    write!(text, "{comma}{said}")?;
-                }
-            }
-        }
-    }
-    Ok(())
+/// Formats the answers that say anything. The branches of nested transactions are left out.
+fn answers(ret: &TxnRet) -> Vec<String> {
+    let each = ret.answers.iter().flat_map(|answer| match answer {
+        Answer::Range { kvs, .. } if !kvs.is_empty() => vec![shown(kvs)],
+        Answer::Range { count, .. } => match count {
+            None | Some(0) => vec!["nothing".to_owned()],
+            Some(count) => vec![format!("{count} keys")],
+        },
+        Answer::Put { prev: Some(Some(kv)) } => vec![format!("was {}", plain(&kv.value.clone().unwrap_or_default()))],
+        Answer::Put { .. } => Vec::new(),
+        Answer::Delete { deleted, .. } => vec![format!("{deleted} deleted")],
+        Answer::Txn(ret) => answers(ret),
+    });
+    each.collect()
 }
 
 /// Formats the keys of an answer.
-struct Shown<'a>(&'a [Kv]);
-
-impl Display for Shown<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, kv) in self.0.iter().take(SHOWN_MAX).enumerate() {
-            f.write_str(if index > 0 { ", " } else { "" })?;
-            match &kv.value {
-                Some(value) => write!(f, "{} = {}", kv.key, Plain(value))?,
-                None => kv.key.fmt(f)?,
-            }
-        }
-        match self.0.len().checked_sub(SHOWN_MAX) {
-            None | Some(0) => Ok(()),
-            Some(more) => write!(f, " and {more} more"),
-        }
-    }
+fn shown(kvs: &[Kv]) -> String {
+    let mut shown = kvs.iter().take(SHOWN_MAX).map(|kv| match &kv.value {
+        Some(value) => format!("{} = {}", kv.key, plain(value)),
+        None => kv.key.to_string(),
+    });
+    shown.join(", ") + &if_any(kvs.len().saturating_sub(SHOWN_MAX), |n| format!(" and {n} more"))
 }
 
 /// Formats a value as it was sent. All values are strings here, so they need no quotes.
-struct Plain<'a>(&'a Value);
-
-impl Display for Plain<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Value::Text(text) => f.write_str(text),
-            value => value.fmt(f),
-        }
-    }
+fn plain(value: &Value) -> String {
+    value.as_text().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// Formats a key or a range of keys.
-struct Keys<'a>(&'a Key, Option<&'a Key>);
-
-impl Display for Keys<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.1.map(Key::as_str) {
-            None => f.write_str(self.0),
-            Some("\0") => write!(f, "{} and all after it", self.0),
-            Some(end) => write!(f, "[{}, {end})", self.0),
-        }
+fn keys(first: &Key, end: Option<&Key>) -> String {
+    match end.map(Key::as_str) {
+        None => first.to_string(),
+        Some("\0") => format!("{first} and all after it"),
+        Some(end) => format!("[{first}, {end})"),
     }
 }
 
 impl Display for Range {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "get {}", Keys(&self.key, self.end.as_ref()))?;
+        write!(f, "get {}", keys(&self.key, self.end.as_ref()))?;
         if self.revision > 0 {
             write!(f, " at revision {}", self.revision)?;
         }
@@ -150,12 +112,12 @@ impl Display for Request {
             Self::Range(range) => range.fmt(f),
             Self::Select(select) => select.fmt(f),
             Self::Put { key, value, lease } => {
-                write!(f, "put {key} = {}", Plain(value))?;
+                write!(f, "put {key} = {}", plain(value))?;
                 with_lease(f, *lease)
             }
             Self::Edit { key, value, lease } => {
                 match value {
-                    Some(value) => write!(f, "put {key} = {}", Plain(value))?,
+                    Some(value) => write!(f, "put {key} = {}", plain(value))?,
                     None => write!(f, "put {key}, keeping its value")?,
                 }
                 match lease {
@@ -163,7 +125,7 @@ impl Display for Request {
                     None => f.write_str(", keeping its lease"),
                 }
             }
-            Self::Delete { key, end } => write!(f, "delete {}", Keys(key, end.as_ref())),
+            Self::Delete { key, end } => write!(f, "delete {}", keys(key, end.as_ref())),
             Self::Txn(txn) => txn.fmt(f),
         }
     }
@@ -171,25 +133,14 @@ impl Display for Request {
 
 impl Display for Txn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |f: &mut fmt::Formatter<'_>, parts: &[Request]| {
-            parts.iter().enumerate().try_for_each(|(index, part)| {
-                f.write_str(if index > 0 { "; " } else { "" })?;
-                part.fmt(f)
-            })
-        };
         f.write_str("txn(")?;
-        for (index, compare) in self.compares.iter().enumerate() {
-            f.write_str(if index > 0 { " and " } else { "if " })?;
-            compare.fmt(f)?;
-        }
         if !self.compares.is_empty() {
-            f.write_str(" then ")?;
+            write!(f, "if {} then ", self.compares.iter().format(" and "))?;
         }
-        list(f, &self.then)?;
+        write!(f, "{}", self.then.iter().format("; "))?;
         // Without conditions the else branch is never taken.
         if !self.compares.is_empty() && !self.otherwise.is_empty() {
-            f.write_str(" else ")?;
-            list(f, &self.otherwise)?;
+            write!(f, " else {}", self.otherwise.iter().format("; "))?;
         }
         f.write_str(")")
     }
@@ -197,21 +148,11 @@ impl Display for Txn {
 
 impl Display for Compare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is = match self.is {
-            Comparison::Equal => "=",
-            Comparison::Differs => "!=",
-            Comparison::Less => "<",
-            Comparison::Greater => ">",
-        };
-        write!(
-            f,
-            "{} of {} {is} ",
-            name(self.target),
-            Keys(&self.key, self.key.end.as_ref())
-        )?;
+        let keys = keys(&self.key, self.key.end.as_ref());
+        write!(f, "{} of {keys} {} ", name(self.target), self.is.sign())?;
         match self.value.as_text() {
             Some("") => f.write_str("\"\""),
-            _ => Plain(&self.value).fmt(f),
+            _ => plain(&self.value).fmt(f),
         }
     }
 }

@@ -8,6 +8,10 @@
 //! - a refused request had no effect, and there was a reason to refuse it;
 //! - a compaction is final (`compactions`).
 //!
+//! The specification `etcd-kv` ([`revisions`](crate::revisions)) has the same model and the same search, but another
+//! judge: its histories may lack revisions, have leases and share the store with others, so it falls back on values.
+//! Only the histories here record refusals.
+//!
 //! The history must contain everything that changed the store since it was created. Left out: existing leases, watches.
 
 mod compactions;
@@ -24,6 +28,7 @@ use crate::explain::{Anomaly, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::linearizability::revision_order::{self, Conflict, Refused, Verdict};
 use crate::linearizability::{Entry, Partition};
+use crate::running::Greatest;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
 use compactions::{Compaction, Compactions};
 use parse::{Asked, parse};
@@ -95,7 +100,7 @@ struct History<'a> {
     refused: Vec<RefusedTxn>,
     compactions: Vec<Compaction>,
     /// By the sequence number of a response: the newest revision in any answer so far.
-    newest: Vec<(u64, u64)>,
+    newest: Greatest,
 }
 
 impl<'a> History<'a> {
@@ -106,8 +111,9 @@ impl<'a> History<'a> {
             entries: Vec::with_capacity(operations.len()),
             refused: Vec::new(),
             compactions: Vec::new(),
-            newest: Vec::new(),
+            newest: Greatest::default(),
         };
+        let mut newest = Vec::new();
         for (id, operation) in operations.iter().enumerate() {
             let call = operation.invoked.0;
             let end = operation
@@ -126,7 +132,7 @@ impl<'a> History<'a> {
                 }),
                 Asked::Keys(txn, ret) => {
                     let revision = ret.as_ref().and_then(|ret| ret.revision);
-                    history.newest.extend(end.zip(revision));
+                    newest.extend(end.zip(revision));
                     history.entries.push(Entry {
                         id,
                         call: if txn.may_be_stale() { 0 } else { call },
@@ -147,19 +153,13 @@ impl<'a> History<'a> {
                 Asked::Defragment => {}
             }
         }
-        history.newest.sort_unstable();
-        let mut newest = 1;
-        for (_, revision) in &mut history.newest {
-            newest = newest.max(*revision);
-            *revision = newest;
-        }
+        history.newest = Greatest::new(newest);
         Ok(history)
     }
 
     /// Returns the newest revision in any answer before a sequence number.
     fn newest_by(&self, seq: u64) -> u64 {
-        let later = self.newest.partition_point(|(end, _)| *end < seq);
-        later.checked_sub(1).map_or(1, |last| self.newest[last].1)
+        self.newest.before(seq).unwrap_or(0).max(1)
     }
 
     /// Returns the newest revision that can have existed by a sequence number: each change sent so far creates at most
@@ -238,13 +238,10 @@ impl<'a> History<'a> {
     /// Returns the request that put each value; none if several did.
     fn writers(&self) -> BTreeMap<&str, Option<usize>> {
         let mut writers: BTreeMap<&str, Option<usize>> = BTreeMap::new();
-        let entries = self.entries.iter().filter_map(|entry| match &entry.op {
-            Op::Txn(txn) => Some((entry.id, txn)),
-            Op::End { .. } => None,
-        });
+        let entries = self.entries.iter().filter_map(|one| Some((one.id, one.op.txn()?)));
         for (id, txn) in entries.chain(self.refused.iter().map(|refused| (refused.id, &refused.txn))) {
             txn.each(&mut |request| {
-                if let Request::Put { value, .. } | Request::Edit { value: Some(value), .. } = request {
+                if let Some((_, Some(value))) = request.put() {
                     let writer = writers.entry(value.as_text().unwrap_or_default()).or_insert(Some(id));
                     *writer = writer.filter(|writer| *writer == id);
                 }
@@ -257,7 +254,7 @@ impl<'a> History<'a> {
     fn shown(&self) -> Vec<(usize, &Kv)> {
         let mut shown = Vec::new();
         for entry in &self.entries {
-            if let Some(ret) = entry.ret.as_ref().and_then(|ret| ret.txn.as_ref()) {
+            if let Some(ret) = entry.response() {
                 each(ret, &mut |kv| shown.push((entry.id, kv)));
             }
         }

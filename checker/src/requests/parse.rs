@@ -40,10 +40,7 @@ pub(super) fn parse(operation: &Operation) -> Result<Asked, ParseOperation> {
     }
     let answered = match operation.function.as_str() {
         "txn" => txn_answer(&txn, &operation.input, &operation.output),
-        _ => answer(&txn.then[0], &operation.input, &operation.output).map(|answer| TxnRet {
-            succeeded: true,
-            answers: Few::One(answer),
-        }),
+        _ => answer(&txn.then[0], &operation.input, &operation.output).map(|answer| TxnRet::one(true, answer)),
     };
     let answered = answered.ok_or_else(|| fields.wrong_output("an answer as the workload `requests` records it"))?;
     let revision = operation.revision.and_then(|revision| u64::try_from(revision.0).ok());
@@ -81,7 +78,7 @@ fn request(function: &str, input: &Value, depth: usize) -> Option<Request> {
             },
             by: match text(input, "by")? {
                 "" | "key" => None,
-                name => Some(target(name)?),
+                name => Some(Target::named(name)?),
             },
             keys_only: flag(input, "keys_only")?,
             bounds: [
@@ -127,7 +124,7 @@ fn txn(input: &Value, depth: usize) -> Option<Txn> {
 }
 
 fn compare(input: &Value) -> Option<Compare> {
-    let target = target(text(input, "of")?)?;
+    let target = Target::named(text(input, "of")?)?;
     let to = input.get("to")?;
     Some(Compare {
         key: Keys {
@@ -135,13 +132,7 @@ fn compare(input: &Value) -> Option<Compare> {
             end: end(input)?,
         },
         target,
-        is: match text(input, "is")? {
-            "=" => Comparison::Equal,
-            "!=" => Comparison::Differs,
-            "<" => Comparison::Less,
-            ">" => Comparison::Greater,
-            _ => return None,
-        },
+        is: Comparison::named(text(input, "is")?)?,
         // A value of another type counts as empty or 0.
         value: match target {
             Target::Value => to.as_text().unwrap_or_default().into(),
@@ -150,19 +141,8 @@ fn compare(input: &Value) -> Option<Compare> {
     })
 }
 
-fn target(name: &str) -> Option<Target> {
-    Some(match name {
-        "version" => Target::Version,
-        "create" => Target::Created,
-        "mod" => Target::Modified,
-        "value" => Target::Value,
-        "lease" => Target::Lease,
-        _ => return None,
-    })
-}
-
 /// Returns the function and the input of a request in a transaction.
-fn named(operation: &Value) -> Option<(&str, &Value)> {
+pub(crate) fn named(operation: &Value) -> Option<(&str, &Value)> {
     match operation {
         Value::Map(fields) => fields.iter().next(),
         _ => None,

@@ -13,9 +13,7 @@ mod needed;
 
 use super::Frame;
 use crate::linearizability::QuickMap;
-use crate::spec::etcd_kv::{
-    Answer, Compare, Comparison, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within,
-};
+use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
 
 pub use makers::Reach;
 pub use needed::{Ask, Due, Misfit, Needed};
@@ -134,22 +132,19 @@ impl<'a> Facts<'a> {
             .entries
             .iter()
             .any(|entry| matches!(&entry.op, Op::Txn(txn) if txn.has(deletes_all)));
-        for &filler in &frame.fillers {
-            if let Op::Txn(txn) = &frame.entries[filler as usize].op {
-                txn.visit(&mut |_| {}, &mut |compare| facts.has_numbers |= names_number(compare));
-                txn.each(&mut |request| {
-                    if let Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, .. } = request
-                    {
-                        facts.number(key);
-                    }
-                });
-            }
+        for (_, txn) in frame.requests() {
+            txn.visit(&mut |_| {}, &mut |compare| facts.has_numbers |= names_number(compare));
+            txn.each(&mut |request| {
+                if let Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, .. } = request {
+                    facts.number(key);
+                }
+            });
         }
         for (at, &entry) in (0..).zip(&frame.forced) {
             facts.at = at;
             let revision = frame.timings[entry as usize].revision();
             let entry = frame.entries[entry as usize];
-            if let (Op::Txn(txn), Some(ret)) = (&entry.op, entry.ret.as_ref().and_then(|ret| ret.txn.as_ref())) {
+            if let (Op::Txn(txn), Some(ret)) = (&entry.op, entry.response()) {
                 let change = Change {
                     revision,
                     before: revision - u64::from(ret.has_written()),
@@ -258,13 +253,8 @@ impl<'a> Facts<'a> {
                             None => {}
                         }
                     }
-                    let what = match request {
-                        Request::Put { value, .. } | Request::Edit { value: Some(value), .. } => {
-                            What::Changed(Some(value))
-                        }
-                        _ => What::Kept,
-                    };
-                    self.add(key, revision, what);
+                    let value = request.put().and_then(|(_, value)| value);
+                    self.add(key, revision, value.map_or(What::Kept, |_| What::Changed(value)));
                 }
                 (Request::Delete { .. }, Answer::Delete { prev: Some(prev), .. }) => {
                     for kv in prev {
@@ -292,17 +282,13 @@ impl<'a> Facts<'a> {
         if self.gaps.is_empty() {
             return;
         }
-        let txn = TxnRet {
-            succeeded: true,
-            answers: Few::One(answer.clone()),
-        };
         self.past.push(Past {
             revision,
             at: self.at,
             op: Op::Txn(Txn::one(request.clone())),
             ret: Ret {
                 revision: None,
-                txn: Some(txn),
+                txn: Some(TxnRet::one(true, answer.clone())),
             },
         });
     }
@@ -366,11 +352,13 @@ impl<'a> Facts<'a> {
     fn within(&mut self, first: &'a Key, end: Option<&'a Key>) -> Vec<&'a Key> {
         match end {
             None => vec![first],
-            Some(_) => {
-                let keys = self.keys.iter().copied();
-                keys.filter(|key| is_within(first, end, key)).collect()
-            }
+            Some(_) => self.in_range(first, end).map(|key| self.keys[key as usize]).collect(),
         }
+    }
+
+    /// Returns the numbers of the known keys in a range.
+    fn in_range(&self, first: &Key, end: Option<&Key>) -> impl Iterator<Item = u32> {
+        (0..self.keys.len() as u32).filter(move |key| is_within(first, end, self.keys[*key as usize]))
     }
 
     /// Returns the next fact about a key, at this revision or later.
@@ -405,12 +393,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the keys that a request concerns.
     pub fn concerned(&self, txn: &Txn) -> Vec<u32> {
-        let mut spans: Vec<(&Key, Option<&Key>)> = Vec::new();
-        txn.each(&mut |request| spans.extend(request.keys()));
-        txn.visit(&mut |_| {}, &mut |compare| {
-            spans.push((&compare.key, compare.key.end.as_ref()))
-        });
-        self.among(spans)
+        self.among(txn.spans())
     }
 
     pub fn among(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
@@ -418,13 +401,7 @@ impl<'a> Facts<'a> {
         for (first, end) in spans {
             match end {
                 None => found.extend(self.find(first)),
-                Some(_) => {
-                    let all = (0..).zip(&self.keys);
-                    found.extend(
-                        all.filter(|(_, key)| is_within(first, end, key))
-                            .map(|(number, _)| number),
-                    );
-                }
+                Some(_) => found.extend(self.in_range(first, end)),
             }
         }
         found

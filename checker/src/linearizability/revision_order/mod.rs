@@ -17,6 +17,7 @@
 //! the search would take too long, nothing is decided here and another engine may try.
 
 use crate::linearizability::{Entry, Linearization, QuickMap};
+use crate::running::{Greatest, Least};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{EtcdKv, Op, Refusal, Request, Txn};
 
@@ -120,6 +121,11 @@ impl Timing {
         self.slot / 2
     }
 
+    /// Returns the revision of the state before the operation.
+    fn found(&self) -> u64 {
+        self.revision() - u64::from(!self.reads())
+    }
+
     fn reads(&self) -> bool {
         self.slot % 2 == 1
     }
@@ -154,7 +160,7 @@ struct Gap {
     end_after: u64,
 }
 
-impl Frame<'_> {
+impl<'a> Frame<'a> {
     /// Returns the index of the gap with this revision.
     fn gap(&self, revision: u64) -> Option<usize> {
         self.gaps.binary_search_by_key(&revision, |gap| gap.revision).ok()
@@ -163,6 +169,12 @@ impl Frame<'_> {
     /// Returns the timing of the entry at a position of the forced order.
     fn at(&self, at: usize) -> &Timing {
         &self.timings[self.forced[at] as usize]
+    }
+
+    /// Returns the fillers that are transactions, as they were requested.
+    fn requests(&self) -> impl Iterator<Item = (u32, &'a Txn)> {
+        let request = |&filler: &u32| Some((filler, self.entries[filler as usize].op.txn()?));
+        self.fillers.iter().filter_map(request)
     }
 
     /// Returns true if real time allows a filler in a gap.
@@ -388,10 +400,8 @@ impl Frame<'_> {
     /// Determines what each filler can change, and drops those that can change nothing.
     fn find_acts(&mut self) {
         let attaches = |request: &Request| matches!(request, Request::Put { lease, .. } if *lease != 0);
-        let has_leases = self.entries.iter().any(|entry| match &entry.op {
-            Op::Txn(txn) => txn.has(attaches),
-            Op::End { .. } => true,
-        });
+        let has_lease = |op: &Op| op.txn().is_none_or(|txn| txn.has(attaches));
+        let has_leases = self.entries.iter().any(|entry| has_lease(&entry.op));
         let entries = self.entries;
         self.fillers.retain(|&filler| {
             let act = match &entries[filler as usize].op {
@@ -408,40 +418,21 @@ impl Frame<'_> {
 
     /// Returns the transaction of a filler; `None` for the end of a lease.
     fn act(&self, filler: u32) -> Option<&Txn> {
-        match &self.acts[&filler] {
-            Op::Txn(txn) => Some(txn),
-            Op::End { .. } => None,
-        }
+        self.acts[&filler].txn()
     }
 
     /// Determines between which revisions each refused request was evaluated, and sorts the requests by the last one.
     fn place(&self, refused: &mut [Refused<'_>]) {
-        // By end: the newest revision shown by then. By call: the oldest revision that a request from then on found.
-        let mut ends: Vec<(u64, u64)> = Vec::new();
-        let mut calls: Vec<(u64, u64)> = Vec::new();
-        if !refused.is_empty() {
-            let timings = self.forced.iter().map(|&entry| &self.timings[entry as usize]);
-            ends = timings.clone().map(|one| (one.end, one.revision())).collect();
-            calls = timings
-                .map(|one| (one.call, one.revision() - u64::from(!one.reads())))
-                .collect();
-            ends.sort_unstable();
-            calls.sort_unstable();
-            for at in 1..ends.len() {
-                ends[at].1 = ends[at].1.max(ends[at - 1].1);
-            }
-            for at in (1..calls.len()).rev() {
-                calls[at - 1].1 = calls[at - 1].1.min(calls[at].1);
-            }
+        if refused.is_empty() {
+            return;
         }
+        // By end: the newest revision shown by then. By call: the oldest revision that a request from then on found.
+        let timings = || self.forced.iter().map(|&entry| &self.timings[entry as usize]);
+        let shown = Greatest::new(timings().map(|one| (one.end, one.revision())).collect());
+        let found = Least::new(timings().map(|one| (one.call, one.found())).collect());
         for one in &mut *refused {
-            let before = ends.partition_point(|(end, _)| *end < one.call);
-            let after = calls.partition_point(|(call, _)| *call <= one.end);
-            one.first = match one.txn.may_be_stale() {
-                true => 1,
-                false => before.checked_sub(1).map_or(1, |last| ends[last].1),
-            };
-            one.last = calls.get(after).map_or(u64::MAX, |(_, revision)| *revision);
+            one.first = shown.before(one.call).filter(|_| !one.txn.may_be_stale()).unwrap_or(1);
+            one.last = found.after(one.end);
         }
         refused.sort_by_key(|refused| refused.last);
     }

@@ -11,7 +11,7 @@ use tribunal_history::Value;
 use super::Frame;
 use super::facts::{Facts, What};
 use crate::linearizability::QuickMap;
-use crate::spec::etcd_kv::{Op, Request};
+use crate::spec::etcd_kv::Request;
 
 /// An operation that must have taken effect, with the indexes of the first and the last gap that it can fill.
 #[derive(Clone, Copy, Debug)]
@@ -38,19 +38,11 @@ pub fn plan(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
 fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Demand> {
     // The operations that can change each key to each value, in order of call.
     let mut makers: QuickMap<(u32, Option<&Value>), Vec<u32>> = QuickMap::default();
-    for &filler in &frame.fillers {
-        let Op::Txn(txn) = &frame.entries[filler as usize].op else {
-            continue;
-        };
+    for (filler, txn) in frame.requests() {
         txn.each(&mut |request| {
-            let (key, value) = match request {
-                Request::Put { key, value, .. } => (key, Some(value)),
-                Request::Edit {
-                    key,
-                    value: Some(value),
-                    ..
-                } => (key, Some(value)),
-                Request::Delete { key, end: None } => (key, None),
+            let (key, value) = match (request.put(), request) {
+                (Some(put @ (_, Some(_))), _) => put,
+                (_, Request::Delete { key, end: None }) => (key, None),
                 _ => return,
             };
             if let Some(key) = facts.find(key) {

@@ -213,13 +213,7 @@ impl<'a> Search<'a> {
         if ended != End::Found {
             ended = trial.run(true, u64::MAX / 2);
         }
-        let Trial {
-            state,
-            fills,
-            wanted,
-            failure,
-            ..
-        } = trial;
+        let (state, fills, wanted, failure) = (trial.state, trial.fills, trial.wanted, trial.failure);
         match ended {
             End::Found => {
                 match is_next {
@@ -317,11 +311,7 @@ impl<'a> Search<'a> {
         asked.insert(need);
         for at in 0..self.needs[need].requests.len() {
             let request = self.needs[need].requests[at] as usize;
-            let is_free = match self.kept[request] {
-                None => true,
-                Some(other) => !asked.contains(&other) && self.keep(other, asked),
-            };
-            if is_free {
+            if self.kept[request].is_none_or(|other| !asked.contains(&other) && self.keep(other, asked)) {
                 self.kept[request] = Some(need);
                 return true;
             }

@@ -376,7 +376,7 @@ impl<'s, 'a> Trial<'s, 'a> {
         let is_kept =
             |key: &u32| !known.may_change(*key, gap) && self.state.has_changed(known.keys[*key as usize], revision);
         if self.state.revision() != revision || changed.iter().any(is_kept) {
-            let keys = self.decisive(txn_of(op), revision - 1, true);
+            let keys = self.decisive(op.txn(), revision - 1, true);
             let mut blame = self.blame(&keys, gap, revision - 1, at);
             blame.add(gap, Remedy::ANY);
             return Err(blame);
@@ -435,10 +435,9 @@ impl<'s, 'a> Trial<'s, 'a> {
             if entry.step(&mut self.state) {
                 continue;
             }
-            let timing = frame.at(at);
-            let before = timing.revision() - u64::from(!timing.reads());
+            let before = frame.at(at).found();
             self.state.revert(before);
-            let (keys, oldest) = self.concern(txn_of(&entry.op), before);
+            let (keys, oldest) = self.concern(entry.op.txn(), before);
             self.fail(at, Misfit::Entry(index), |state| {
                 state.difference(&entry.op, entry.ret.as_ref()?)
             });
@@ -456,7 +455,7 @@ impl<'s, 'a> Trial<'s, 'a> {
         for past in &facts.past[begun_by(begin)..begun_by(self.search.revision(next))] {
             self.search.steps += 1;
             if !self.state.is_valid_step(&past.op, &past.ret) {
-                let (keys, oldest) = self.concern(txn_of(&past.op), past.revision);
+                let (keys, oldest) = self.concern(past.op.txn(), past.revision);
                 let entry = frame.forced[past.at as usize];
                 self.fail(until, Misfit::Entry(entry), |state| {
                     state.difference(&past.op, &past.ret)
@@ -512,16 +511,8 @@ impl<'s, 'a> Trial<'s, 'a> {
         let Some(txn) = txn else {
             return ((0..facts.keys.len() as u32).map(|key| (key, Ask::Numbers)).collect(), 1);
         };
-        let mut oldest = revision;
-        txn.each(&mut |request| oldest = oldest.min(request.revision().unwrap_or(revision)));
-        (
-            facts
-                .concerned(txn)
-                .into_iter()
-                .map(|key| (key, Ask::Numbers))
-                .collect(),
-            oldest,
-        )
+        let keys = facts.concerned(txn).into_iter().map(|key| (key, Ask::Numbers));
+        (keys.collect(), txn.oldest().unwrap_or(revision).min(revision))
     }
 
     /// Returns the gaps before `next` that are responsible for what is wrong with a key at a revision.
@@ -659,13 +650,6 @@ impl<'s, 'a> Trial<'s, 'a> {
 /// Returns the number of these requests that were sent before a moment.
 fn begun_by(frame: &Frame<'_>, fillers: &[u32], moment: u64) -> usize {
     fillers.partition_point(|&filler| frame.entries[filler as usize].call < moment)
-}
-
-fn txn_of(op: &Op) -> Option<&Txn> {
-    match op {
-        Op::Txn(txn) => Some(txn),
-        Op::End { .. } => None,
-    }
 }
 
 /// Collects the keys that a request changed, according to its answer.

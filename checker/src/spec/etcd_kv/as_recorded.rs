@@ -28,19 +28,9 @@ impl TxnRet {
 impl Answer {
     fn like(self, recorded: Option<&Self>) -> Self {
         match (self, recorded) {
-            (
-                Self::Range { kvs, count },
-                Some(Self::Range {
-                    kvs: seen,
-                    count: recorded,
-                }),
-            ) => Self::Range {
-                kvs: all(kvs, seen),
-                count: count.filter(|_| recorded.is_some()),
-            },
-            (Self::Range { kvs, .. }, _) => Self::Range {
-                kvs: all(kvs, &[]),
-                count: None,
+            (Self::Range { kvs, count }, _) => Self::Range {
+                kvs: all(kvs, recorded.map_or(&[], Self::shown)),
+                count: recorded.and_then(Self::count).and(count),
             },
             (Self::Put { prev }, Some(Self::Put { prev: Some(seen) })) => Self::Put {
                 prev: prev.map(|prev| prev.map(|kv| kv.like(seen.as_ref()))),
@@ -67,12 +57,10 @@ impl Kv {
         Self {
             key: self.key,
             value: self.value.filter(|_| seen.is_none_or(|seen| seen.value.is_some())),
-            modified: self
-                .modified
-                .filter(|_| seen.is_some_and(|seen| seen.modified.is_some())),
-            created: self.created.filter(|_| seen.is_some_and(|seen| seen.created.is_some())),
-            version: self.version.filter(|_| seen.is_some_and(|seen| seen.version.is_some())),
-            lease: self.lease.filter(|_| seen.is_some_and(|seen| seen.lease.is_some())),
+            modified: seen.and_then(|seen| seen.modified).and(self.modified),
+            created: seen.and_then(|seen| seen.created).and(self.created),
+            version: seen.and_then(|seen| seen.version).and(self.version),
+            lease: seen.and_then(|seen| seen.lease).and(self.lease),
         }
     }
 }

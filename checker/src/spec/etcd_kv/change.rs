@@ -55,21 +55,13 @@ impl EtcdKv {
     fn remove(&mut self, key: &Key, next: u64) {
         let gone = Version {
             modified: next,
-            created: 0,
-            version: 0,
-            value: Value::Null,
-            lease: 0,
+            ..Version::default()
         };
         self.change(key, gone);
     }
 
     fn change(&mut self, key: &Key, version: Version) {
-        match self.keys.get_mut(key) {
-            Some(versions) => Arc::make_mut(versions).push(version),
-            None => {
-                self.keys.insert(key.clone(), Arc::new(vec![version]));
-            }
-        }
+        Arc::make_mut(self.keys.entry(key.clone()).or_default()).push(version);
     }
 
     /// Returns the values of a key, beginning with the one at revision `from`; null where the key was absent.

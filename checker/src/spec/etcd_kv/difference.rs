@@ -56,15 +56,11 @@ fn txn_difference(txn: &Txn, now: &TxnRet, seen: &TxnRet) -> Option<String> {
 
 fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> {
     match (now, seen) {
-        (
-            Answer::Range { kvs, count },
-            Answer::Range {
-                kvs: seen,
-                count: seen_count,
-            },
-        ) => {
-            let counts = || count.zip(*seen_count).and_then(|(now, seen)| counted(now, seen));
-            kvs_difference(request, kvs, seen).or_else(counts)
+        (Answer::Range { kvs, count }, Answer::Range { .. }) => {
+            kvs_difference(request, kvs, seen.shown()).or_else(|| {
+                let (now, seen) = count.zip(seen.count())?;
+                (now != seen).then(|| format!("it counts {seen} keys where there were {now}"))
+            })
         }
         (Answer::Put { prev: Some(prev) }, Answer::Put { prev: Some(seen) }) => match (prev, seen) {
             (Some(now), None) => Some(format!(
@@ -87,10 +83,7 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
                 prev: seen,
             },
         ) => match deleted == seen_deleted {
-            true => prev
-                .as_ref()
-                .zip(seen.as_ref())
-                .and_then(|(now, seen)| kvs_difference(request, now, seen)),
+            true => kvs_difference(request, prev.as_ref()?, seen.as_ref()?),
             false => Some(format!("it deleted {seen_deleted} keys where there were {deleted}")),
         },
         (Answer::Txn(now), Answer::Txn(seen)) => match request {
@@ -106,10 +99,6 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
         },
         _ => None,
     }
-}
-
-fn counted(now: u64, seen: u64) -> Option<String> {
-    (now != seen).then(|| format!("it counts {seen} keys where there were {now}"))
 }
 
 fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> {

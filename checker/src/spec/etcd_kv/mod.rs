@@ -46,6 +46,7 @@ use ecow::EcoString;
 use tribunal_history::Value;
 
 use super::{Class, Spec};
+use crate::linearizability::Entry;
 
 mod as_recorded;
 mod change;
@@ -85,7 +86,7 @@ impl Default for EtcdKv {
 }
 
 /// The state of a key after a change.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Version {
     modified: u64,
     created: u64,
@@ -195,6 +196,23 @@ pub struct Kv {
     pub lease: Option<i64>,
 }
 
+impl Op {
+    /// Returns the transaction; none for the end of a lease.
+    pub(crate) fn txn(&self) -> Option<&Txn> {
+        match self {
+            Self::Txn(txn) => Some(txn),
+            Self::End { .. } => None,
+        }
+    }
+}
+
+impl Entry<EtcdKv> {
+    /// Returns the response to the transaction, if there is one.
+    pub(crate) fn response(&self) -> Option<&TxnRet> {
+        self.ret.as_ref()?.txn.as_ref()
+    }
+}
+
 impl Ret {
     /// Returns whether `seen` agrees with this result in all fields that it has.
     fn shows(&self, seen: &Self) -> bool {
@@ -249,11 +267,33 @@ pub(crate) fn is_within(first: &Key, end: Option<&Key>, key: &Key) -> bool {
     }
 }
 
+/// Returns the bounds of the range from `first` up to but without `end`; see [`is_within`].
+fn bounds<'a>(first: &'a Key, end: Option<&'a Key>) -> (Bound<&'a Key>, Bound<&'a Key>) {
+    let end = match end {
+        None => Bound::Included(first),
+        Some(end) if &**end == "\0" => Bound::Unbounded,
+        Some(end) => Bound::Excluded(end.max(first)),
+    };
+    (Bound::Included(first), end)
+}
+
 fn fits<T: PartialEq>(now: &Option<T>, seen: &Option<T>) -> bool {
     seen.is_none() || now == seen
 }
 
 impl Kv {
+    /// Creates a key of which only the value is known.
+    fn plain(key: &Key, value: &Value) -> Self {
+        Self {
+            key: key.clone(),
+            value: Some(value.clone()),
+            modified: None,
+            created: None,
+            version: None,
+            lease: None,
+        }
+    }
+
     /// Returns whether `seen` agrees with this key in all fields that it has.
     pub(crate) fn shows(&self, seen: &Self) -> bool {
         self.key == seen.key
@@ -293,28 +333,16 @@ impl EtcdKv {
         end: Option<&'a Key>,
         revision: u64,
     ) -> impl Iterator<Item = (&'a Key, &'a Version)> {
-        let end = match end {
-            None => Bound::Included(key),
-            // An end of one zero byte means all following keys.
-            Some(end) if &**end == "\0" => Bound::Unbounded,
-            Some(end) => Bound::Excluded(end.max(key)),
-        };
-        let keys = self.keys.range::<Key, _>((Bound::Included(key), end));
+        let keys = self.keys.range::<Key, _>(bounds(key, end));
         keys.filter_map(move |(key, _)| Some((key, self.at(key, revision)?)))
     }
 
     fn select(&self, key: &Key, end: Option<&Key>, revision: u64) -> Few<Kv> {
-        match end {
-            None => self
-                .at(key, revision)
-                .map(|version| version.shown(key))
-                .into_iter()
-                .collect(),
-            end => self
-                .versions(key, end, revision)
-                .map(|(key, version)| version.shown(key))
-                .collect(),
+        if end.is_none() {
+            return Few::from_iter(self.at(key, revision).map(|version| version.shown(key)));
         }
+        let versions = self.versions(key, end, revision);
+        versions.map(|(key, version)| version.shown(key)).collect()
     }
 
     /// Applies `op` and returns whether `ret` agrees with its answer in all fields that it has.
@@ -365,10 +393,7 @@ impl Spec for EtcdKv {
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-        match self.plain_step(op, ret) {
-            Some(fits) => fits,
-            None => self.step_by_answer(op, ret),
-        }
+        self.plain_step(op, ret).unwrap_or_else(|| self.step_by_answer(op, ret))
     }
 
     fn class(op: &Op, ret: Option<&Ret>) -> Class {

@@ -5,25 +5,13 @@
 
 use std::sync::Arc;
 
-use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, TxnRet, Version, fits};
+use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, Version, fits};
 
 impl EtcdKv {
     /// Applies `op` and returns whether `ret` fits, if it is of this kind; otherwise does nothing and returns none.
     pub(super) fn plain_step(&mut self, op: &Op, ret: &Ret) -> Option<bool> {
-        let (Op::Txn(txn), Some(response)) = (op, &ret.txn) else {
-            return None;
-        };
-        let ([], [request]) = (&txn.compares[..], &txn.then[..]) else {
-            return None;
-        };
-        let TxnRet {
-            succeeded: true,
-            answers,
-        } = response
-        else {
-            return None;
-        };
-        let [answer] = &answers[..] else {
+        let (txn, response) = (op.txn()?, ret.txn.as_ref().filter(|response| response.succeeded)?);
+        let ([], [request], [answer]) = (&txn.compares[..], &txn.then[..], &response.answers[..]) else {
             return None;
         };
         match (request, answer) {

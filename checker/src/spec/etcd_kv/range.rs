@@ -130,10 +130,8 @@ impl EtcdKv {
             .take(fetched)
             .collect();
         if select.by.is_some() || select.order == Order::Descend {
-            let seen: BTreeMap<&Key, usize> = match seen {
-                Some(seen) => seen.shown().iter().map(|kv| &kv.key).zip(0..).collect(),
-                None => BTreeMap::new(),
-            };
+            let seen = seen.map_or(&[][..], Answer::shown);
+            let seen: BTreeMap<&Key, usize> = seen.iter().map(|kv| &kv.key).zip(0..).collect();
             let index = |kv: &Kv| seen.get(&kv.key).copied().unwrap_or(usize::MAX);
             kvs.sort_by(|one, other| {
                 let ordering = match select.by {
@@ -163,10 +161,7 @@ impl EtcdKv {
 /// Returns the answer to a [`Select`].
 pub(crate) fn shown(kvs: Few<Kv>, count: u64, more: bool) -> Answer {
     let count = Some(count);
-    Answer::Txn(Box::new(TxnRet {
-        succeeded: more,
-        answers: Few::One(Answer::Range { kvs, count }),
-    }))
+    Answer::Txn(Box::new(TxnRet::one(more, Answer::Range { kvs, count })))
 }
 
 impl Answer {

@@ -53,11 +53,11 @@ impl Recorded for EtcdKv {
             return Ok((Op::Txn(txn), None));
         }
         let answered = match operation.function.as_str() {
-            "read" => Some(one(true, read(input, &operation.output))),
-            "write" if operation.output.is_null() => Some(one(true, Answer::Put { prev: None })),
+            "read" => Some(TxnRet::one(true, read(input, &operation.output))),
+            "write" if operation.output.is_null() => Some(TxnRet::one(true, Answer::Put { prev: None })),
             "cas" => swapped(input, &operation.output),
             "txn" => txn_answer(&txn, &operation.output),
-            _ => answer(&txn.then[0], &operation.output).map(|answer| one(true, answer)),
+            _ => answer(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
         };
         let unreadable = || fields.wrong_output("an answer as the specification etcd-kv describes it");
         let ret = Ret {
@@ -203,21 +203,8 @@ fn request(input: &Value, depth: usize) -> Option<Request> {
 }
 
 fn compare(input: &Value) -> Option<Compare> {
-    let target = match input.get("target")?.as_text()? {
-        "value" => Target::Value,
-        "mod" => Target::Modified,
-        "create" => Target::Created,
-        "version" => Target::Version,
-        "lease" => Target::Lease,
-        _ => return None,
-    };
-    let is = match input.get("is")?.as_text()? {
-        "=" => Comparison::Equal,
-        "!=" => Comparison::Differs,
-        "<" => Comparison::Less,
-        ">" => Comparison::Greater,
-        _ => return None,
-    };
+    let target = Target::named(input.get("target")?.as_text()?)?;
+    let is = Comparison::named(input.get("is")?.as_text()?)?;
     let value = input.get("value")?.clone();
     (target == Target::Value || value.as_int().is_some()).then_some(Compare {
         key: text(input, "key")?.into(),
@@ -247,37 +234,17 @@ fn cas(input: &Value) -> Option<Txn> {
     })
 }
 
-fn one(succeeded: bool, answer: Answer) -> TxnRet {
-    TxnRet {
-        succeeded,
-        answers: Few::One(answer),
-    }
-}
-
 /// Converts the result of a register's read to an answer.
 fn read(input: &Value, output: &Value) -> Answer {
-    let kv = |key| Kv {
-        key,
-        value: Some(output.clone()),
-        modified: None,
-        created: None,
-        version: None,
-        lease: None,
-    };
-    Answer::Range {
-        kvs: text(input, "key")
-            .filter(|_| !output.is_null())
-            .map(kv)
-            .into_iter()
-            .collect(),
-        count: None,
-    }
+    let key = text(input, "key").filter(|_| !output.is_null());
+    let kvs = key.iter().map(|key| Kv::plain(key, output)).collect();
+    Answer::Range { kvs, count: None }
 }
 
 fn swapped(input: &Value, output: &Value) -> Option<TxnRet> {
     match (output.get("swapped")?.as_bool()?, output.get("actual")) {
-        (true, None) => Some(one(true, Answer::Put { prev: None })),
-        (false, Some(actual)) => Some(one(false, read(input, actual))),
+        (true, None) => Some(TxnRet::one(true, Answer::Put { prev: None })),
+        (false, Some(actual)) => Some(TxnRet::one(false, read(input, actual))),
         _ => None,
     }
 }

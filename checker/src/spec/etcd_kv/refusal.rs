@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::{Cause, Value};
 
-use super::{Compare, EtcdKv, Key, Range, Request, Target, Txn, is_within};
+use super::{Compare, EtcdKv, Few, Key, Range, Request, Target, Txn, is_within};
 
 /// The reason why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +67,15 @@ impl Request {
         }
     }
 
+    /// Returns the key that the request puts, with its new value unless it keeps the current one.
+    pub(crate) fn put(&self) -> Option<(&Key, Option<&Value>)> {
+        match self {
+            Self::Put { key, value, .. } => Some((key, Some(value))),
+            Self::Edit { key, value, .. } => Some((key, value.as_ref())),
+            _ => None,
+        }
+    }
+
     /// Returns the revision that the request reads; none for the newest.
     pub(crate) fn revision(&self) -> Option<u64> {
         self.range()
@@ -113,7 +122,7 @@ impl Txn {
     /// comparing them is known.
     pub(crate) fn reduced(&self, has_leases: bool) -> Self {
         let is_known = |compare: &Compare| !has_leases && compare.target == Target::Lease;
-        let branch = |requests: &[Request]| -> Vec<Request> {
+        let branch = |requests: &[Request]| -> Few<Request> {
             let reduced = requests.iter().filter_map(|request| match request {
                 Request::Txn(inner) => Some(Request::Txn(Box::new(inner.reduced(has_leases)))),
                 _ if request.range().is_some() && request.revision().is_none() => None,
@@ -121,29 +130,16 @@ impl Txn {
             });
             reduced.collect()
         };
-        let mut known = self.compares.iter().filter(|compare| is_known(compare));
-        if known.any(|compare| !compare.is.holds(&Value::Int(0), &compare.value)) {
-            return Self {
-                then: branch(&self.otherwise).into(),
-                ..Self::default()
-            };
+        let (known, compares): (Vec<_>, Vec<_>) = self.compares.iter().cloned().partition(is_known);
+        let may_hold = known.iter().all(|one| one.is.holds(&Value::Int(0), &one.value));
+        let mut reduced = Self {
+            then: branch(self.branch(may_hold)),
+            ..Self::default()
+        };
+        if may_hold && !compares.is_empty() {
+            (reduced.compares, reduced.otherwise) = (compares, branch(&self.otherwise));
         }
-        let compares: Vec<Compare> = self
-            .compares
-            .iter()
-            .filter(|compare| !is_known(compare))
-            .cloned()
-            .collect();
-        Self {
-            then: branch(&self.then).into(),
-            otherwise: if compares.is_empty() {
-                Vec::new()
-            } else {
-                branch(&self.otherwise)
-            }
-            .into(),
-            compares,
-        }
+        reduced
     }
 
     /// Returns whether the transaction puts this key or deletes it, whatever its keys hold; none if that is not
@@ -194,14 +190,9 @@ fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
             deletes.extend(then.1.into_iter().chain(otherwise.1));
         }
     }
-    for request in requests {
-        if let Request::Put { key, .. } | Request::Edit { key, .. } = request
-            && (is_deleted(&deletes, key) || !puts.insert(key))
-        {
-            return None;
-        }
-    }
-    Some((puts, deletes))
+    let mut own = requests.iter().filter_map(Request::put);
+    let is_once = own.all(|(key, _)| !is_deleted(&deletes, key) && puts.insert(key));
+    is_once.then_some((puts, deletes))
 }
 
 impl EtcdKv {

@@ -156,6 +156,23 @@ impl Txn {
         found
     }
 
+    /// Returns the keys and ranges that the transaction or a nested one requests or compares.
+    pub(crate) fn spans(&self) -> Vec<(&Key, Option<&Key>)> {
+        let (mut spans, mut compared) = (Vec::new(), Vec::new());
+        self.visit(&mut |request| spans.extend(request.keys()), &mut |compare| {
+            compared.push((&compare.key.first, compare.key.end.as_ref()))
+        });
+        spans.extend(compared);
+        spans
+    }
+
+    /// Returns the oldest revision that a request of either branch names.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        let mut oldest = None;
+        self.each(&mut |request| oldest = oldest.into_iter().chain(request.revision()).min());
+        oldest
+    }
+
     /// Returns whether the transaction only reads.
     pub(crate) fn only_reads(&self) -> bool {
         !self.has(|request| request.range().is_none() && !matches!(request, Request::Txn(_)))
@@ -170,6 +187,12 @@ impl Txn {
 }
 
 impl TxnRet {
+    /// Creates the answer to a transaction whose branch has one request.
+    pub(crate) fn one(succeeded: bool, answer: Answer) -> Self {
+        let answers = Few::One(answer);
+        Self { succeeded, answers }
+    }
+
     /// Returns whether the transaction changed anything, and so created a revision.
     pub fn has_written(&self) -> bool {
         self.answers.iter().any(|answer| match answer {
@@ -193,24 +216,7 @@ impl EtcdKv {
     /// Applies a transaction as a part of the change that would create revision `next`. `seen` is the answer that the
     /// client got, if there was one: see [`EtcdKv::selected`].
     pub(super) fn txn(&mut self, txn: &Txn, next: u64, seen: Option<&TxnRet>) -> TxnRet {
-        let mut held = Vec::new();
-        self.compare(txn, &mut held);
-        self.apply(txn, next, &mut held.into_iter(), seen)
-    }
-
-    /// Evaluates the comparisons, in the order in which `apply` needs them.
-    fn compare(&self, txn: &Txn, held: &mut Vec<bool>) {
-        let holds = self.hold(txn, u64::MAX);
-        held.push(holds);
-        for request in txn.branch(holds) {
-            if let Request::Txn(inner) = request {
-                self.compare(inner, held);
-            }
-        }
-    }
-
-    fn apply(&mut self, txn: &Txn, next: u64, held: &mut std::vec::IntoIter<bool>, seen: Option<&TxnRet>) -> TxnRet {
-        let succeeded = held.next().expect("each txn on the way was compared");
+        let succeeded = self.hold(txn, next - 1);
         let requests = txn.branch(succeeded).iter().enumerate();
         let answers = requests.map(|(at, request)| {
             let seen = seen.and_then(|seen| seen.answers.get(at));
@@ -225,7 +231,7 @@ impl EtcdKv {
                         Some(Answer::Txn(seen)) => Some(&**seen),
                         _ => None,
                     };
-                    Answer::Txn(Box::new(self.apply(inner, next, held, seen)))
+                    Answer::Txn(Box::new(self.txn(inner, next, seen)))
                 }
             }
         });
@@ -296,7 +302,37 @@ impl Compare {
     }
 }
 
+impl Target {
+    /// Parses the recorded name of a field.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "value" => Self::Value,
+            "mod" => Self::Modified,
+            "create" => Self::Created,
+            "version" => Self::Version,
+            "lease" => Self::Lease,
+            _ => return None,
+        })
+    }
+}
+
 impl Comparison {
+    /// Returns the operator as it is recorded and shown.
+    pub(crate) fn sign(self) -> &'static str {
+        match self {
+            Self::Equal => "=",
+            Self::Differs => "!=",
+            Self::Less => "<",
+            Self::Greater => ">",
+        }
+    }
+
+    /// Parses an operator.
+    pub(crate) fn named(sign: &str) -> Option<Self> {
+        let all = [Self::Equal, Self::Differs, Self::Less, Self::Greater];
+        all.into_iter().find(|is| is.sign() == sign)
+    }
+
     pub(super) fn holds(self, now: &Value, other: &Value) -> bool {
         match self {
             Self::Equal => now == other,

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::{Operation, Value};
 
-use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet};
+use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, bounds};
 use crate::spec::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// Values under keys. If `LOCAL`, each operation concerns one key, and each key is judged by itself.
@@ -57,22 +58,8 @@ pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Opti
 
 /// Returns the key of a txn that concerns only one.
 fn only_key(txn: &Txn) -> Option<&Key> {
-    let mut keys: Vec<Option<&Key>> = Vec::new();
-    let mut compared: Vec<Option<&Key>> = Vec::new();
-    txn.visit(
-        &mut |request| {
-            keys.push(match request {
-                Request::Range(range) => Some(&range.key).filter(|_| range.end.is_none()),
-                Request::Put { key, .. } => Some(key),
-                Request::Delete { key, end } => Some(key).filter(|_| end.is_none()),
-                Request::Txn(_) | Request::Select(_) | Request::Edit { .. } => return,
-            });
-        },
-        &mut |compare| compared.push(Some(&compare.key)),
-    );
-    let first = (*keys.first()?)?;
-    let same = |key: &Option<&Key>| *key == Some(first);
-    (keys.iter().all(same) && compared.iter().all(same)).then_some(first)
+    let (key, end) = txn.spans().into_iter().all_equal_value().ok()?;
+    (end.is_none() && txn.has(|request| request.keys().is_some())).then_some(key)
 }
 
 fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
@@ -129,24 +116,9 @@ fn erase_answer(answer: &mut Answer) {
 }
 
 impl<const LOCAL: bool> Values<LOCAL> {
-    fn kv(&self, key: &Key) -> Option<Kv> {
-        self.0.get(key).map(|value| shown(key, value))
-    }
-
     fn select(&self, key: &Key, end: Option<&Key>) -> Few<Kv> {
-        match end {
-            None => self.kv(key).into_iter().collect(),
-            Some(end) if &**end == "\0" => self
-                .0
-                .range(key.clone()..)
-                .map(|(key, value)| shown(key, value))
-                .collect(),
-            Some(end) if end <= key => Few::default(),
-            Some(end) => {
-                let keys = self.0.range(key.clone()..end.clone());
-                keys.map(|(key, value)| shown(key, value)).collect()
-            }
-        }
+        let keys = self.0.range::<Key, _>(bounds(key, end));
+        keys.map(|(key, value)| Kv::plain(key, value)).collect()
     }
 
     fn holds(&self, compare: &Compare) -> bool {
@@ -166,8 +138,8 @@ impl<const LOCAL: bool> Values<LOCAL> {
                 Answer::Range { kvs, count }
             }
             Request::Put { key, value, .. } => {
-                let prev = self.kv(key);
-                self.0.insert(key.clone(), value.clone());
+                let prev = self.0.insert(key.clone(), value.clone());
+                let prev = prev.map(|prev| Kv::plain(key, &prev));
                 Answer::Put { prev: Some(prev) }
             }
             Request::Delete { key, end } => {
@@ -183,17 +155,6 @@ impl<const LOCAL: bool> Values<LOCAL> {
             Request::Txn(inner) => Answer::Txn(Box::new(self.invoke(inner))),
             Request::Select(_) | Request::Edit { .. } => unreachable!("what has these is not erased"),
         }
-    }
-}
-
-fn shown(key: &Key, value: &Value) -> Kv {
-    Kv {
-        key: key.clone(),
-        value: Some(value.clone()),
-        modified: None,
-        created: None,
-        version: None,
-        lease: None,
     }
 }
 

@@ -7,7 +7,7 @@ use tribunal_history::Value;
 use super::{FEW_KEYS, Fact, Facts, What};
 use crate::linearizability::QuickMap;
 use crate::linearizability::revision_order::Frame;
-use crate::spec::etcd_kv::{Key, Op, Request, Txn, is_within};
+use crate::spec::etcd_kv::{Request, Txn};
 
 /// The keys that a request may put, those that it may delete, and those that it puts in any case: a bit for each.
 #[derive(Clone, Copy, Debug, Default)]
@@ -132,16 +132,9 @@ impl<'a> Facts<'a> {
     /// Returns the operations that put each key, by value; those that keep the value are listed under `None`.
     pub(super) fn writers(&self, frame: &Frame<'a>) -> QuickMap<(u32, Option<&'a Value>), Vec<u32>> {
         let mut writers: QuickMap<(u32, Option<&Value>), Vec<u32>> = QuickMap::default();
-        for &filler in &frame.fillers {
-            let Op::Txn(txn) = &frame.entries[filler as usize].op else {
-                continue;
-            };
+        for (filler, txn) in frame.requests() {
             txn.each(&mut |request| {
-                let (key, value) = match request {
-                    Request::Put { key, value, .. } => (key, Some(value)),
-                    Request::Edit { key, value, .. } => (key, value.as_ref()),
-                    _ => return,
-                };
+                let Some((key, value)) = request.put() else { return };
                 let Some(key) = self.find(key) else { return };
                 let writers = writers.entry((key, value)).or_default();
                 if writers.last() != Some(&filler) {
@@ -161,16 +154,12 @@ impl<'a> Facts<'a> {
     pub(super) fn can_make(&self, frame: &Frame<'_>, filler: u32, gap: usize) -> bool {
         let Some(txn) = frame.act(filler) else { return true };
         let revision = self.gaps[gap];
+        let is_untouched = |key| self.is_untouched(key, revision);
         let changes_kept = |request: &Request| match request {
             Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, end: None } => {
-                self.find(key).is_some_and(|key| self.is_untouched(key, revision))
+                self.find(key).is_some_and(is_untouched)
             }
-            Request::Delete { key, end } => {
-                let among = (0..)
-                    .zip(&self.keys)
-                    .filter(|(_, among)| is_within(key, end.as_ref(), among));
-                among.map(|(key, _)| key).any(|key| self.is_untouched(key, revision))
-            }
+            Request::Delete { key, end } => self.in_range(key, end.as_ref()).any(is_untouched),
             _ => false,
         };
         if txn.compares.is_empty() && txn.then.iter().any(changes_kept) {
@@ -178,13 +167,8 @@ impl<'a> Facts<'a> {
         }
         self.pins[gap].iter().all(|(key, fact)| {
             let (pinned, seen) = (self.keys[*key as usize], fact.value());
-            txn.has(|request| match request {
-                Request::Put { key, value, .. } => key == pinned && seen.is_none_or(|seen| seen == value),
-                Request::Edit { key, value, .. } => {
-                    key == pinned && (value.is_none() || seen.is_none_or(|seen| Some(seen) == value.as_ref()))
-                }
-                _ => false,
-            })
+            let fits = |value: Option<&Value>| value.zip(seen).is_none_or(|(value, seen)| value == seen);
+            txn.has(|request| request.put().is_some_and(|(key, value)| key == pinned && fits(value)))
         })
     }
 
@@ -222,10 +206,7 @@ impl<'a> Facts<'a> {
         };
         let mut reach = Reach::default();
         txn.each(&mut |request| {
-            let bits = |(first, end): (&Key, Option<&Key>)| {
-                let among = (0..).zip(&self.keys).filter(|(_, key)| is_within(first, end, key));
-                among.fold(0, |bits, (key, _): (u32, _)| bits | 1 << key)
-            };
+            let bits = |(first, end)| self.in_range(first, end).fold(0, |bits, key| bits | 1 << key);
             match request {
                 Request::Put { .. } | Request::Edit { .. } => reach.puts |= request.keys().map_or(0, bits),
                 Request::Delete { .. } => reach.deletes |= request.keys().map_or(0, bits),
