@@ -307,13 +307,7 @@ pub fn events_with_revisions(entries: &[Entry<EtcdKv>]) -> Vec<Event> {
             }
             _ => register::Ret::Written,
         });
-        Entry {
-            id: entry.id,
-            op,
-            ret,
-            call: entry.call,
-            end: entry.end,
-        }
+        entry.with((op, ret))
     };
     let revision = |entry: &Entry<EtcdKv>| entry.ret.as_ref()?.revision.map(|revision| Revision(revision as i64));
     recorded(entries.iter().map(|entry| (as_register(entry), revision(entry))))

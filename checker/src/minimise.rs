@@ -32,6 +32,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use itertools::Itertools;
 use tribunal_history::Value;
 
 use crate::budget::Budget;
@@ -295,12 +296,7 @@ fn around_the_end(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> 
 
 /// Returns the weaker form of an entry, if it has one.
 fn weaker(entry: &Entry) -> Option<Entry> {
-    let (op, ret) = Erased::weaken(&entry.op, entry.ret.as_ref())?;
-    Some(Entry {
-        op,
-        ret,
-        ..entry.clone()
-    })
+    Erased::weaken(&entry.op, entry.ret.as_ref()).map(|weak| entry.with(weak))
 }
 
 /// Step 2, for all entries at once: right for most counterexamples, and cheap on a long history.
@@ -314,9 +310,7 @@ fn weaken_all(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
 
 /// Step 2, for all entries but the fewest that must keep their comparison.
 fn weaken_most(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    let can: Vec<usize> = (0..entries.len())
-        .filter(|&index| weaker(&entries[index]).is_some())
-        .collect();
+    let can = entries.iter().positions(|entry| weaker(entry).is_some()).collect();
     prover.smallest(can, |strong| {
         let entries = entries.iter().enumerate();
         let entries = entries.map(|(index, entry)| match weaker(entry) {
@@ -329,14 +323,9 @@ fn weaken_most(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
 
 /// Step 3.
 fn drop_values(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    let mut values: Vec<Value> = entries
-        .iter()
-        .map(Entry::class)
-        .flat_map(|class| [class.observed().cloned(), class.made().cloned()])
-        .flatten()
-        .collect();
-    let mut seen = BTreeSet::new();
-    values.retain(|value| seen.insert(value.clone()));
+    let named = |class: Class| [class.observed().cloned(), class.made().cloned()];
+    let values = entries.iter().map(Entry::class).flat_map(named).flatten();
+    let values = values.unique().collect();
     prover.smallest(values, |kept| with_values(&entries, kept.iter().collect()))
 }
 
@@ -368,9 +357,7 @@ fn with_values(entries: &[Entry], mut kept: BTreeSet<&Value>) -> Vec<Entry> {
 
 /// Step 4.
 fn drop_reads(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    let reads = (0..entries.len())
-        .filter(|&index| entries[index].class().is_read())
-        .collect();
+    let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
     without_some(prover, entries, reads)
 }
 
@@ -449,15 +436,7 @@ fn drop_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     }
     let within = |kept: &[Value]| -> Vec<Entry> {
         let kept: BTreeSet<Value> = kept.iter().cloned().collect();
-        let left = entries.iter().filter_map(|entry| {
-            let (op, ret) = Erased::within(&entry.op, entry.ret.as_ref(), &kept)?;
-            Some(Entry {
-                op,
-                ret,
-                ..entry.clone()
-            })
-        });
-        left.collect()
+        entries.iter().filter_map(|entry| entry.within(&kept)).collect()
     };
     Some(prover.smallest(parts.into_iter().collect(), within))
 }

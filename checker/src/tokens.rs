@@ -1,8 +1,12 @@
 //! Splits strings into the tokens that were written and appended.
+//!
+//! The general search decides histories of strings, but cannot shrink or explain them: an append does not name the
+//! string that it leaves. Minimising and explaining both work on these tokens instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use itertools::Itertools;
 use tribunal_history::Value;
 
 use crate::spec::erased::{Entry, Op, Ret};
@@ -12,6 +16,7 @@ use crate::spec::{Class, Erased, Spec};
 pub struct Tokens<'a>(BTreeMap<String, Makers<'a>>);
 
 /// An operation that replaces the string by a token, and one that appends the token.
+#[derive(Default)]
 struct Makers<'a> {
     writes: Option<&'a Op>,
     adds: Option<&'a Op>,
@@ -27,22 +32,16 @@ impl<'a> Tokens<'a> {
             if !is_of_text(&class) || leaves_something_empty(&entry.op, &class) {
                 return None;
             }
-            let (Class::Write(Value::Text(token)) | Class::Grow(Value::Text(token))) = &class else {
-                continue;
-            };
-            if token.is_empty() {
-                continue;
-            }
-            let makers = tokens.entry(token.clone()).or_insert(Makers {
-                writes: None,
-                adds: None,
-            });
+            let Some(token) = class.clone().token() else { continue };
+            let makers = tokens.entry(token).or_default();
             match class {
                 Class::Write(_) => makers.writes = Some(&entry.op),
                 _ => makers.adds = Some(&entry.op),
             }
         }
-        (!one_begins_another(tokens.keys())).then_some(Self(tokens))
+        // The tokens that begin with a given one follow it directly.
+        let is_ambiguous = tokens.keys().tuple_windows().any(|(one, next)| next.starts_with(one));
+        (!is_ambiguous).then_some(Self(tokens))
     }
 
     /// Returns the tokens that are never written, only appended: the string that they are appended to stays.
@@ -66,7 +65,9 @@ impl<'a> Tokens<'a> {
     /// Returns the first token of a string and the operation that puts it there. A written token can only be at the
     /// beginning.
     fn first(&self, text: &str, is_begin: bool) -> Option<(&str, &'a Op)> {
-        let (token, makers) = first_token(&self.0, text)?;
+        // No token is a prefix of another, so only the last one that is not greater than the string can begin it.
+        let mut before = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(text)));
+        let (token, makers) = before.next_back().filter(|(token, _)| text.starts_with(*token))?;
         let writes = makers.writes.filter(|_| is_begin);
         Some((token, writes.or(makers.adds)?))
     }
@@ -77,10 +78,7 @@ impl<'a> Tokens<'a> {
             Class::Grow(Value::Text(token)) if dropped.contains(token.as_str()) => None,
             Class::Read(Some(Value::Text(text))) => {
                 let ret = self.read_without(&entry.op, &text, dropped)?;
-                Some(Entry {
-                    ret: Some(ret),
-                    ..entry.clone()
-                })
+                Some(entry.with((entry.op.clone(), Some(ret))))
             }
             _ => Some(entry.clone()),
         });
@@ -121,23 +119,4 @@ pub fn is_of_text(class: &Class) -> bool {
         Class::Grow(value) => matches!(value, Value::Text(_)),
         Class::Read(None) | Class::Differs(_) | Class::Update { .. } | Class::Opaque => false,
     }
-}
-
-/// Returns whether one of these sorted tokens is a prefix of another. If none is, a string can be split in one way
-/// only.
-pub fn one_begins_another<'a>(tokens: impl Iterator<Item = &'a String> + Clone) -> bool {
-    // The tokens that begin with a given one follow it directly.
-    tokens
-        .clone()
-        .zip(tokens.skip(1))
-        .any(|(token, next)| next.starts_with(token.as_str()))
-}
-
-/// Returns the token that a string begins with, where no token is a prefix of another: only the last one that is not
-/// greater than the string can be it.
-pub fn first_token<'a, T>(tokens: &'a BTreeMap<String, T>, text: &str) -> Option<(&'a str, &'a T)> {
-    let (token, of_it) = tokens
-        .range::<str, _>((Bound::Unbounded, Bound::Included(text)))
-        .next_back()?;
-    text.starts_with(token.as_str()).then_some((token.as_str(), of_it))
 }

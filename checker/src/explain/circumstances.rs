@@ -1,6 +1,7 @@
 //! The faults and the leaders around a violation.
 
-use tribunal_history::{Event, Fault, FaultKind, LeaderEvent, NemesisAction, NemesisEvent};
+use itertools::Itertools;
+use tribunal_history::{Event, Fault, FaultKind, NemesisAction, NemesisEvent};
 
 use super::seconds;
 
@@ -18,9 +19,6 @@ const LEADERS_MAX: usize = 3;
 pub fn context(events: &[Event], begun_ns: u64, from_ns: u64, moment_ns: u64) -> String {
     let mut parts = faults(events, from_ns, moment_ns);
     parts.extend(leaders(events, begun_ns, moment_ns));
-    if parts.is_empty() {
-        return String::new();
-    }
     parts.join(" ")
 }
 
@@ -102,8 +100,7 @@ fn nodes(event: &NemesisEvent) -> String {
     if event.nodes.is_empty() {
         return event.fault.select().to_string();
     }
-    let names: Vec<String> = event.nodes.iter().map(ToString::to_string).collect();
-    names.join(match event.fault {
+    event.nodes.iter().join(match event.fault {
         Fault::DirectedLink { .. } => " → ",
         _ => " ",
     })
@@ -139,10 +136,7 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
         .iter()
         .take(FAULTS_MAX)
         .partition(|span| span.is_active_at(moment_ns));
-    let list = |spans: Vec<&Span<'_>>| -> String {
-        let described: Vec<String> = spans.iter().map(|span| span.describe(moment_ns)).collect();
-        described.join("; ")
-    };
+    let list = |spans: Vec<&Span<'_>>| spans.iter().map(|span| span.describe(moment_ns)).join("; ");
     let mut parts = Vec::new();
     if !now.is_empty() {
         parts.push(format!("At that moment the fault {}.", list(now)));
@@ -155,16 +149,11 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
 
 /// Describes the observed leaders from `from_ns` to `moment_ns`.
 fn leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
-    let mut seen: Vec<&LeaderEvent> = Vec::new();
-    for event in events {
-        let Event::Leader(event) = event else { continue };
-        let known = seen
-            .iter()
-            .any(|leader| leader.node == event.node && leader.term == event.term);
-        if event.time_ns <= moment_ns && !known {
-            seen.push(event);
-        }
-    }
+    let seen = events.iter().filter_map(|event| match event {
+        Event::Leader(event) if event.time_ns <= moment_ns => Some(event),
+        _ => None,
+    });
+    let mut seen = seen.unique_by(|leader| (leader.node, leader.term)).collect_vec();
     seen.sort_by_key(|leader| (leader.term, leader.time_ns));
     // The last leader seen before the first operation was leading when it began.
     let first = seen.iter().rposition(|leader| leader.time_ns <= from_ns).unwrap_or(0);

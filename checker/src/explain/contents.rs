@@ -1,6 +1,6 @@
 //! Explains violations of sets and queues.
 
-use tribunal_history::{Ending, Value};
+use tribunal_history::Value;
 
 use super::Facts;
 use super::story::Story;
@@ -36,41 +36,24 @@ fn taken(op: &Op, ret: Option<&Ret>) -> Vec<Value> {
 }
 
 fn phantom(case: &Facts<'_>, observer: &Entry, value: Value) -> Option<Story> {
-    let puts = |entry: &&&Entry| put(&entry.op, entry.ret.as_ref()).as_ref() == Some(&value);
-    let mut makers = case.partition.entries.iter().filter(puts);
+    let puts = |entry: &Entry| put(&entry.op, entry.ret.as_ref()).as_ref() == Some(&value);
+    let mut makers = case.partition.entries.iter().filter(|entry| puts(entry));
     if makers.clone().any(|maker| Some(maker.call) < observer.end) {
         return None;
     }
     let later = makers.next().map(|maker| maker.id);
-    let mut operations = case.operations.iter().enumerate();
-    let failed = operations.find(|(_, operation)| {
-        let is_early = operation.ending == Ending::Fail && Some(operation.invoked.0) < observer.end;
-        is_early
-            && case.reader.parse(operation).is_ok_and(|(op, ret)| {
-                Erased::partition(&op) == case.partition.key.as_deref()
-                    && put(&op, ret.as_ref()).as_ref() == Some(&value)
-            })
-    });
+    let failed = case.failure(observer, puts).map(|failure| failure.id);
     let observed = match observer.class() {
         Class::Read(Some(observed)) => observed,
         _ => value.clone(),
     };
-    let (observer, is_part) = (observer.id, observed != value);
-    Some(match failed {
-        Some((failed, _)) => Story::FailedTookEffect {
-            observer,
-            observed,
-            is_part,
-            value,
-            failed,
-        },
-        None => Story::Phantom {
-            observer,
-            observed,
-            is_part,
-            value,
-            later,
-        },
+    Some(Story::Phantom {
+        observer: observer.id,
+        is_part: observed != value,
+        observed,
+        value,
+        later,
+        failed,
     })
 }
 

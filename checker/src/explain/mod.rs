@@ -78,6 +78,12 @@ impl<'a> Facts<'a> {
         &self.operations[entry.id]
     }
 
+    /// Finds a definite failure on the object that began before `observer` ended and satisfies `is_it`.
+    fn failure(&self, observer: &Entry, is_it: impl Fn(&Entry) -> bool) -> Option<Entry> {
+        let mut failures = self.reader.failures(self.operations, self.partition);
+        failures.find(|failure| Some(failure.call) < observer.end && is_it(failure))
+    }
+
     /// Returns the key for use in a sentence.
     fn key(&self) -> &str {
         let key = self.partition.key.as_deref().filter(|key| !key.is_empty());
@@ -106,13 +112,13 @@ const WALK_OPERATIONS_MAX: usize = 16;
 pub(crate) fn explain(case: &Facts<'_>) -> Finding {
     let story = story::tell(case);
     let mut ids: Vec<usize> = case.minimal.entries.iter().map(|entry| entry.id).collect();
-    if let Story::FailedTookEffect { failed, .. } = story {
+    if let Story::Phantom { failed, .. } = story {
         // A definite failure is left out of every search, so it is no part of the proof, but it is the point here.
-        ids.push(failed);
+        ids.extend(failed);
     }
     sort_by_number(&mut ids, |&id| case.operations[id].invoked.0);
     let (longest_legal, blocked) = order_and_refusals(case, &story, &ids);
-    let drawn: Vec<&Operation> = ids.iter().map(|&id| &case.operations[id]).collect();
+    let drawn: Vec<_> = ids.iter().map(|&id| draw(case.reader, &case.operations[id])).collect();
     let time_ns = case
         .minimal
         .entries
@@ -137,10 +143,7 @@ pub(crate) fn explain(case: &Facts<'_>) -> Finding {
             story.since_ns(case).unwrap_or(begun_ns),
             story.moment_ns(case).unwrap_or(time_ns),
         ),
-        operations: drawn
-            .into_iter()
-            .map(|operation| draw(case.reader, operation))
-            .collect(),
+        operations: drawn,
         state_before: before::state_before(case, &ids),
         longest_legal,
         blocked,
@@ -299,8 +302,8 @@ impl Story {
     /// Returns the usual name of the anomaly.
     fn class(&self, case: &Facts<'_>) -> AnomalyClass {
         match self {
-            Self::Phantom { .. } => AnomalyClass::PhantomValue,
-            Self::FailedTookEffect { .. } => AnomalyClass::FailedTookEffect,
+            Self::Phantom { failed: None, .. } => AnomalyClass::PhantomValue,
+            Self::Phantom { .. } => AnomalyClass::FailedTookEffect,
             Self::ExecutedTwice { .. } | Self::Repeated { .. } => AnomalyClass::ExecutedTwice,
             Self::Replaced { fate, .. } => match fate {
                 Fate::Lost => AnomalyClass::LostWrite,
@@ -341,7 +344,6 @@ impl Story {
     fn moment_ns(&self, case: &Facts<'_>) -> Option<u64> {
         let id = match self {
             Self::Phantom { observer, .. }
-            | Self::FailedTookEffect { observer, .. }
             | Self::Replaced { observer, .. }
             | Self::Repeated { observer, .. }
             | Self::Missing { observer, .. } => *observer,

@@ -24,45 +24,13 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             is_part,
             value,
             later,
-        } => {
-            let later = later.map(|id| &case.operations[id]).map_or_else(
-                || match twin(case, value) {
-                    Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
-                    None => format!("nobody ever asked to write {value}"),
-                },
-                |later| {
-                    let (who, when) = (client(later), seconds(later.invoked_ns));
-                    format!("nobody had asked to write {value} by then; {who} first did at {when}")
-                },
-            );
-            let from = made_of(observed, *is_part, value);
-            format!(
-                "{}{from}, but {later}: a value out of nowhere.",
-                capital(&did(case, *observer))
-            )
-        }
-        Story::FailedTookEffect {
-            observer,
-            observed,
-            is_part,
-            value,
             failed,
         } => {
-            let operation = &case.operations[*failed];
-            let cause = operation
-                .cause
-                .as_ref()
-                .map_or_else(String::new, |cause| format!(" ({})", cause.text));
-            let from = made_of(observed, *is_part, value);
-            format!(
-                "{}{from}, but {} by {} had definitely failed{cause}{}: it took effect all the same.",
-                capital(&did(case, *observer)),
-                case.reader.label(operation),
-                client(operation),
-                operation
-                    .completed_ns
-                    .map_or_else(String::new, |time| format!(" at {}", seconds(time))),
-            )
+            let seen = capital(&did(case, *observer)) + &made_of(observed, *is_part, value);
+            match failed {
+                Some(id) => format!("{seen}, but {}: it took effect all the same.", had_failed(case, *id)),
+                None => format!("{seen}, but {}: a value out of nowhere.", unmade(case, value, *later)),
+            }
         }
         Story::Repeated { value, ins, outs, .. } => {
             format!("{value} was put in {} and came out {}.", times(*ins), times(*outs))
@@ -103,17 +71,14 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                         did(case, *observer),
                     )
                 }
-                Fate::Overwritten => format!(
-                    "{}{made_from}, but {had_been}, {gap} before {}. No order of these {count} operations explains both: an \
-                     update was made on a value that was gone, a lost update.",
+                Fate::Overwritten | Fate::Hidden => format!(
+                    "{}{made_from}, but {had_been}, {gap} before {}. No order of these {count} operations explains both: {}.",
                     capital(&did(case, *observer)),
                     began(class_of(case, *observer)),
-                ),
-                Fate::Hidden => format!(
-                    "{}{made_from}, but {had_been}, {gap} before {}. No order of these {count} operations explains both: a \
-                     stale read.",
-                    capital(&did(case, *observer)),
-                    began(class_of(case, *observer)),
+                    match fate {
+                        Fate::Hidden => "a stale read",
+                        _ => "an update was made on a value that was gone, a lost update",
+                    }
                 ),
             }
         }
@@ -182,6 +147,30 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                 ids.len()
             )
         }
+    }
+}
+
+/// Describes a definite failure.
+fn had_failed(case: &Facts<'_>, id: usize) -> String {
+    let operation = &case.operations[id];
+    let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
+    let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
+    let (label, client) = (case.reader.label(operation), client(operation));
+    format!(
+        "{label} by {client} had definitely failed{}",
+        cause.chain(at).format("")
+    )
+}
+
+/// Says that nobody had written a value, which the operation `later` may have written afterwards.
+fn unmade(case: &Facts<'_>, value: &Value, later: Option<usize>) -> String {
+    if let Some(later) = later.map(|id| &case.operations[id]) {
+        let (who, when) = (client(later), seconds(later.invoked_ns));
+        return format!("nobody had asked to write {value} by then; {who} first did at {when}");
+    }
+    match twin(case, value) {
+        Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
+        None => format!("nobody ever asked to write {value}"),
     }
 }
 

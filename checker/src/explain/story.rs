@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_history::{Ending, Value};
+use tribunal_history::Value;
 
 use super::lineage::{Lineage, Zone};
 use super::{Facts, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, texts};
@@ -27,19 +27,8 @@ pub enum Story {
         value: Value,
         /// The first operation that makes it afterwards, if any.
         later: Option<usize>,
-    },
-    /// A value was observed that only an operation with a definite failure could have made.
-    FailedTookEffect {
-        /// The operation that observed it, or a value made from it.
-        observer: usize,
-        /// The value that this operation observed.
-        observed: Value,
-        /// True if the value is a part of the observed one, false if the observed one was made from it.
-        is_part: bool,
-        /// The value of the failed operation.
-        value: Value,
-        /// The operation that had failed.
-        failed: usize,
+        /// An operation that would have made it, but definitely failed.
+        failed: Option<usize>,
     },
     /// A compare-and-set found the value that it was itself to set, and that nobody else had set.
     ExecutedTwice {
@@ -180,41 +169,24 @@ fn phantom_value(case: &Facts<'_>, entry: &Entry, end: u64, observed: &Value, va
     }
     let later = makers.find(|other| other.id != entry.id).map(|other| other.id);
     let (observer, observed) = (entry.id, observed.clone());
-    Some(match failed(case, end, |class| class.made() == Some(&value)) {
-        Some((failed, _)) => Story::FailedTookEffect {
-            observer,
-            observed,
-            is_part: false,
-            value,
-            failed,
-        },
+    let failed = case.failure(entry, |one| makes(one, &value)).map(|one| one.id);
+    if failed.is_none() {
         // It was to set the value, and answered that it was already there.
-        None if observed == value && Erased::class(&entry.op, None).made() == Some(&value) && !makes(entry, &value) => {
-            Story::ExecutedTwice {
-                operation: observer,
-                value,
-            }
+        if observed == value && Erased::class(&entry.op, None).made() == Some(&value) && !makes(entry, &value) {
+            let operation = observer;
+            return Some(Story::ExecutedTwice { operation, value });
         }
-        None => texts::failed_addition(case, entry).unwrap_or(Story::Phantom {
-            observer,
-            observed,
-            is_part: false,
-            value,
-            later,
-        }),
-    })
-}
-
-/// Finds a definite failure on the same object that began before `end` and whose class satisfies `is_it`.
-pub fn failed(case: &Facts<'_>, end: u64, is_it: impl Fn(&Class) -> bool) -> Option<(usize, Class)> {
-    let mut operations = case.operations.iter().enumerate();
-    operations.find_map(|(id, operation)| {
-        if operation.ending != Ending::Fail || operation.invoked.0 >= end {
-            return None;
+        if let story @ Some(Story::Phantom { failed: Some(_), .. }) = texts::phantom(case, entry) {
+            return story;
         }
-        let (op, ret) = case.reader.parse(operation).ok()?;
-        let class = Erased::class(&op, ret.as_ref());
-        (Erased::partition(&op) == case.partition.key.as_deref() && is_it(&class)).then_some((id, class))
+    }
+    Some(Story::Phantom {
+        observer,
+        observed,
+        is_part: false,
+        value,
+        later,
+        failed,
     })
 }
 
@@ -334,15 +306,9 @@ fn crossed(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
 /// Returns true if all operations on these values but a single read can be explained: then nothing need have been lost.
 fn is_one_stale_read(case: &Facts<'_>, branch: &[Value], new: &Value) -> bool {
     let concerns = |value: &Value| value == new || branch.contains(value);
-    let shown: Vec<Entry> = case.partition.entries.iter().copied().cloned().collect();
-    let shown: Vec<Entry> = shown
-        .into_iter()
-        .filter(|entry| {
-            let class = entry.class();
-            class.made().is_some_and(concerns) || class.observed().is_some_and(concerns)
-        })
-        .take(WALK_OPERATIONS_MAX + 1)
-        .collect();
+    let is_about = |class: Class| class.made().is_some_and(concerns) || class.observed().is_some_and(concerns);
+    let shown = case.partition.entries.iter().filter(|entry| is_about(entry.class()));
+    let shown: Vec<Entry> = shown.take(WALK_OPERATIONS_MAX + 1).copied().cloned().collect();
     let reads = |entry: &Entry| entry.is_required() && matches!(Erased::class(&entry.op, None), Class::Read(_));
     shown.len() <= WALK_OPERATIONS_MAX
         && (0..shown.len()).filter(|at| reads(&shown[*at])).any(|at| {

@@ -3,10 +3,8 @@
 //! An append does not name the string that results from it, so the origin of a whole string is unknown. But a string
 //! can be split into the parts that were added, which shows foreign and missing ones.
 
-use tribunal_history::Value;
-
 use super::Facts;
-use super::story::{Story, failed};
+use super::story::Story;
 use crate::spec::Class;
 use crate::spec::erased::Entry;
 use crate::tokens::Tokens;
@@ -21,60 +19,28 @@ pub fn tell(case: &Facts<'_>) -> Option<Story> {
 
 /// Returns the entry with its result if it is a read that ended ok.
 fn read(entry: &Entry) -> Option<(&Entry, String)> {
-    match entry.class() {
-        Class::Read(Some(Value::Text(text))) if entry.is_required() => Some((entry, text)),
-        _ => None,
-    }
+    Some((entry, entry.class().string_read().filter(|_| entry.is_required())?))
 }
 
-/// Returns the string that an operation writes or appends.
-fn put(class: &Class) -> Option<String> {
-    match class {
-        Class::Write(Value::Text(token)) | Class::Grow(Value::Text(token)) if !token.is_empty() => Some(token.clone()),
-        _ => None,
-    }
-}
-
-/// Finds a part of what `observer` read that nobody had asked to add by its end.
-fn phantom(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
-    let (observed, rest) = unexplained(case, observer)?;
-    if let Some(story) = failed_addition(case, observer) {
-        return Some(story);
-    }
-    let begins_rest = |entry: &&&Entry| put(&entry.class()).is_some_and(|token| rest.starts_with(&token));
-    let later = case.partition.entries.iter().find(begins_rest);
-    let value = later.and_then(|entry| put(&entry.class()));
-    Some(Story::Phantom {
-        observer: observer.id,
-        value: value.unwrap_or(rest).into(),
-        observed: observed.into(),
-        is_part: true,
-        later: later.map(|entry| entry.id),
-    })
-}
-
-/// Finds a part of what `observer` read whose append was answered with a definite failure.
-pub fn failed_addition(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
-    let (observed, rest) = unexplained(case, observer)?;
-    let is_it =
-        |class: &Class| matches!(class, Class::Grow(_)) && put(class).is_some_and(|token| rest.starts_with(&token));
-    let (failed, class) = failed(case, observer.end?, is_it)?;
-    Some(Story::FailedTookEffect {
-        observer: observer.id,
-        observed: observed.into(),
-        is_part: true,
-        value: put(&class)?.into(),
-        failed,
-    })
-}
-
-/// Returns the string that `observer` read, and its rest behind everything that was requested by its end.
-fn unexplained(case: &Facts<'_>, observer: &Entry) -> Option<(String, String)> {
+/// Finds a part of what `observer` read that nobody had requested to add by its end, or only with a definite failure.
+pub fn phantom(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
     let whole = || case.partition.entries.iter().copied();
     let (_, observed) = whole().find(|entry| entry.id == observer.id).and_then(read)?;
     let tokens = Tokens::of(whole().filter(|entry| Some(entry.call) < observer.end))?;
-    let rest = tokens.split(&observed).1.to_owned();
-    (!rest.is_empty()).then_some((observed, rest))
+    let rest = Some(tokens.split(&observed).1).filter(|rest| !rest.is_empty())?;
+    let begins_rest = |entry: &Entry| entry.class().token().is_some_and(|token| rest.starts_with(&token));
+    let appends_it = |entry: &Entry| matches!(entry.class(), Class::Grow(_)) && begins_rest(entry);
+    let failed = case.failure(observer, appends_it);
+    let later = whole().find(|entry| begins_rest(entry));
+    let token = failed.as_ref().or(later).and_then(|entry| entry.class().token());
+    Some(Story::Phantom {
+        observer: observer.id,
+        value: token.as_deref().unwrap_or(rest).into(),
+        observed: observed.into(),
+        is_part: true,
+        later: later.map(|entry| entry.id),
+        failed: failed.map(|entry| entry.id),
+    })
 }
 
 /// Finds a part that had been added or read before `observer` read the string without it.
@@ -87,10 +53,10 @@ fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
     // A written part may have been replaced by the one that the string begins with.
     let is_replaced = |entry: &Entry| {
         let mut writes = entries.iter().filter(|other| matches!(other.class(), Class::Write(_)));
-        writes.any(|other| !other.precedes(entry) && put(&other.class()).is_none_or(|token| text.starts_with(&token)))
+        writes.any(|other| !other.precedes(entry) && other.class().token().is_none_or(|token| text.starts_with(&token)))
     };
     let witnesses = entries.iter().filter(|entry| entry.precedes(observer));
-    let witnesses = witnesses.filter_map(|entry| match (put(&entry.class()), read(entry)) {
+    let witnesses = witnesses.filter_map(|entry| match (entry.class().token(), read(entry)) {
         (Some(token), _) if is_missing(&token) => {
             (added.contains(&token) || !is_replaced(entry)).then_some((entry, true, token))
         }

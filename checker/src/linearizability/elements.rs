@@ -94,15 +94,7 @@ pub fn counterexample<S: Spec>(entries: &[&Entry<S>]) -> Option<Vec<Entry<S>>> {
 fn pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> Option<Vec<Entry<S>>> {
     let (part, add) = missing.parts.first()?;
     let kept = BTreeSet::from([part.clone()]);
-    let alone = |index: usize| {
-        let entry = entries[index];
-        let (op, ret) = S::within(&entry.op, entry.ret.as_ref(), &kept)?;
-        Some(Entry {
-            op,
-            ret,
-            ..entry.clone()
-        })
-    };
+    let alone = |index: usize| entries[index].within(&kept);
     Some(vec![alone(*add)?, alone(missing.read)?])
 }
 

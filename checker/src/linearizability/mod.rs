@@ -10,6 +10,9 @@
 //! trusted: [`certificate`] replays an order, and [`brute`] checks small counterexamples again.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
+
+use tribunal_history::Value;
 
 use crate::sort::sort_by_number;
 use crate::spec::{Class, Spec};
@@ -67,6 +70,17 @@ impl<S: Spec> Entry<S> {
     /// Returns true if the operation ended before `other` began.
     pub fn precedes(&self, other: &Self) -> bool {
         self.end.is_some_and(|end| end < other.call)
+    }
+
+    /// Returns an entry with the same id and times, and another operation and result.
+    pub(crate) fn with<T: Spec>(&self, (op, ret): (T::Op, Option<T::Ret>)) -> Entry<T> {
+        let Self { id, call, end, .. } = *self;
+        Entry { id, op, ret, call, end }
+    }
+
+    /// Restricts the entry to some parts of the object; see [`Spec::within`].
+    pub(crate) fn within(&self, kept: &BTreeSet<Value>) -> Option<Self> {
+        S::within(&self.op, self.ret.as_ref(), kept).map(|rest| self.with(rest))
     }
 
     /// Applies the operation to `state`, and returns whether that is legal. An unknown result always fits.

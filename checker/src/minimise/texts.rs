@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
 use tribunal_history::Value;
 
 use super::{Prover, without_some};
@@ -23,14 +24,11 @@ pub fn drop_unseen(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     if !entries.iter().all(|entry| is_of_text(&entry.class())) {
         return entries;
     }
-    let reads: Vec<usize> = (0..entries.len())
-        .filter(|&index| entries[index].class().is_read())
-        .collect();
+    let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
     let entries = prover.smallest(reads, |kept| seen_by(&entries, kept));
     let texts: Vec<String> = entries.iter().filter_map(read).collect();
     let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unseen(entry, &texts);
-    let unseen = (0..entries.len()).filter(|&index| can_go(&entries[index]));
-    let unseen = unseen.collect();
+    let unseen = entries.iter().positions(can_go).collect();
     without_some(prover, entries, unseen)
 }
 
@@ -54,10 +52,7 @@ pub fn drop_tokens(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
 
 /// Returns the string that the operation read, if it did.
 fn read(entry: &Entry) -> Option<String> {
-    match entry.class() {
-        Class::Read(Some(Value::Text(text))) => Some(text),
-        _ => None,
-    }
+    entry.class().string_read()
 }
 
 /// Returns whether the operation wrote or appended something that is in none of the texts. An empty write is always

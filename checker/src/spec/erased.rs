@@ -24,7 +24,7 @@ use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use tribunal_history::{Operation, Value};
+use tribunal_history::{Ending, Operation, Value};
 
 use super::{Class, ParseOperation, Passage, Recorded, Spec};
 use crate::linearizability;
@@ -88,6 +88,10 @@ impl Op {
         let op: &dyn Any = &*self.0;
         op.downcast_ref().map(|of: &Of<S>| &of.op)
     }
+
+    fn of<S: Spec>(&self) -> &S::Op {
+        self.get::<S>().expect(ONE_SPECIFICATION)
+    }
 }
 
 impl Ret {
@@ -101,6 +105,10 @@ impl Ret {
         let ret: &dyn Any = &*self.0;
         ret.downcast_ref()
     }
+
+    fn of<R: 'static>(&self) -> &R {
+        self.get().expect(ONE_SPECIFICATION)
+    }
 }
 
 /// Erases the specification of an entry.
@@ -108,13 +116,7 @@ pub fn erase<S: Spec>(entry: &linearizability::Entry<S>) -> Entry {
     if let Some(erased) = (entry as &dyn Any).downcast_ref::<Entry>() {
         return erased.clone();
     }
-    Entry {
-        id: entry.id,
-        op: Op::new::<S>(entry.op.clone()),
-        ret: entry.ret.clone().map(Ret::new),
-        call: entry.call,
-        end: entry.end,
-    }
+    entry.with((Op::new::<S>(entry.op.clone()), entry.ret.clone().map(Ret::new)))
 }
 
 /// The reverse of [`erase`].
@@ -126,16 +128,7 @@ pub fn restore<S: Spec>(entry: &Entry) -> linearizability::Entry<S> {
     if let Some(restored) = (entry as &dyn Any).downcast_ref::<linearizability::Entry<S>>() {
         return restored.clone();
     }
-    linearizability::Entry {
-        id: entry.id,
-        op: entry.op.get::<S>().expect(ONE_SPECIFICATION).clone(),
-        ret: entry
-            .ret
-            .as_ref()
-            .map(|ret| ret.get::<S::Ret>().expect(ONE_SPECIFICATION).clone()),
-        call: entry.call,
-        end: entry.end,
-    }
+    entry.with((entry.op.of::<S>().clone(), restored::<S>(entry.ret.as_ref()).cloned()))
 }
 
 /// The assumption behind the downcasts in this module.
@@ -263,7 +256,7 @@ impl Hash for Op {
 
 impl fmt::Debug for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.part().show(f)
+        self.0.part().fmt(f)
     }
 }
 
@@ -283,18 +276,17 @@ impl Hash for Ret {
 
 impl fmt::Debug for Ret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.show(f)
+        self.0.fmt(f)
     }
 }
 
-/// An operation or a result behind a pointer.
-trait Part: Any + Send + Sync {
+/// Equality and hashing behind a pointer.
+trait Identity: Any + Send + Sync {
     fn is(&self, other: &dyn Any) -> bool;
     fn feed(&self, hasher: &mut dyn Hasher);
-    fn show(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result;
 }
 
-impl<T: Eq + Hash + fmt::Debug + Send + Sync + 'static> Part for T {
+impl<T: Eq + Hash + Send + Sync + 'static> Identity for T {
     fn is(&self, other: &dyn Any) -> bool {
         other.downcast_ref() == Some(self)
     }
@@ -302,17 +294,16 @@ impl<T: Eq + Hash + fmt::Debug + Send + Sync + 'static> Part for T {
     fn feed(&self, mut hasher: &mut dyn Hasher) {
         self.hash(&mut hasher);
     }
-
-    fn show(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.fmt(f)
-    }
 }
 
+/// An operation or a result behind a pointer.
+trait Part: Identity + fmt::Debug {}
+
+impl<T: Identity + fmt::Debug> Part for T {}
+
 /// The methods of [`Spec`] that concern a state.
-trait State: Any + Send + Sync {
+trait State: Identity {
     fn copied(&self) -> Box<dyn State>;
-    fn is(&self, other: &dyn Any) -> bool;
-    fn feed(&self, hasher: &mut dyn Hasher);
     fn invoke(&mut self, op: &Op) -> Ret;
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool;
     fn value(&self) -> Value;
@@ -326,21 +317,12 @@ impl<S: Spec> State for S {
         Box::new(self.clone())
     }
 
-    fn is(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
-    }
-
-    fn feed(&self, mut hasher: &mut dyn Hasher) {
-        self.hash(&mut hasher);
-    }
-
     fn invoke(&mut self, op: &Op) -> Ret {
-        Ret::new(Spec::invoke(self, op.get::<S>().expect(ONE_SPECIFICATION)))
+        Ret::new(Spec::invoke(self, op.of::<S>()))
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-        let op = op.get::<S>().expect(ONE_SPECIFICATION);
-        Spec::is_valid_step(self, op, ret.get().expect(ONE_SPECIFICATION))
+        Spec::is_valid_step(self, op.of::<S>(), ret.of())
     }
 
     fn value(&self) -> Value {
@@ -412,7 +394,7 @@ impl<S: Spec> ErasedRequest for Of<S> {
     }
 
     fn witness(&self, ret: &Ret) -> Option<u64> {
-        S::witness(&self.op, ret.get().expect(ONE_SPECIFICATION))
+        S::witness(&self.op, ret.of())
     }
 
     fn weaken(&self, ret: Option<&Ret>) -> Option<(Op, Option<Ret>)> {
@@ -441,7 +423,7 @@ impl<S: Spec> ErasedRequest for Of<S> {
 }
 
 fn restored<S: Spec>(ret: Option<&Ret>) -> Option<&S::Ret> {
-    ret.map(|ret| ret.get().expect(ONE_SPECIFICATION))
+    ret.map(|ret| ret.of())
 }
 
 /// The methods of [`Recorded`], for any specification.
@@ -471,6 +453,18 @@ pub trait Reader: Send + Sync {
 /// Returns the [`Reader`] of the specification `S`.
 pub fn reader<S: Recorded>() -> &'static dyn Reader {
     const { &Reads::<S>(PhantomData) }
+}
+
+impl dyn Reader + '_ {
+    /// Returns the definite failures on the object of a partition, as if they were indeterminate.
+    pub(crate) fn failures(&self, operations: &[Operation], partition: &Partition<'_>) -> impl Iterator<Item = Entry> {
+        let failed = (0..).zip(operations).filter(|(_, one)| one.ending == Ending::Fail);
+        failed.filter_map(|(id, operation)| {
+            let (op, ret) = self.parse(operation).ok()?;
+            let (call, end) = (operation.invoked.0, None);
+            (Erased::partition(&op) == partition.key.as_deref()).then_some(Entry { id, op, ret, call, end })
+        })
+    }
 }
 
 struct Reads<S>(PhantomData<fn() -> S>);
@@ -514,14 +508,11 @@ impl<S: Recorded> Reader for Reads<S> {
     }
 
     fn observes(&self, op: &Op, ret: &Ret) -> bool {
-        S::observes(
-            op.get::<S>().expect(ONE_SPECIFICATION),
-            ret.get().expect(ONE_SPECIFICATION),
-        )
+        S::observes(op.of::<S>(), ret.of())
     }
 
     fn may_be_stale(&self, op: &Op) -> bool {
-        S::may_be_stale(op.get::<S>().expect(ONE_SPECIFICATION))
+        S::may_be_stale(op.of::<S>())
     }
 
     fn may_follow(&self, operation: &Operation) -> Option<Op> {
@@ -533,15 +524,12 @@ impl<S: Recorded> Reader for Reads<S> {
 
     fn answer_as_told(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Ret {
         let state = Self::state(state, op);
-        let op = op.get::<S>().expect(ONE_SPECIFICATION);
-        Ret::new(state.answer_as_told(op, recorded.get().expect(ONE_SPECIFICATION)))
+        Ret::new(state.answer_as_told(op.of::<S>(), recorded.of()))
     }
 
     fn corrected(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Option<Ret> {
         let state = Self::state(state, op);
-        let op = op.get::<S>().expect(ONE_SPECIFICATION);
-        let corrected = state.corrected(op, recorded.get().expect(ONE_SPECIFICATION));
-        corrected.map(Ret::new)
+        state.corrected(op.of::<S>(), recorded.of()).map(Ret::new)
     }
 
     fn label(&self, operation: &Operation) -> String {
@@ -553,7 +541,6 @@ impl<S: Recorded> Reader for Reads<S> {
     }
 
     fn refusal(&self, state: &Erased, op: &Op, ret: &Ret) -> Option<String> {
-        let op = op.get::<S>().expect(ONE_SPECIFICATION);
-        state.get::<S>()?.refusal(op, ret.get().expect(ONE_SPECIFICATION))
+        state.get::<S>()?.refusal(op.of::<S>(), ret.of())
     }
 }

@@ -219,6 +219,22 @@ impl Class {
         }
     }
 
+    /// Returns the string that the operation read.
+    pub(crate) fn string_read(self) -> Option<String> {
+        match self {
+            Self::Read(Some(Value::Text(string))) => Some(string),
+            _ => None,
+        }
+    }
+
+    /// Returns the string that the operation writes or appends, unless it is empty.
+    pub(crate) fn token(self) -> Option<String> {
+        match self {
+            Self::Write(Value::Text(token)) | Self::Grow(Value::Text(token)) if !token.is_empty() => Some(token),
+            _ => None,
+        }
+    }
+
     /// Returns whether the value after the operation is unknown.
     pub fn hides_values(&self) -> bool {
         matches!(self, Self::Grow(_) | Self::Opaque)

@@ -54,6 +54,7 @@ pub(super) struct Done {
 }
 
 /// All operations of a history that took effect, in the order in which they began.
+#[derive(Default)]
 pub(super) struct Values {
     /// The operations.
     pub done: Vec<Done>,
@@ -88,11 +89,7 @@ impl Values {
         operations: &[Operation],
         partitions: &[Partition<'_>],
     ) -> Result<Self, Unfit> {
-        let mut all = Self {
-            done: Vec::new(),
-            keys: Vec::new(),
-            values: Vec::new(),
-        };
+        let mut all = Self::default();
         for partition in partitions {
             all.partition(reader, operations, partition)?;
         }
@@ -155,9 +152,11 @@ impl Values {
                     is_certain,
                 }),
                 (None, Some(value)) if is_certain => {
+                    let mut failures = reader.failures(operations, partition);
+                    let failed = failures.find(|failure| failure.class().made() == Some(&value));
                     return Err(Unfit::Unwritten {
                         reader: id,
-                        failed: failed(reader, operations, partition, &value),
+                        failed: failed.map(|failure| failure.id),
                         key: name,
                         value,
                     });
@@ -213,14 +212,4 @@ fn keep_seen(done: &mut Vec<Done>, values: usize) {
         let is_seen = operation.action.made().is_some_and(|made| seen.contains(&made));
         operation.is_certain || is_seen
     });
-}
-
-/// Returns the failed operation that wrote this value.
-fn failed(reader: &dyn Reader, operations: &[Operation], partition: &Partition<'_>, value: &Value) -> Option<usize> {
-    operations.iter().position(|operation| {
-        operation.ending == Ending::Fail
-            && reader.parse(operation).is_ok_and(|(op, _)| {
-                Erased::partition(&op) == partition.key.as_deref() && Erased::class(&op, None).made() == Some(value)
-            })
-    })
 }
