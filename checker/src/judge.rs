@@ -562,33 +562,20 @@ fn read_part<S: Spec>(
     let mut entries = Vec::with_capacity(part.len());
     let mut failed = BTreeSet::new();
     for (id, operation) in (first..).zip(part) {
-        let Read {
-            op,
-            ret,
-            may_be_stale,
-            follows,
-        } = read(operation)?;
+        let read = read(operation)?;
         if operation.ending == Ending::Fail {
-            failed.insert(S::partition(&op).map(str::to_owned));
+            failed.insert(S::partition(&read.op).map(str::to_owned));
             continue;
         }
         let end = operation.completed.filter(|_| operation.ending == Ending::Ok);
         entries.push(Entry {
             id,
-            op,
-            ret,
-            call: if may_be_stale { 0 } else { operation.invoked.0 },
+            op: read.op,
+            ret: read.ret,
+            call: if read.may_be_stale { 0 } else { operation.invoked.0 },
             end: end.map(|seq| seq.0),
         });
-        if let Some(op) = follows {
-            entries.push(Entry {
-                id,
-                op,
-                ret: None,
-                call: operation.invoked.0,
-                end: None,
-            });
-        }
+        entries.extend(read.follows.map(|op| Entry::indeterminate(id, op, operation.invoked.0)));
     }
     Ok(Entries { done: entries, failed })
 }

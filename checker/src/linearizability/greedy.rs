@@ -362,13 +362,13 @@ impl<S: Spec> Walk<'_, S> {
     /// Remembers the operation that must be linearized next and cannot be.
     fn note_stuck(&mut self) {
         let entries = self.entries;
-        let adds = |entry: &&Entry<S>| matches!(S::class(&entry.op, entry.ret.as_ref()), Class::Grow(_));
+        let adds = |entry: &&Entry<S>| matches!(entry.class(), Class::Grow(_));
         self.grows.get_or_insert_with(|| entries.iter().any(adds));
         let blocked = self.open[0];
         let is_new = self.stuck_at.iter().all(|(other, _)| *other != blocked);
         if is_new && self.stuck_at.len() < STUCK_MAX {
             let entry = &self.entries[blocked as usize];
-            let observed = S::class(&entry.op, entry.ret.as_ref()).observed().cloned();
+            let observed = entry.class().observed().cloned();
             self.stuck_at.push((blocked, observed));
         }
     }

@@ -57,32 +57,24 @@ pub fn by_parts<'a, T: Sync, R: Send>(history: &'a [T], read: impl Fn(usize, &'a
 /// assert_eq!(by_key(&history).len(), 100);
 /// ```
 pub fn by_key<S: Spec>(history: &[Entry<S>]) -> Vec<Partition<'_, S>> {
-    let mut parts = by_parts(history, |_, part| {
+    let parts = by_parts(history, |_, part| {
         let mut by_key = ByKey::new(part.len());
         for entry in part {
             by_key.push(entry);
         }
         by_key
-    })
-    .into_iter();
-    let Some(mut all) = parts.next() else {
-        return Vec::new();
-    };
-    for later in parts {
-        all.append(later);
-    }
-    all.partitions()
+    });
+    let all = parts.into_iter().reduce(ByKey::append);
+    all.map_or_else(Vec::new, ByKey::partitions)
 }
 
 /// The operations on each object.
 struct ByKey<'a, S: Spec> {
     objects: Vec<Object<'a, S>>,
     /// The index of the object under each key.
-    indexes: QuickMap<&'a str, usize>,
+    indexes: QuickMap<Option<&'a str>, usize>,
     /// The same for short keys, each in a slot. It serves nearly every operation, without comparing strings.
     known: Vec<Option<(Name, usize)>>,
-    /// The index of the object without a key.
-    only: Option<usize>,
 }
 
 struct Object<'a, S: Spec> {
@@ -136,7 +128,6 @@ impl<'a, S: Spec> ByKey<'a, S> {
             objects: Vec::new(),
             indexes: QuickMap::default(),
             known: vec![None; operations.next_power_of_two().min(SLOTS_MAX)],
-            only: None,
         }
     }
 
@@ -158,23 +149,14 @@ impl<'a, S: Spec> ByKey<'a, S> {
 
     /// Returns the index of the object under a key, and creates the object if there is none.
     fn look_up(&mut self, key: Option<&'a str>) -> usize {
-        let known = match key {
-            Some(key) => self.indexes.get(key).copied(),
-            None => self.only,
-        };
-        known.unwrap_or_else(|| {
-            let index = self.objects.len();
-            match key {
-                Some(key) => drop(self.indexes.insert(key, index)),
-                None => self.only = Some(index),
-            }
+        *self.indexes.entry(key).or_insert_with(|| {
             self.objects.push(Object {
                 key,
                 entries: Vec::new(),
                 last: 0,
                 is_in_order: true,
             });
-            index
+            self.objects.len() - 1
         })
     }
 
@@ -186,7 +168,7 @@ impl<'a, S: Spec> ByKey<'a, S> {
     }
 
     /// Appends a later part of the same history.
-    fn append(&mut self, later: Self) {
+    fn append(mut self, later: Self) -> Self {
         for mut more in later.objects {
             let object = self.of(more.key);
             let follows = more.entries.first().is_none_or(|first| object.last <= first.call);
@@ -194,6 +176,7 @@ impl<'a, S: Spec> ByKey<'a, S> {
             object.last = more.last;
             object.entries.append(&mut more.entries);
         }
+        self
     }
 
     fn partitions(mut self) -> Vec<Partition<'a, S>> {

@@ -38,7 +38,7 @@ pub use keys::by_key;
 pub use wgl::Wgl;
 
 /// A fast hash map. No result may depend on the order of its entries.
-type QuickMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
+pub(crate) type QuickMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// An operation as an engine sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +57,12 @@ pub struct Entry<S: Spec> {
 }
 
 impl<S: Spec> Entry<S> {
+    /// Creates an entry without an end or a result.
+    pub(crate) fn indeterminate(id: usize, op: S::Op, call: u64) -> Self {
+        let (ret, end) = (None, None);
+        Self { id, op, ret, call, end }
+    }
+
     /// Returns true if the operation must be linearized.
     pub fn is_required(&self) -> bool {
         self.end.is_some()

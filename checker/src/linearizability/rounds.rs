@@ -60,10 +60,9 @@ impl Decision {
     /// Turns the answer of an engine into a decision, after replaying its order.
     fn of<S: Spec>(entries: &[&Entry<S>], answer: Answer) -> Self {
         match answer {
-            Answer::Linearizable(order) => match Linearization::new(entries, order) {
-                Ok(order) => Self::Linearizable(order),
-                Err(error) => Self::Refuted(error),
-            },
+            Answer::Linearizable(order) => {
+                Linearization::new(entries, order).map_or_else(Self::Refuted, Self::Linearizable)
+            }
             Answer::NotLinearizable => Self::NotLinearizable,
         }
     }
@@ -311,20 +310,16 @@ impl<'a> Searched<'a> {
         self.steps_for_parts + self.search.as_ref().map_or(0, |search| search.steps())
     }
 
-    fn hard_spot(&self) -> HardSpot {
+    /// Returns the decision on a search that was stopped, by `limit` or because another partition is illegal.
+    fn unknown(&self, limit: Option<Limit>) -> Decision {
         let at_first = HardSpot {
             blocked: self.blocked,
             ..HardSpot::default()
         };
-        self.search.as_ref().map_or(at_first, |search| search.hard_spot())
-    }
-
-    /// Returns the decision on a search that was stopped, by `limit` or because another partition is illegal.
-    fn unknown(&self, limit: Option<Limit>) -> Decision {
         Decision::Unknown {
             limit,
             steps: self.steps(),
-            hard_spot: self.hard_spot(),
+            hard_spot: self.search.as_ref().map_or(at_first, |search| search.hard_spot()),
         }
     }
 }
@@ -403,10 +398,7 @@ fn shared<T: Send, R: Send>(
     let items = Mutex::new(items);
     let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
     let take = |mut budget: Budget| {
-        let mut done = Vec::new();
-        while let Some(item) = next() {
-            done.push(work(item, &mut budget));
-        }
+        let done: Vec<R> = std::iter::from_fn(next).map(|item| work(item, &mut budget)).collect();
         (done, budget.steps_used())
     };
     let share = || budget.share(u64::MAX);

@@ -25,9 +25,7 @@ pub fn refutes<S: Spec>(
     steps_max: u64,
 ) -> (Option<Vec<Entry<S>>>, u64) {
     let (before, rest) = entries.split_at(blocked as usize);
-    let overwrites = |entry: &&&Entry<S>| {
-        entry.precedes(rest[0]) && matches!(S::class(&entry.op, entry.ret.as_ref()), Class::Write(_))
-    };
+    let overwrites = |entry: &&&Entry<S>| entry.precedes(rest[0]) && matches!(entry.class(), Class::Write(_));
     let writes = before.iter().rev().filter(overwrites).take(writes_max).zip(1usize..);
     let mut steps = 0;
     for (write, _) in writes.filter(|(_, number)| number.is_power_of_two()) {
@@ -60,7 +58,7 @@ fn since<S: Spec>(entries: &[&Entry<S>], write: &Entry<S>, blocked: &Entry<S>) -
         let is_within = entry.call > begin && entry.end.is_some_and(|end| end <= until);
         let mut entry = Entry::clone(entry);
         if !is_within && entry.is_required() {
-            match S::class(&entry.op, entry.ret.as_ref()) {
+            match entry.class() {
                 Class::Read(_) | Class::Differs(_) => continue,
                 Class::Write(_) | Class::Update { .. } | Class::Grow(_) => (entry.end, entry.ret) = (None, None),
                 Class::Opaque => return None,

@@ -127,7 +127,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
             if entry.is_required() && entry.ret.is_none() {
                 return None;
             }
-            let (from, to) = match S::class(&entry.op, entry.ret.as_ref()) {
+            let (from, to) = match entry.class() {
                 Class::Opaque | Class::Grow(_) | Class::Differs(_) => return None,
                 // An indeterminate read says nothing.
                 Class::Read(_) if !entry.is_required() => continue,
@@ -219,7 +219,11 @@ impl<'a, S: Spec> Clusters<'a, S> {
             if cluster.from != NONE {
                 continue;
             }
-            let mut block = Block::new(value == INITIAL, blocks.order.len());
+            let mut block = Block {
+                begin: blocks.order.len(),
+                is_initial: value == INITIAL,
+                ..Block::default()
+            };
             let mut at = value;
             while at != NONE {
                 in_blocks += 1;
@@ -251,7 +255,7 @@ struct Blocks {
 }
 
 /// Values that every legal order keeps together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Block {
     /// The start of its operations in the list of all blocks.
     begin: usize,
@@ -266,16 +270,6 @@ struct Block {
 }
 
 impl Block {
-    fn new(is_initial: bool, begin: usize) -> Self {
-        Self {
-            begin,
-            end: begin,
-            is_initial,
-            first_end: None,
-            last_call: None,
-        }
-    }
-
     /// Adds operations that come after those in the block, in order of invocation. Returns false if one of them ended
     /// before another one began that must precede it.
     fn add<S: Spec>(&mut self, stage: &[u32], entries: &[&Entry<S>]) -> bool {

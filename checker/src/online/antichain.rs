@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::linearizability::wgl::failures::is_within;
+
 /// The number of indeterminate operations that are linearized, by class, sorted, without zeros.
 pub type Used = Arc<[(u32, u32)]>;
 
@@ -22,10 +24,10 @@ impl Antichains {
     /// Returns whether the configuration is new and not dominated, and records it in that case.
     pub fn admit(&mut self, key: Key, used: &Used) -> bool {
         let met = self.met.entry(key).or_default();
-        if met.iter().any(|other| is_part(other, used)) {
+        if met.iter().any(|other| is_within(other, used)) {
             return false;
         }
-        met.retain(|other| !is_part(used, other));
+        met.retain(|other| !is_within(used, other));
         met.push(used.clone());
         true
     }
@@ -36,12 +38,9 @@ impl Antichains {
     }
 }
 
-/// Returns whether `fewer` uses no more operations of any class than `more`.
-fn is_part(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
-    let mut more = more.iter();
-    fewer
-        .iter()
-        .all(|(class, count)| more.by_ref().any(|(other, most)| other == class && count <= most))
+/// Returns the number of operations of a class.
+pub fn count(used: &[(u32, u32)], class: u32) -> u32 {
+    used.iter().find(|one| one.0 == class).map_or(0, |one| one.1)
 }
 
 /// Adds one operation of a class.

@@ -16,10 +16,9 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::Reason;
-use super::antichain::{Antichains, Key, Used, one_more};
+use super::antichain::{Antichains, Key, Used, count, one_more};
 use super::delayed::Object;
 use super::key::Stop;
-use super::order::GivenUp;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{Entry, Op};
 use crate::spec::{Class, Erased, Spec};
@@ -106,6 +105,7 @@ struct Doubt {
 }
 
 /// The search that linearizes one operation in all configurations.
+#[derive(Default)]
 struct Closure {
     bit: u128,
     work: VecDeque<Configuration>,
@@ -143,14 +143,8 @@ impl Configurations {
             .iter()
             .find(|open| open.entry.call == call)
             .ok_or(Stop::GivenUp)?;
-        let Open {
-            bit,
-            reads,
-            revision,
-            bound,
-            ..
-        } = *ended;
-        if let Some(revision) = revision {
+        let Open { bit, reads, bound, .. } = *ended;
+        if let Some(revision) = ended.revision {
             if revision < bound || revision == bound && !reads && bound > 0 {
                 return Err(Stop::Violated(Reason::Older));
             }
@@ -168,12 +162,7 @@ impl Configurations {
     fn linearize(&mut self, bit: u128) -> Result<(), Stop> {
         let mut closure = Closure {
             bit,
-            work: VecDeque::new(),
-            waiting: Antichains::default(),
-            done: Vec::new(),
-            finished: Antichains::default(),
-            steps: 0,
-            is_cut: false,
+            ..Closure::default()
         };
         let (mut done, mut work) = (Vec::new(), Vec::new());
         let mut is_gap = false;
@@ -277,13 +266,12 @@ impl Configurations {
             closure.steps += 1;
             let mut state = from.state.clone();
             if one.entry.step(&mut state) {
-                let mut next = Configuration {
+                let next = Configuration {
                     state,
                     linearized: from.linearized | one.bit,
                     used: from.used.clone(),
                     cost: from.cost,
                 };
-                self.linearize_reads(&mut next);
                 self.go_on(closure, next);
             }
         }
@@ -293,8 +281,7 @@ impl Configurations {
                 closure.is_cut = true;
                 break;
             }
-            let used = from.used.iter().find(|(class, _)| *class == doubt.class);
-            if used.is_some_and(|(_, used)| *used as usize == doubt.calls.len()) {
+            if count(&from.used, doubt.class) as usize == doubt.calls.len() {
                 continue;
             }
             closure.steps += 1;
@@ -303,13 +290,12 @@ impl Configurations {
             if state == from.state || are_plain && !self.may_be_seen(&state, from.linearized) {
                 continue;
             }
-            let mut next = Configuration {
+            let next = Configuration {
                 state,
                 linearized: from.linearized,
                 used: one_more(&from.used, doubt.class),
                 cost: from.cost.saturating_add(1 + age),
             };
-            self.linearize_reads(&mut next);
             self.go_on(closure, next);
         }
     }
@@ -325,8 +311,9 @@ impl Configurations {
         })
     }
 
-    /// Queues a configuration, unless it is a dead end.
+    /// Linearizes the reads that fit a configuration and queues it, unless it is a dead end.
     fn go_on(&self, closure: &mut Closure, mut next: Configuration) {
+        self.linearize_reads(&mut next);
         if self.follow_revisions(&mut next, closure) != Next::Lost {
             closure.admit(next);
         }
@@ -345,26 +332,13 @@ impl Configurations {
     /// Drops indeterminate operations that all configurations have used.
     fn settle_doubts(&mut self) {
         let Some(first) = self.all.first() else { return };
-        let used_by = |configuration: &Configuration, class: u32| {
-            let used = configuration.used.iter().find(|(other, _)| *other == class);
-            used.map_or(0, |(_, used)| *used)
-        };
-        let by_all = first.used.iter().map(|(class, _)| {
-            let least = self
-                .all
-                .iter()
-                .map(|configuration| used_by(configuration, *class))
-                .min();
-            (*class, least.unwrap_or_default())
-        });
+        let least = |class| self.all.iter().map(|one| count(&one.used, class)).min().unwrap_or(0);
+        let by_all = first.used.iter().map(|&(class, _)| (class, least(class)));
         let by_all: Vec<(u32, u32)> = by_all.filter(|(_, least)| *least > 0).collect();
         if by_all.is_empty() {
             return;
         }
-        let by_all = |class: u32| {
-            let least = by_all.iter().find(|(other, _)| *other == class);
-            least.map_or(0, |(_, least)| *least)
-        };
+        let by_all = |class| count(&by_all, class);
         for configuration in &mut self.all {
             let used = configuration.used.iter();
             let used = used.map(|(class, count)| (*class, count - by_all(*class)));
@@ -466,16 +440,16 @@ impl Object for Configurations {
         }
     }
 
-    fn begin(&mut self, entry: Entry) -> Result<(), GivenUp> {
+    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
         self.steps_left = STEPS_MAX.min(self.steps_left + STEPS_EACH);
         if !entry.is_required() {
             self.doubt(entry.op, entry.call);
             return Ok(());
         }
-        let ret = entry.ret.as_ref().ok_or(GivenUp)?;
+        let ret = entry.ret.as_ref().ok_or(Stop::GivenUp)?;
         let taken = self.open.iter().fold(0, |taken, open| taken | open.bit);
         if self.open.len() == OPEN_MAX {
-            return Err(GivenUp);
+            return Err(Stop::GivenUp);
         }
         let class = Erased::class(&entry.op, Some(ret));
         let open = Open {

@@ -8,17 +8,15 @@
 //! An operation that stays open for very long delays nothing: it counts as indeterminate, and if it ends ok after all,
 //! its object is given up.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::hash::BuildHasherDefault;
+use std::collections::{BTreeMap, VecDeque};
 
 use tribunal_history::operation::PairError;
 use tribunal_history::{CompletionView, Ending, EventView, InvocationView, NodeId, Operation, ProcessId, Seq};
 
 use super::key::Stop;
-use super::order::GivenUp;
-use super::value_id::Mix;
 use super::{Follow, Followed, Reason, Violation, in_order};
 use crate::judge::JudgeError;
+use crate::linearizability::QuickMap;
 use crate::spec::erased::{Entry, Op, Reader, Ret};
 use crate::spec::{Erased, Spec};
 
@@ -33,11 +31,13 @@ pub trait Object: Clone + Send {
     /// Resumes an object from its state at rest.
     fn resume(rest: Self::Rest) -> Self;
 
-    /// Returns the state at rest, if no operation is open or indeterminate.
-    fn rest(&self) -> Option<Self::Rest>;
+    /// Returns the state at rest, if there is one and no operation is open or indeterminate.
+    fn rest(&self) -> Option<Self::Rest> {
+        None
+    }
 
     /// Handles the beginning of an operation. One without an end is indeterminate.
-    fn begin(&mut self, entry: Entry) -> Result<(), GivenUp>;
+    fn begin(&mut self, entry: Entry) -> Result<(), Stop>;
 
     /// Handles the end of the operation that was called at `call`, which has taken effect. The beginning may be
     /// missing, if there was no room for the object then.
@@ -61,7 +61,7 @@ const OBJECTS_MAX: usize = 1 << 23;
 #[derive(Clone)]
 pub struct Delayed<T: Object> {
     reader: &'static dyn Reader,
-    objects: HashMap<Box<str>, Held<T, T::Rest>, BuildHasherDefault<Mix>>,
+    objects: QuickMap<Box<str>, Held<T, T::Rest>>,
     /// Number of objects at which to look again for those that can be dropped.
     sweep_at: usize,
     /// Operations whose events were not all passed to their objects.
@@ -73,7 +73,7 @@ pub struct Delayed<T: Object> {
     /// The events to pass: beginnings, and ends of operations that ended ok, in order.
     events: VecDeque<(u64, Moment)>,
     /// The numbers of open operations.
-    open: HashMap<ProcessId, u64, BuildHasherDefault<Mix>>,
+    open: QuickMap<ProcessId, u64>,
     /// Open operations that were counted as indeterminate.
     late: BTreeMap<u64, Operation>,
     previous: Option<Seq>,
@@ -111,13 +111,13 @@ impl<T: Object> Delayed<T> {
     pub fn new(reader: &'static dyn Reader) -> Self {
         Self {
             reader,
-            objects: HashMap::default(),
+            objects: QuickMap::default(),
             sweep_at: SWEEP_AT_MIN,
             pending: VecDeque::new(),
             first: 0,
             begun: 0,
             events: VecDeque::new(),
-            open: HashMap::default(),
+            open: QuickMap::default(),
             late: BTreeMap::new(),
             previous: None,
             followed: Followed::default(),
@@ -279,7 +279,7 @@ impl<T: Object> Delayed<T> {
         let begin = |entry: Entry| {
             move |object: &mut T| match Erased::looks_back(&entry.op) {
                 true => Err(Stop::GivenUp),
-                false => object.begin(entry).map_err(|GivenUp| Stop::GivenUp),
+                false => object.begin(entry),
             }
         };
         // The beginning of an operation never causes a violation.
@@ -288,14 +288,7 @@ impl<T: Object> Delayed<T> {
             false => self.on(&op, |_| Ok(())),
         };
         if let Some(op) = follows {
-            let entry = Entry {
-                id: 0,
-                op: op.clone(),
-                ret: None,
-                call,
-                end: None,
-            };
-            let _ = self.on(&op, begin(entry));
+            let _ = self.on(&op, begin(Entry::indeterminate(0, op.clone(), call)));
         }
         None
     }

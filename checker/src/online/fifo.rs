@@ -18,7 +18,6 @@ use tribunal_history::Value;
 use super::Reason;
 use super::delayed::Object;
 use super::key::Stop;
-use super::order::GivenUp;
 use crate::spec::erased::{Entry, Op};
 use crate::spec::{Erased, Passage, Spec};
 
@@ -163,14 +162,10 @@ impl Object for Fifo {
         Self::default()
     }
 
-    fn rest(&self) -> Option<()> {
-        None
-    }
-
-    fn begin(&mut self, entry: Entry) -> Result<(), GivenUp> {
+    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
         let call = entry.call;
         self.now = call;
-        match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(GivenUp)? {
+        match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(Stop::GivenUp)? {
             Passage::In(value) => {
                 self.repeats |= self.values.iter().any(|other| other.value == value);
                 self.repeats |= self.got.iter().any(|(_, other)| *other == value) || self.twice.contains(&value);

@@ -17,13 +17,12 @@
 //! An indeterminate write is kept until its value is seen, for ever if necessary. Such writes are stored separately
 //! from those that took effect, and never scanned.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::hash::BuildHasherDefault;
 
 use super::Reason;
 use super::blocks::Blocks;
-use super::value_id::{Mix, ValueId};
+use super::value_id::ValueId;
+use crate::linearizability::QuickMap;
 
 /// The reason why a key is no longer followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +72,7 @@ impl Made {
 /// Stands for no end.
 const NEVER: u64 = u64::MAX;
 
-type Values = HashMap<ValueId, RequestedValue, BuildHasherDefault<Mix>>;
+type Values = QuickMap<ValueId, RequestedValue>;
 
 /// A key that is followed. Moments are positions in the run's order plus one, so that 0 is before all of them.
 #[derive(Clone, Debug)]
@@ -103,7 +102,7 @@ impl Default for Key {
         };
         Self {
             values: std::iter::once((ValueId::NULL, initial)).collect(),
-            doubts: HashMap::default(),
+            doubts: QuickMap::default(),
             blocks,
             sweep_at: SWEEP_AT_MIN,
             chain: Vec::new(),
@@ -153,17 +152,8 @@ impl Key {
         }
     }
 
-    /// Handles the end of the operation that was called at `call` and set `value`.
-    pub fn made(&mut self, call: u64, now: u64, value: ValueId) -> Result<(), Stop> {
-        self.ended(call, now, value, true)
-    }
-
-    /// Handles the end of the operation that was called at `call` and observed `value`.
-    pub fn seen(&mut self, call: u64, now: u64, value: ValueId) -> Result<(), Stop> {
-        self.ended(call, now, value, false)
-    }
-
-    fn ended(&mut self, call: u64, now: u64, value: ValueId, is_maker: bool) -> Result<(), Stop> {
+    /// Handles the end of the operation that was called at `call`, and set `value` if `is_maker` or else observed it.
+    pub fn ended(&mut self, call: u64, now: u64, value: ValueId, is_maker: bool) -> Result<(), Stop> {
         let (block, last_call) = match self.values.get_mut(&value) {
             // The value was seen and has died while this operation was still open, so it does not affect live values.
             // The call is included in its zone.

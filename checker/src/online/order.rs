@@ -17,18 +17,15 @@
 //! good as another, and of writes before a delete that found a value, the oldest is taken, since it is the least likely
 //! to be seen later. A wrong guess makes the key be given up later.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::BuildHasherDefault;
+use std::collections::BTreeMap;
 
 use tribunal_history::Revision;
 
 use super::effect::{Effect, may_make};
-use super::value_id::{Mix, ValueId};
+use super::key::Stop;
+use super::value_id::ValueId;
+use crate::linearizability::QuickMap;
 use crate::spec::words::Request;
-
-/// The error if the order of revisions explains nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GivenUp;
 
 /// A key that is followed by revisions. Moments are positions in the run's order.
 #[derive(Clone, Debug)]
@@ -40,7 +37,7 @@ pub struct Order {
     /// Operations that ended and are not final.
     waiting: BTreeMap<Position, Effect>,
     /// Indeterminate operations whose effect was not seen, by the value that they set.
-    doubts: HashMap<ValueId, Vec<Open>, BuildHasherDefault<Mix>>,
+    doubts: QuickMap<ValueId, Vec<Open>>,
     /// Number of operations in `doubts`.
     doubtful: usize,
     /// The highest revision in any response.
@@ -75,7 +72,7 @@ impl Default for Order {
             held: ValueId::NULL,
             open: Vec::new(),
             waiting: BTreeMap::new(),
-            doubts: HashMap::default(),
+            doubts: QuickMap::default(),
             doubtful: 0,
             seen: 0,
         }
@@ -99,13 +96,13 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
-    pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), GivenUp> {
+    pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), Stop> {
         let Open { bound, .. } = self.over(call);
-        let revision = revision.ok_or(GivenUp)?.0;
+        let revision = revision.ok_or(Stop::GivenUp)?.0;
         let is_read = effect.is_read();
         let is_behind = if is_read { revision >= bound } else { revision > bound };
         if !is_behind || self.waiting.len() >= WAITING_MAX {
-            return Err(GivenUp);
+            return Err(Stop::GivenUp);
         }
         self.seen = self.seen.max(revision);
         if self.waiting.is_empty() && revision <= self.final_up_to() {
@@ -121,13 +118,13 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and failed.
-    pub fn failed(&mut self, call: u64) -> Result<(), GivenUp> {
+    pub fn failed(&mut self, call: u64) -> Result<(), Stop> {
         self.over(call);
         self.settle(self.final_up_to())
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
-    pub fn doubted(&mut self, call: u64) -> Result<(), GivenUp> {
+    pub fn doubted(&mut self, call: u64) -> Result<(), Stop> {
         let open = self.over(call);
         self.doubt(open);
         self.settle(self.final_up_to())
@@ -165,7 +162,7 @@ impl Order {
     }
 
     /// Replays the waiting operations up to `revision`.
-    fn settle(&mut self, revision: i64) -> Result<(), GivenUp> {
+    fn settle(&mut self, revision: i64) -> Result<(), Stop> {
         while let Some(first) = self.waiting.first_entry() {
             if first.key().revision > revision {
                 break;
@@ -176,7 +173,7 @@ impl Order {
         Ok(())
     }
 
-    fn replay(&mut self, revision: i64, effect: Effect) -> Result<(), GivenUp> {
+    fn replay(&mut self, revision: i64, effect: Effect) -> Result<(), Stop> {
         if let Some(held) = effect.after(self.held) {
             self.held = held;
             return Ok(());
@@ -188,22 +185,22 @@ impl Order {
             }
             None => self.guess(effect, revision)?,
         };
-        self.held = effect.after(held).ok_or(GivenUp)?;
+        self.held = effect.after(held).ok_or(Stop::GivenUp)?;
         Ok(())
     }
 
     /// Linearizes indeterminate operations that make `value`, before `revision`.
-    fn make(&mut self, value: ValueId, revision: i64) -> Result<(), GivenUp> {
+    fn make(&mut self, value: ValueId, revision: i64) -> Result<(), Stop> {
         let mut wanted = value;
         loop {
-            let doubts = self.doubts.get_mut(&wanted).ok_or(GivenUp)?;
+            let doubts = self.doubts.get_mut(&wanted).ok_or(Stop::GivenUp)?;
             let fitting = (0..doubts.len()).filter(|&index| doubts[index].bound < revision);
             // Prefer an operation without an expected value, then one that expects the current value.
             let index = fitting.min_by_key(|&index| match may_make(doubts[index].request) {
                 Some((Some(from), _)) => (1 + u8::from(from != self.held), doubts[index].call),
                 _ => (0, doubts[index].call),
             });
-            let open = doubts.remove(index.ok_or(GivenUp)?);
+            let open = doubts.remove(index.ok_or(Stop::GivenUp)?);
             if doubts.is_empty() {
                 self.doubts.remove(&wanted);
             }
@@ -217,7 +214,7 @@ impl Order {
 
     /// Linearizes the oldest indeterminate operation that makes `effect` possible, before `revision`. Returns the value
     /// that it sets.
-    fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, GivenUp> {
+    fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, Stop> {
         let after = |open: &Open| match may_make(open.request)? {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
@@ -226,8 +223,8 @@ impl Order {
             let is_possible = after(open).is_some_and(|held| effect.after(held).is_some());
             open.bound < revision && is_possible
         });
-        let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(GivenUp)?;
-        let (_, made) = may_make(request).ok_or(GivenUp)?;
+        let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(Stop::GivenUp)?;
+        let (_, made) = may_make(request).ok_or(Stop::GivenUp)?;
         self.doubts.retain(|_, doubts| {
             doubts.retain(|open| open.call != call);
             !doubts.is_empty()

@@ -12,7 +12,6 @@ use tribunal_history::Value;
 use super::Reason;
 use super::delayed::Object;
 use super::key::Stop;
-use super::order::GivenUp;
 use crate::spec::Set;
 use crate::spec::erased::{self, Entry, restore};
 use crate::spec::set::{Op, Ret};
@@ -59,11 +58,7 @@ impl Object for GrowOnlySet {
         Self::default()
     }
 
-    fn rest(&self) -> Option<()> {
-        None
-    }
-
-    fn begin(&mut self, entry: Entry) -> Result<(), GivenUp> {
+    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
         let entry = restore::<Set>(&entry);
         match (entry.op, entry.ret) {
             (Op::Add(element), _) => {

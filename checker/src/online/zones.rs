@@ -3,8 +3,7 @@
 //! A key is followed in both ways while both are possible, since it is not known in advance whether a value will
 //! repeat. If either way explains everything, the key holds; only zones can show a violation.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasherDefault;
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -16,20 +15,21 @@ use tribunal_history::{
 
 use super::effect::{Effect, may_make};
 use super::key::{Key, Stop};
-use super::order::{GivenUp, Order};
-use super::value_id::{Mix, ValueId};
+use super::order::Order;
+use super::value_id::ValueId;
 use super::{Follow, Followed, Reason, Violation, in_order};
 use crate::judge::JudgeError;
+use crate::linearizability::QuickMap;
 use crate::spec::Fields;
 use crate::spec::words::{Request, Words, Wrong};
 
 /// Follows all keys of a history of the specification `S`.
 pub struct Zones<S> {
-    names: HashMap<Arc<str>, usize, BuildHasherDefault<Mix>>,
+    names: QuickMap<Arc<str>, usize>,
     /// The index of the only object, if operations name no key.
     only: Option<usize>,
     objects: Vec<Object>,
-    open: HashMap<ProcessId, Open, BuildHasherDefault<Mix>>,
+    open: QuickMap<ProcessId, Open>,
     calls: Calls,
     previous: Option<Seq>,
     followed: Followed,
@@ -39,10 +39,10 @@ pub struct Zones<S> {
 impl<S> Default for Zones<S> {
     fn default() -> Self {
         Self {
-            names: HashMap::default(),
+            names: QuickMap::default(),
             only: None,
             objects: Vec::new(),
-            open: HashMap::default(),
+            open: QuickMap::default(),
             calls: Calls::default(),
             previous: None,
             followed: Followed::default(),
@@ -220,14 +220,9 @@ impl<S: Words> Zones<S> {
         );
         let (function, input) = words.recorded(self.objects[open.object].name.as_deref());
         let end = Completion {
-            seq: completion.seq,
-            time_ns: completion.time_ns,
-            process: completion.process,
             output: completion.output.to_value(),
             revision: completion.revision,
-            term: None,
-            member: None,
-            cause: None,
+            ..Completion::new(completion.seq, completion.time_ns, completion.process)
         };
         let end = match completion.ending {
             Ending::Ok => Event::Ok(end),
@@ -261,7 +256,7 @@ impl<S: Words> Zones<S> {
         let by_order = match (&mut object.order, end) {
             (None, _) => Ok(()),
             (Some(order), End::Ok(Some(effect), revision)) => order.answered(call, effect, revision),
-            (Some(_), End::Ok(None, _)) => Err(GivenUp),
+            (Some(_), End::Ok(None, _)) => Err(Stop::GivenUp),
             (Some(order), End::Fail) => order.failed(call),
             (Some(order), End::Info) => order.doubted(call),
         };
@@ -317,13 +312,14 @@ fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64
     let (call, now) = moments;
     let made = may_make(request).map(|(_, made)| made);
     match (end, made) {
-        (End::Ok(Some(Effect::Writes(value) | Effect::Swaps { to: value, .. }), _), _) => zones.made(call, now, value),
-        (End::Ok(Some(Effect::Holds(value)), _), Some(made)) => {
-            // The request could have set a value, but did not.
-            zones.withdrawn(call, made)?;
-            zones.seen(call, now, value)
+        (End::Ok(Some(Effect::Writes(value) | Effect::Swaps { to: value, .. }), _), _) => {
+            zones.ended(call, now, value, true)
         }
-        (End::Ok(Some(Effect::Holds(value)), _), None) => zones.seen(call, now, value),
+        (End::Ok(Some(Effect::Holds(value)), _), _) => {
+            // If the request could have set a value, it did not.
+            made.map_or(Ok(()), |made| zones.withdrawn(call, made))?;
+            zones.ended(call, now, value, false)
+        }
         // The observed value is not known.
         (End::Ok(..), _) => Err(Stop::GivenUp),
         (End::Fail, Some(made)) => zones.withdrawn(call, made),

@@ -460,9 +460,8 @@ impl dyn Reader + '_ {
     pub(crate) fn failures(&self, operations: &[Operation], partition: &Partition<'_>) -> impl Iterator<Item = Entry> {
         let failed = (0..).zip(operations).filter(|(_, one)| one.ending == Ending::Fail);
         failed.filter_map(|(id, operation)| {
-            let (op, ret) = self.parse(operation).ok()?;
-            let (call, end) = (operation.invoked.0, None);
-            (Erased::partition(&op) == partition.key.as_deref()).then_some(Entry { id, op, ret, call, end })
+            let entry = Entry::indeterminate(id, self.parse(operation).ok()?.0, operation.invoked.0);
+            (Erased::partition(&entry.op) == partition.key.as_deref()).then_some(entry)
         })
     }
 }

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use tribunal_history::ProcessId;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::values::{Action, Values};
 use crate::budget::{Budget, Limit};
+use crate::spec::fingerprint_of;
 
 /// The result of a search.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,6 +26,7 @@ pub(super) enum Answer {
 }
 
 /// Operations that must be linearized in order.
+#[derive(Default)]
 struct Lane {
     operations: Vec<usize>,
     /// The lane waits until another one has reached a position.
@@ -34,8 +35,7 @@ struct Lane {
 
 struct Frame {
     /// Lanes whose next operation is a write that fits.
-    choices: Vec<usize>,
-    next: usize,
+    choices: std::vec::IntoIter<usize>,
     /// The operations linearized since the previous frame: the lane, and the previous value of the key.
     log: Vec<(usize, u32)>,
 }
@@ -47,7 +47,8 @@ struct Search<'a> {
     held: Vec<u32>,
     /// The number of operations yet to observe each value, by key and value.
     readers: Vec<Vec<u32>>,
-    linearized: usize,
+    /// The operations that are linearized.
+    order: Vec<usize>,
     known: HashSet<u128>,
 }
 
@@ -60,17 +61,16 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
     let mut furthest = (0, Vec::new());
     let first = search.read_all();
     let mut frames = vec![Frame {
-        choices: search.choices(),
-        next: 0,
+        choices: search.choices().into_iter(),
         log: first,
     }];
     let mut steps = 0u64;
     loop {
-        if search.linearized == values.done.len() {
-            return Answer::Order(search.order(&frames));
+        if search.order.len() == values.done.len() {
+            return Answer::Order(search.order);
         }
-        if search.linearized >= furthest.0 {
-            furthest = (search.linearized, search.heads());
+        if search.order.len() >= furthest.0 {
+            furthest = (search.order.len(), search.heads());
         }
         steps += 1;
         if steps.is_multiple_of(STEPS_AT_ONCE) {
@@ -83,18 +83,17 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
         let Some(frame) = frames.last_mut() else {
             return Answer::None(furthest.1);
         };
-        let Some(&lane) = frame.choices.get(frame.next) else {
+        let Some(lane) = frame.choices.next() else {
             let log = std::mem::take(&mut frame.log);
             frames.pop();
             search.undo(&log);
             continue;
         };
-        frame.next += 1;
         let mut log = vec![search.linearize(lane)];
         log.extend(search.read_all());
         if search.is_new() {
-            let choices = search.choices();
-            frames.push(Frame { choices, next: 0, log });
+            let choices = search.choices().into_iter();
+            frames.push(Frame { choices, log });
         } else {
             search.undo(&log);
         }
@@ -111,10 +110,7 @@ impl<'a> Search<'a> {
                 readers[done.key as usize][value as usize] += 1;
             }
             let lane = *of_process.entry(done.process).or_insert_with(|| {
-                lanes.push(Lane {
-                    operations: Vec::new(),
-                    after: None,
-                });
+                lanes.push(Lane::default());
                 lanes.len() - 1
             });
             if done.is_certain {
@@ -134,7 +130,7 @@ impl<'a> Search<'a> {
             values,
             lanes,
             readers,
-            linearized: 0,
+            order: Vec::new(),
             known: HashSet::new(),
         }
     }
@@ -175,15 +171,15 @@ impl<'a> Search<'a> {
         if let Some(value) = done.action.made() {
             self.held[key] = value;
         }
+        self.order.push(self.lanes[lane].operations[self.positions[lane]]);
         self.positions[lane] += 1;
-        self.linearized += 1;
         (lane, before)
     }
 
     fn undo(&mut self, log: &[(usize, u32)]) {
         for &(lane, before) in log.iter().rev() {
             self.positions[lane] -= 1;
-            self.linearized -= 1;
+            self.order.pop();
             let done = self.values.done[self.lanes[lane].operations[self.positions[lane]]];
             let key = done.key as usize;
             self.held[key] = before;
@@ -225,25 +221,7 @@ impl<'a> Search<'a> {
 
     /// Returns whether this state was not visited before.
     fn is_new(&mut self) -> bool {
-        let positions = self
-            .positions
-            .iter()
-            .flat_map(|position| (*position as u32).to_le_bytes());
-        let bytes: Vec<u8> = positions
-            .chain(self.held.iter().flat_map(|held| held.to_le_bytes()))
-            .collect();
-        self.known.insert(xxh3_128(&bytes))
-    }
-
-    fn order(&self, frames: &[Frame]) -> Vec<usize> {
-        let mut positions = vec![0; self.lanes.len()];
-        let all = frames.iter().flat_map(|frame| &frame.log);
-        all.map(|(lane, _)| {
-            let index = self.lanes[*lane].operations[positions[*lane]];
-            positions[*lane] += 1;
-            index
-        })
-        .collect()
+        self.known.insert(fingerprint_of(&(&self.positions, &self.held)))
     }
 }
 

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use itertools::Itertools;
 use tribunal_history::ProcessId;
 
 use super::values::{Action, Values};
@@ -161,24 +162,11 @@ impl Session {
 
 /// Returns the shortest cycle, searching breadth first from each version that may be in one.
 fn shortest(older: &Older) -> Option<Vec<(u32, Why)>> {
-    let mut best: Option<Vec<(u32, Why)>> = None;
-    let mut left = STARTS_MAX;
-    for start in in_cycles(older) {
-        if start >= older.versions {
-            continue;
-        }
-        if let Some(steps) = through(older, start)
-            && best.as_ref().is_none_or(|best| best.len() > steps.len())
-        {
-            best = Some(steps);
-        }
-        left -= 1;
-        if best.as_ref().is_some_and(|best| best.len() == 2) || best.is_some() && left == 0 {
-            break;
-        }
-        left = left.max(1);
-    }
-    best
+    let starts = in_cycles(older).into_iter().filter(|start| *start < older.versions);
+    let cycles = starts.filter_map(|start| through(older, start)).take(STARTS_MAX);
+    // No cycle is shorter than two versions.
+    let cycles = cycles.take_while_inclusive(|steps| steps.len() > 2);
+    cycles.min_by_key(Vec::len)
 }
 
 /// Number of versions from which the shortest cycle is searched; after that, any cycle will do.
@@ -197,9 +185,7 @@ fn in_cycles(older: &Older) -> Vec<u32> {
         is_split: false,
     };
     let parts = components(&builder.build(), view).members();
-    let mut nodes: Vec<u32> = parts.into_iter().flat_map(|(_, nodes)| nodes).collect();
-    nodes.sort_unstable();
-    nodes
+    parts.into_iter().flat_map(|(_, nodes)| nodes).sorted().collect()
 }
 
 /// Returns the shortest cycle through a version, by the number of edges.

@@ -77,7 +77,7 @@ impl<S: Spec> Wgl<'_, S> {
                 if ways.iter().any(|&way| uses_no_more(&nodes[way].classes, &classes)) {
                     continue;
                 }
-                if let Some(lost) = self.growth.as_ref().and_then(|growth| growth.lost(&state)) {
+                if let Some(lost) = self.growth.as_ref().and_then(|growth| growth.lost(&state, None)) {
                     self.note_pinned(lost);
                     continue;
                 }

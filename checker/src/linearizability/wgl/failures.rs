@@ -15,8 +15,7 @@
 //!
 //! Keys are 128-bit fingerprints.
 
-use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasherDefault, Hasher};
+use crate::linearizability::QuickMap;
 
 /// Missed classes, each with the number of used operations from which on it is missed. Sorted by class, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,18 +47,15 @@ impl Lack {
     }
 }
 
-/// A map whose keys are hashes, and are not hashed again.
-type ByKey<T> = HashMap<u128, T, BuildHasherDefault<AlreadyRandom>>;
-
 /// A stored [`Lack`].
 type Condition = Box<[(u32, u32)]>;
 
 /// All configurations that failed.
 #[derive(Debug, Default)]
 pub struct Failures {
-    by_key: ByKey<Vec<Condition>>,
+    by_key: QuickMap<u128, Vec<Condition>>,
     /// Failures that lacked nothing: no indeterminate operation saves them.
-    outright: HashSet<u128, BuildHasherDefault<AlreadyRandom>>,
+    outright: foldhash::HashSet<u128>,
     bytes: u64,
 }
 
@@ -113,31 +109,13 @@ impl Failures {
 }
 
 /// Returns true if `fewer` needs no more of any class than `more`. Both are sorted.
-fn is_within(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
+pub fn is_within(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
     let mut more = more.iter();
     fewer.iter().all(|(class, least)| {
         more.by_ref()
             .find(|(other, _)| other >= class)
             .is_some_and(|(other, most)| other == class && least <= most)
     })
-}
-
-/// A hasher for keys that are fingerprints, and need no further hashing.
-#[derive(Default)]
-struct AlreadyRandom(u64);
-
-impl Hasher for AlreadyRandom {
-    fn write(&mut self, bytes: &[u8]) {
-        unreachable!("keys are 128-bit numbers, not {} bytes", bytes.len());
-    }
-
-    fn write_u128(&mut self, key: u128) {
-        self.0 = key as u64;
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
 }
 
 #[cfg(test)]

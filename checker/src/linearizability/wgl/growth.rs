@@ -5,6 +5,8 @@
 //! Once all such writes are linearized the value is *pinned*: from then on a state that may not grow to it is
 //! abandoned. Tokens may repeat, writes may stand between appends, and operations may be indeterminate; only true
 //! classes are needed.
+//!
+//! The search is correct without this, but takes 2.3 times as long on Porcupine's `c50-ok`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,10 +48,7 @@ impl Growth {
     /// Returns `None` if no operation adds to the current value, if the effect of one is not known, or if there is too
     /// much to compare.
     pub fn new<S: Spec>(entries: &[&Entry<S>]) -> Option<Self> {
-        let classes: Vec<Class> = entries
-            .iter()
-            .map(|entry| S::class(&entry.op, entry.ret.as_ref()))
-            .collect();
+        let classes: Vec<Class> = entries.iter().map(|entry| entry.class()).collect();
         if classes.contains(&Class::Opaque) || !classes.iter().any(|class| matches!(class, Class::Grow(_))) {
             return None;
         }
@@ -57,12 +56,9 @@ impl Growth {
         let mut observed: Vec<Observed> = Vec::new();
         let mut observes = vec![None; entries.len()];
         for (index, (entry, class)) in entries.iter().zip(&classes).enumerate() {
-            let (Some(end), Some(value)) = (entry.end, class.observed()) else {
+            let (Some(end), Some(value), Some(_)) = (entry.end, class.observed(), &entry.ret) else {
                 continue;
             };
-            if entry.ret.is_none() {
-                continue;
-            }
             let number = *numbers.entry(value).or_insert_with(|| {
                 observed.push(Observed {
                     value: value.clone(),
@@ -87,15 +83,8 @@ impl Growth {
                 .filter(|&to| S::grows_by(&entries[0].op, value, &observed[to as usize].value));
             by_value.insert(value, leads.collect());
         }
-        let nowhere: Arc<[u32]> = Arc::from([]);
-        let leads: Vec<Arc<[u32]>> = classes
-            .iter()
-            .map(|class| {
-                class
-                    .made()
-                    .map_or_else(|| nowhere.clone(), |value| by_value[value].clone())
-            })
-            .collect();
+        let leads = |class: &Class| class.made().map(|value| by_value[value].clone()).unwrap_or_default();
+        let leads: Vec<Arc<[u32]>> = classes.iter().map(leads).collect();
         for to in leads.iter().flat_map(|leads| leads.iter()) {
             observed[*to as usize].resets += 1;
         }
@@ -112,11 +101,11 @@ impl Growth {
         })
     }
 
-    /// Returns a pinned value that `next`, the state after linearizing the entry at `index`, can no longer come to
-    /// hold, if there is one.
-    pub fn lost_after<S: Spec>(&self, next: &S, index: u32) -> Option<u32> {
-        let last_observed =
-            self.observes[index as usize].filter(|&number| self.observed[number as usize].observers == 1);
+    /// Returns a pinned value that `next` can no longer come to hold, if there is one. `after` is the entry that is
+    /// being linearized, if that is not counted yet.
+    pub fn lost<S: Spec>(&self, next: &S, after: Option<u32>) -> Option<u32> {
+        let observed = after.and_then(|index| self.observes[index as usize]);
+        let last_observed = observed.filter(|&number| self.observed[number as usize].observers == 1);
         self.pinned
             .iter()
             .filter(|(_, number)| Some(*number) != last_observed)
@@ -125,48 +114,23 @@ impl Growth {
             .find(|number| !next.may_grow_to(&self.observed[*number as usize].value))
     }
 
-    /// Returns a pinned value that `state` can no longer come to hold, if there is one.
-    pub fn lost<S: Spec>(&self, state: &S) -> Option<u32> {
-        let mut looked_at = self.pinned.iter().take(LOOKED_AT_MAX).map(|(_, number)| *number);
-        looked_at.find(|number| !state.may_grow_to(&self.observed[*number as usize].value))
-    }
-
     /// Returns true if the value that the entry at `index` writes may grow to the observed value `number`.
     pub fn leads(&self, index: u32, number: u32) -> bool {
         self.leads[index as usize].binary_search(&number).is_ok()
     }
 
-    /// Updates the counts after linearizing the entry at `index`.
-    pub fn linearize(&mut self, index: u32) {
-        for &number in self.leads[index as usize].iter() {
+    /// Notes that the entry at `index` is linearized (a `change` of -1) or taken back (1).
+    pub fn count(&mut self, index: u32, change: i32) {
+        let resets = self.leads[index as usize].iter().map(|&number| (number, change, 0));
+        let observers = self.observes[index as usize].map(|number| (number, 0, change));
+        for (number, resets, observers) in resets.chain(observers) {
             let one = &mut self.observed[number as usize];
-            one.resets -= 1;
+            let was_pinned = one.resets == 0 && one.observers > 0;
+            one.resets = one.resets.strict_add_signed(resets);
+            one.observers = one.observers.strict_add_signed(observers);
             if one.resets == 0 && one.observers > 0 {
                 self.pinned.insert((one.first_end, number));
-            }
-        }
-        if let Some(number) = self.observes[index as usize] {
-            let one = &mut self.observed[number as usize];
-            one.observers -= 1;
-            if one.observers == 0 {
-                self.pinned.remove(&(one.first_end, number));
-            }
-        }
-    }
-
-    /// Undoes [`linearize`](Self::linearize) for the entry at `index`, which was linearized last.
-    pub fn take_back(&mut self, index: u32) {
-        if let Some(number) = self.observes[index as usize] {
-            let one = &mut self.observed[number as usize];
-            one.observers += 1;
-            if one.observers == 1 && one.resets == 0 {
-                self.pinned.insert((one.first_end, number));
-            }
-        }
-        for &number in self.leads[index as usize].iter() {
-            let one = &mut self.observed[number as usize];
-            one.resets += 1;
-            if one.resets == 1 {
+            } else if was_pinned {
                 self.pinned.remove(&(one.first_end, number));
             }
         }

@@ -34,7 +34,7 @@ use super::{Answer, Entry, HardSpot, Partition, Search, initial};
 use crate::spec::Spec;
 
 mod closure;
-mod failures;
+pub(crate) mod failures;
 mod growth;
 mod opens;
 mod prepare;
@@ -237,9 +237,9 @@ impl<'a, S: Spec> Wgl<'a, S> {
         {
             let deadline = self.look_around();
             let open = std::mem::take(&mut self.open);
-            let went = self.go_on_indeterminate(node, below, &open, deadline);
+            let has_advanced = self.go_on_indeterminate(node, below, &open, deadline);
             self.open = open;
-            if went {
+            if has_advanced {
                 return true;
             }
         }
@@ -330,7 +330,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.steps += (self.reads.len() - reads_before) as u64;
         for index in reads_before..self.reads.len() {
             let r = self.reads[index];
-            self.note_linearized(r);
+            self.count_required(r, -1);
             self.path[top].linearized ^= self.required(r).number();
         }
         lets_in || self.opens.last().is_empty()
@@ -377,7 +377,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let Required {
             entry, observes, makes, ..
         } = *self.required(r);
-        if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.lost_after(&next, entry)) {
+        if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.lost(&next, Some(entry))) {
             self.note_pinned(lost);
             return None;
         }
@@ -445,20 +445,13 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// Linearizes operations, and appends the configuration after them to the path.
     fn go_to(&mut self, indeterminate: Vec<u32>, r: u32, state: S, value: u32) {
         for &class in &indeterminate {
-            let makes = self.prepared.unknown[class as usize].makes;
-            if let Some(values) = self.prepared.values.as_mut().filter(|_| makes != NONE) {
-                values.makers[makes as usize] -= 1;
-            }
-            let used = &mut self.used[class as usize];
-            if *used == 0 {
+            if self.used[class as usize] == 0 {
                 self.used_classes.push(class);
             }
-            if let Some(growth) = &mut self.growth {
-                growth.linearize(self.prepared.unknown[class as usize].entries[*used as usize]);
-            }
-            *used += 1;
+            self.count_indeterminate(class, -1);
+            self.used[class as usize] += 1;
         }
-        self.note_linearized(r);
+        self.count_required(r, -1);
         self.opens.linearize(r);
         let top = self.path.len() - 1;
         let linearized = self.path[top].linearized ^ self.required(r).number();
@@ -477,39 +470,26 @@ impl<'a, S: Spec> Wgl<'a, S> {
         });
     }
 
-    /// Updates how many operations are still to observe and to make each value.
-    fn note_linearized(&mut self, r: u32) {
-        let Required {
-            entry, observes, makes, ..
-        } = *self.required(r);
-        if let Some(growth) = &mut self.growth {
-            growth.linearize(entry);
-        }
-        if let Some(values) = &mut self.prepared.values {
-            if observes != NONE {
-                values.observers[observes as usize] -= 1;
-            }
-            if makes != NONE {
-                values.makers[makes as usize] -= 1;
-            }
-        }
+    /// Notes that a required operation is linearized (a `change` of -1) or taken back (1).
+    fn count_required(&mut self, r: u32, change: i32) {
+        let one = *self.required(r);
+        self.count(one.entry, one.observes, one.makes, change);
     }
 
-    /// Undoes [`note_linearized`](Self::note_linearized) for the operation that was linearized last.
-    fn note_taken_back(&mut self, r: u32) {
-        let Required {
-            entry, observes, makes, ..
-        } = *self.required(r);
+    /// Does the same for the next unused operation of an indeterminate class.
+    fn count_indeterminate(&mut self, class: u32, change: i32) {
+        let unknown = &self.prepared.unknown[class as usize];
+        let entry = unknown.entries[self.used[class as usize] as usize];
+        self.count(entry, NONE, unknown.makes, change);
+    }
+
+    /// Updates how many operations are still to observe and to make each value.
+    fn count(&mut self, entry: u32, observes: u32, makes: u32, change: i32) {
         if let Some(growth) = &mut self.growth {
-            growth.take_back(entry);
+            growth.count(entry, change);
         }
         if let Some(values) = &mut self.prepared.values {
-            if observes != NONE {
-                values.observers[observes as usize] += 1;
-            }
-            if makes != NONE {
-                values.makers[makes as usize] += 1;
-            }
+            values.count(observes, makes, change);
         }
     }
 
@@ -523,28 +503,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
         }
         while self.reads.len() > frame.reads_before {
             if let Some(r) = self.reads.pop() {
-                self.note_taken_back(r);
+                self.count_required(r, 1);
             }
         }
-        let Some(taken) = self.path.last_mut().and_then(|frame| frame.taken.take()) else {
+        let Some(before) = self.path.last_mut() else {
             return false;
         };
-        if let Some(before) = self.path.last_mut() {
-            before.lack.note_after(&taken.indeterminate, frame.lack.as_slice());
-        }
+        let Some(taken) = before.taken.take() else { return false };
+        before.lack.note_after(&taken.indeterminate, frame.lack.as_slice());
         self.opens.take_back();
-        self.note_taken_back(taken.required);
+        self.count_required(taken.required, 1);
         for &class in taken.indeterminate.iter().rev() {
-            let makes = self.prepared.unknown[class as usize].makes;
-            if let Some(values) = self.prepared.values.as_mut().filter(|_| makes != NONE) {
-                values.makers[makes as usize] += 1;
-            }
-            let used = &mut self.used[class as usize];
-            *used -= 1;
-            if let Some(growth) = &mut self.growth {
-                growth.take_back(self.prepared.unknown[class as usize].entries[*used as usize]);
-            }
-            if *used == 0 {
+            self.used[class as usize] -= 1;
+            self.count_indeterminate(class, 1);
+            if self.used[class as usize] == 0 {
                 let last = self.used_classes.pop();
                 assert_eq!(last, Some(class), "classes are given back in the order they were taken");
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
+use crate::generate::Draw;
 use crate::linearizability::{Partition, QuickMap, initial};
 use crate::sort::sort_by_number;
 use crate::spec::{Class, Spec};
@@ -50,25 +51,10 @@ impl Required {
     /// Returns the number that stands for the operation in the number of a set: two outputs of splitmix64 (Steele, Lea
     /// and Flood 2014), the same in every run. Computing it costs less than looking it up.
     pub fn number(&self) -> u128 {
-        let half = |seed: u64| {
-            let mut z = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            z ^ (z >> 31)
-        };
+        let half = |seed| Draw::new(seed).bits();
         let index = u64::from(self.entry);
         u128::from(half(index)) << 64 | u128::from(half(index | 1 << 40))
     }
-}
-
-/// The properties of an operation and its result that do not depend on its position.
-#[derive(Clone, Copy, Debug)]
-struct Kind {
-    reads: bool,
-    overwrites: bool,
-    updates: bool,
-    makes: u32,
-    observes: u32,
 }
 
 /// Equal indeterminate operations. They are linearized in order of call, which loses nothing: wherever a later one may
@@ -102,6 +88,14 @@ pub struct Values {
 }
 
 impl Values {
+    /// Adds `change` to the observers of one value and the makers of another; either may be `NONE`.
+    pub fn count(&mut self, observes: u32, makes: u32, change: i32) {
+        let observers = self.observers.get_mut(observes as usize);
+        for count in observers.into_iter().chain(self.makers.get_mut(makes as usize)) {
+            *count = count.strict_add_signed(change);
+        }
+    }
+
     /// Returns a value that must be observed and that nothing ever makes, if there is one.
     pub fn phantom(&self) -> Option<u32> {
         (0..self.observers.len() as u32)
@@ -119,58 +113,48 @@ impl Prepared {
         let mut required = Vec::with_capacity(partition.entries.len());
         let mut unknown: Vec<Unknown> = Vec::new();
         let mut compared: Vec<u32> = Vec::new();
-        let mut kinds: Vec<Kind> = Vec::new();
+        // The properties of each pair of an operation and a result that do not depend on its position.
+        let mut kinds: Vec<Required> = Vec::new();
         let mut twins: QuickMap<(&S::Op, &Option<S::Ret>), u32> = QuickMap::default();
         let mut classes: QuickMap<&S::Op, usize> = QuickMap::default();
         for (index, entry) in partition.entries.iter().enumerate() {
             let twin = *twins.entry((&entry.op, &entry.ret)).or_insert_with(|| {
-                let class = S::class(&entry.op, entry.ret.as_ref());
+                let class = entry.class();
                 known &= !class.hides_values();
                 any_but_one |= matches!(class, Class::Differs(_));
                 grows |= matches!(class, Class::Grow(_));
-                kinds.push(Kind {
+                kinds.push(Required {
+                    entry: NONE,
+                    end: 0,
+                    twin: kinds.len() as u32,
                     reads: class.is_read(),
                     overwrites: matches!(class, Class::Write(_)),
-                    updates: matches!(class, Class::Update { .. }),
                     makes: class.made().map_or(NONE, |value| numbers.of(value)),
                     observes: class.observed().map_or(NONE, |value| numbers.of(value)),
                 });
                 kinds.len() as u32 - 1
             });
-            let Kind {
-                reads,
-                overwrites,
-                updates,
-                makes,
-                observes,
-            } = kinds[twin as usize];
+            let kind = kinds[twin as usize];
             if let Some(end) = entry.end {
                 // Without a result it is open whether the comparison held, and so is the value that it makes.
-                known &= entry.ret.is_some() || !updates;
-                required.push(Required {
-                    entry: index as u32,
-                    end,
-                    twin,
-                    reads,
-                    overwrites,
-                    observes,
-                    makes,
-                });
-            } else if !reads {
+                known &= entry.ret.is_some() || kind.observes == NONE || kind.makes == NONE;
+                let entry = index as u32;
+                required.push(Required { entry, end, ..kind });
+            } else if !kind.reads {
                 // An indeterminate read changes nothing and says nothing.
                 let class = *classes.entry(&entry.op).or_insert_with(|| {
                     unknown.push(Unknown {
                         entries: Vec::new(),
                         calls: Vec::new(),
-                        makes,
-                        overwrites,
+                        makes: kind.makes,
+                        overwrites: kind.overwrites,
                     });
                     unknown.len() - 1
                 });
                 unknown[class].entries.push(index as u32);
                 unknown[class].calls.push(entry.call);
-                if observes != NONE {
-                    compared.push(observes);
+                if kind.observes != NONE {
+                    compared.push(kind.observes);
                 }
             }
         }
@@ -185,19 +169,14 @@ impl Prepared {
         });
         let values = known.then(|| {
             let mut values = Values {
-                observers: vec![0; numbers.len()],
-                makers: vec![0; numbers.len()],
-                compared_indeterminate: vec![false; numbers.len()],
+                observers: vec![0; numbers.0.len()],
+                makers: vec![0; numbers.0.len()],
+                compared_indeterminate: vec![false; numbers.0.len()],
                 any_but_one,
                 initial,
             };
             for operation in &required {
-                if operation.observes != NONE {
-                    values.observers[operation.observes as usize] += 1;
-                }
-                if operation.makes != NONE {
-                    values.makers[operation.makes as usize] += 1;
-                }
+                values.count(operation.observes, operation.makes, 1);
             }
             for class in unknown.iter().filter(|class| class.makes != NONE) {
                 values.makers[class.makes as usize] += class.entries.len() as u32;
@@ -229,9 +208,5 @@ impl Numbers {
         let number = self.0.len() as u32;
         self.0.insert(value.clone(), number);
         number
-    }
-
-    fn len(&self) -> usize {
-        self.0.len()
     }
 }

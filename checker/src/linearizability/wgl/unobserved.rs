@@ -14,6 +14,8 @@
 //!
 //! Only reads with a value, writes and growing operations are supported. If there is anything else, or nothing that
 //! overwrites, no state is known to be dead.
+//!
+//! The search is correct without this, but takes 43 times as long on Porcupine's `c50-ok`.
 
 use super::opens::Opens;
 use super::prepare::Required;
@@ -35,23 +37,11 @@ pub struct Unobserved {
 }
 
 #[derive(Debug)]
-enum Kind {
-    /// It observes this value, and ends then.
-    Observes(Value, u64),
-    /// It overwrites, and ends then.
-    Overwrites(u64),
-    /// It adds to the current value, or says nothing.
-    Other,
-}
-
-impl Kind {
-    /// Returns the latest end of a window that the operation is in.
-    fn end(&self) -> u64 {
-        match self {
-            Self::Observes(_, end) | Self::Overwrites(end) => *end,
-            Self::Other => u64::MAX,
-        }
-    }
+struct Kind {
+    /// The value that the operation observes.
+    observes: Option<Value>,
+    /// The latest end of a window that it is in: its own end if it observes or overwrites.
+    end: u64,
 }
 
 impl Unobserved {
@@ -60,7 +50,7 @@ impl Unobserved {
         let mut grows = false;
         let mut overwrites = false;
         for entry in &partition.entries {
-            match S::class(&entry.op, entry.ret.as_ref()) {
+            match entry.class() {
                 Class::Grow(_) => grows = true,
                 Class::Write(_) => overwrites = true,
                 Class::Read(Some(_)) => {}
@@ -72,18 +62,16 @@ impl Unobserved {
             return None;
         }
         let kind = |operation: &Required| {
-            let entry = &partition.entries[operation.entry as usize];
-            match S::class(&entry.op, entry.ret.as_ref()) {
-                Class::Read(Some(value)) => Kind::Observes(value, operation.end),
-                Class::Write(_) => Kind::Overwrites(operation.end),
-                _ => Kind::Other,
-            }
+            let observes = partition.entries[operation.entry as usize].class().observed().cloned();
+            let closes = observes.is_some() || operation.overwrites;
+            let end = if closes { operation.end } else { u64::MAX };
+            Kind { observes, end }
         };
         let kinds: Vec<Kind> = required.iter().map(kind).collect();
         let mut first = u64::MAX;
         let mut first_end: Vec<u64> = vec![first];
         for &r in opens.by_call().iter().rev() {
-            first = first.min(kinds[r as usize].end());
+            first = first.min(kinds[r as usize].end);
             first_end.push(first);
         }
         first_end.reverse();
@@ -94,15 +82,13 @@ impl Unobserved {
     /// `opens` are left, except for `linearized`.
     pub fn is_dead<S: Spec>(&self, state: &S, opens: &Opens, linearized: Option<u32>) -> bool {
         let open = || opens.last().iter().filter(|&&r| Some(r) != linearized);
-        let can_be_seen = |r: &u32| match &self.kinds[*r as usize] {
-            Kind::Observes(value, _) => state.may_grow_to(value),
-            _ => false,
-        };
+        let observes = |r: &u32| self.kinds[*r as usize].observes.as_ref();
+        let can_be_seen = |r: &u32| observes(r).is_some_and(|value| state.may_grow_to(value));
         if open().any(can_be_seen) {
             return false;
         }
         let let_in = opens.let_in_count();
-        let ends = open().map(|&r| self.kinds[r as usize].end());
+        let ends = open().map(|&r| self.kinds[r as usize].end);
         let window = ends.min().unwrap_or(u64::MAX);
         let window = window.min(self.first_end[let_in]);
         for (looked_at, r) in opens.by_call()[let_in..].iter().enumerate() {
