@@ -201,16 +201,9 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                 };
                 (begun, busy) = (begun + 1, busy + 1);
                 let process = ProcessId(processes[client]);
-                let (function, input) = recorded_request(&op);
+                let request = recorded_request(&op);
                 open[client] = Some(Open { process, op, ret: None });
-                Event::Invoke(Invocation {
-                    seq: Seq(seq),
-                    time_ns: seq * 1_000,
-                    process,
-                    node: NodeId(1 + (client % 3) as u16),
-                    function: function.to_owned(),
-                    input,
-                })
+                invocation(Seq(seq), seq * 1_000, process, 1 + (client % 3) as u16, request)
             }
             Some(Open { process, op, ret: None }) => {
                 let is_due = !is_planted && begun > shape.operations / 3 * 2 + 20 * shape.clients;
@@ -251,16 +244,24 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
 
 /// Returns the function and the input of a register's operation as recorded.
 fn recorded_request(op: &register::Op) -> (&'static str, Value) {
-    let key = Value::Text(op.key.to_string());
-    match &op.action {
-        register::Action::Read => ("read", Value::map([("key", key)])),
-        register::Action::Write(value) => ("write", Value::map([("key", key), ("value", value.clone())])),
-        register::Action::Cas { expect, value } => (
-            "cas",
-            Value::map([("key", key), ("expect", expect.clone()), ("value", value.clone())]),
-        ),
-        register::Action::Delete => ("delete", Value::map([("key", key)])),
-    }
+    op.action.request().map(Value::clone).recorded(Some(&op.key))
+}
+
+/// Returns the invocation of a request, which is a function and its input.
+fn invocation(seq: Seq, time_ns: u64, process: ProcessId, node: u16, (function, input): (&str, Value)) -> Event {
+    Event::Invoke(Invocation {
+        seq,
+        time_ns,
+        process,
+        node: NodeId(node),
+        function: function.to_owned(),
+        input,
+    })
+}
+
+fn cause(code: CauseCode, text: &str) -> Cause {
+    let text = text.to_owned();
+    Cause { code, text }
 }
 
 /// Returns the completion of a register's operation as recorded; without a result it is indeterminate.
@@ -272,13 +273,9 @@ fn completion(seq: u64, process: ProcessId, ret: Option<&register::Ret>) -> Comp
         Some(register::Ret::Differs(actual)) => Value::map([("swapped", false.into()), ("actual", actual.clone())]),
         Some(register::Ret::Deleted(was_there)) => Value::map([("deleted", (*was_there).into())]),
     };
-    let cause = ret.is_none().then(|| Cause {
-        code: CauseCode::Timeout,
-        text: "no answer".to_owned(),
-    });
     Completion {
         output,
-        cause,
+        cause: ret.is_none().then(|| cause(CauseCode::Timeout, "no answer")),
         ..Completion::new(Seq(seq), seq * 1_000, process)
     }
 }
@@ -317,15 +314,8 @@ pub fn events_with_revisions(entries: &[Entry<EtcdKv>]) -> Vec<Event> {
 fn recorded(entries: impl Iterator<Item = (Entry<Register>, Option<Revision>)>) -> Vec<Event> {
     let mut events = Vec::new();
     for (process, (entry, revision)) in (0u32..).map(ProcessId).zip(entries) {
-        let (function, input) = recorded_request(&entry.op);
-        events.push(Event::Invoke(Invocation {
-            seq: Seq(entry.call),
-            time_ns: entry.call * 1_000,
-            process,
-            node: NodeId(1),
-            function: function.to_owned(),
-            input,
-        }));
+        let request = recorded_request(&entry.op);
+        events.push(invocation(Seq(entry.call), entry.call * 1_000, process, 1, request));
         if let Some(end) = entry.end {
             events.push(Event::Ok(Completion {
                 revision,
@@ -375,18 +365,10 @@ impl Shape {
             match open[client].take() {
                 None if entries.len() < self.operations => {
                     busy += 1;
-                    open[client] = Some(Open {
-                        id: entries.len(),
-                        ret: None,
-                    });
+                    let id = entries.len();
+                    open[client] = Some(Open { id, ret: None });
                     let held = store.get("k").or_else(|| store.get("")).unwrap_or(&fresh);
-                    entries.push(Entry {
-                        id: entries.len(),
-                        op: draw(&mut random, held),
-                        ret: None,
-                        call: now,
-                        end: None,
-                    });
+                    entries.push(Entry::indeterminate(id, draw(&mut random, held), now));
                 }
                 None => {}
                 Some(Open { id, ret: None }) => {

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Event, NodeState, Operation, Value};
 
@@ -37,9 +38,10 @@ const SHOWN_MAX: usize = 3;
 
 /// A lease and the operations on it.
 #[derive(Default)]
-struct Lease {
-    /// Indexes of the operations on it, in order of invocation.
-    all: Vec<usize>,
+struct Lease<'a> {
+    id: i64,
+    /// The operations on it with their indexes, in order of invocation.
+    all: Vec<(usize, &'a Operation)>,
     /// Its time to live, in nanoseconds.
     ttl_ns: u64,
 }
@@ -55,7 +57,8 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     for (index, operation) in operations.iter().enumerate() {
         let Some(id) = lease_of(operation)? else { continue };
         let lease = leases.entry(id).or_default();
-        lease.all.push(index);
+        lease.id = id;
+        lease.all.push((index, operation));
         if operation.function == "grant" {
             lease.ttl_ns = ttl_ns(operation).unwrap_or(0);
         }
@@ -64,25 +67,19 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     // By class: the first finding is shown, the others are counted.
     let mut found: BTreeMap<AnomalyClass, Vec<Found>> = BTreeMap::new();
     let began = beginnings(events);
-    for (id, lease) in &leases {
-        let case = Case {
-            operations: &operations,
-            id: *id,
-            lease,
-        };
-        renewals += lease
-            .all
-            .iter()
-            .filter(|index| gives_time(&operations[**index]).is_some())
-            .count();
-        ends += lease.all.iter().filter(|index| case.is_gone(**index)).count();
-        let early = case.ended_early();
+    for lease in leases.values() {
+        renewals += lease.those(|one| gives_time(one).is_some()).count();
+        ends += lease.those(|one| lease.is_gone(one)).count();
+        let early = lease.ended_early();
         // The consequences of an early end are not reported again.
-        let back = case.came_back().filter(|_| early.is_none());
+        let back = lease.came_back().filter(|_| early.is_none());
         for (class, one) in [
-            (AnomalyClass::WrongAnswer, case.wrong_time()),
+            (AnomalyClass::WrongAnswer, lease.wrong_time()),
             (AnomalyClass::LeaseEndedEarly, early),
-            (AnomalyClass::LeaseNeverEnded, back.or_else(|| case.never_ended(&began))),
+            (
+                AnomalyClass::LeaseNeverEnded,
+                back.or_else(|| lease.never_ended(&began)),
+            ),
         ] {
             found.entry(class).or_default().extend(one);
         }
@@ -146,46 +143,36 @@ fn beginnings(events: &[Event]) -> Vec<u64> {
         }
         _ => None,
     });
-    let mut began: Vec<u64> = began.collect();
-    began.sort_unstable();
-    began
+    began.sorted().collect()
 }
 
 /// The time at which a violation was complete, the operations that show it, and a sentence.
 type Found = (u64, Vec<usize>, String);
 
-/// A lease of the history.
-struct Case<'a> {
-    operations: &'a [Operation],
-    id: i64,
-    lease: &'a Lease,
-}
+impl<'a> Lease<'a> {
+    /// Returns the operations on the lease that satisfy a condition, with their indexes.
+    fn those(&self, are: impl Fn(&Operation) -> bool) -> impl Iterator<Item = (usize, &'a Operation)> {
+        self.all.iter().copied().filter(move |(_, operation)| are(operation))
+    }
 
-impl<'a> Case<'a> {
-    /// Returns the operations on the lease that ended ok before the operation at `index` began.
-    fn before(&self, index: usize) -> impl Iterator<Item = (usize, &'a Operation)> {
-        let (operations, invoked) = (self.operations, self.operations[index].invoked);
-        let all = self.lease.all.iter().map(|other| (*other, &operations[*other]));
-        all.filter(move |(_, other)| other.ending == Ending::Ok && other.completed.is_some_and(|end| end < invoked))
+    /// Returns the operations on the lease that ended before `later` began.
+    fn before(&self, later: &Operation) -> impl Iterator<Item = (usize, &'a Operation)> {
+        self.those(|one| one.completed.is_some_and(|end| end < later.invoked))
     }
 
     /// Returns true if an operation says that the lease is gone, or its key, which had certainly been attached.
-    fn is_gone(&self, index: usize) -> bool {
-        let operation = &self.operations[index];
+    fn is_gone(&self, operation: &Operation) -> bool {
+        let attaches = |(_, one): (_, &Operation)| one.function == "attach" && one.ending == Ending::Ok;
         match (operation.function.as_str(), operation.ending) {
             ("renew", Ending::Ok) => ttl_ns(operation) == Some(0),
             ("attach", Ending::Fail) => operation.cause.as_ref().and_then(Refusal::of) == Some(Refusal::NoLease),
-            ("look", Ending::Ok) => {
-                operation.output == Value::Bool(false)
-                    && self.before(index).any(|(_, other)| other.function == "attach")
-            }
+            ("look", Ending::Ok) => operation.output == Value::Bool(false) && self.before(operation).any(attaches),
             _ => false,
         }
     }
 
     /// Returns true if an operation says that the lease exists.
-    fn is_there(&self, index: usize) -> bool {
-        let operation = &self.operations[index];
+    fn is_there(operation: &Operation) -> bool {
         operation.ending == Ending::Ok
             && match operation.function.as_str() {
                 "renew" => ttl_ns(operation).is_some_and(|ttl| ttl > 0),
@@ -195,16 +182,13 @@ impl<'a> Case<'a> {
     }
 
     fn name(&self) -> String {
-        format!("Lease {} of {} s", self.id, self.lease.ttl_ns / 1_000_000_000)
+        format!("Lease {} of {} s", self.id, self.ttl_ns / 1_000_000_000)
     }
 
     /// Finds the first renewal whose answer has another time to live than the lease.
     fn wrong_time(&self) -> Option<Found> {
-        let given = |index: &&usize| gives_time(&self.operations[**index]).and(ttl_ns(&self.operations[**index]));
-        let is_wrong =
-            |index: &&usize| given(index).is_some_and(|ttl| self.lease.ttl_ns > 0 && ttl != self.lease.ttl_ns);
-        let index = *self.lease.all.iter().find(is_wrong)?;
-        let renewed = &self.operations[index];
+        let is_wrong = |one: &Operation| gives_time(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
+        let (index, renewed) = self.those(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
         let sentence = format!(
             "{} was renewed through {} at {}, and the answer says that it has {} s.",
             self.name(),
@@ -217,26 +201,16 @@ impl<'a> Case<'a> {
 
     /// Finds the first answer that the lease is gone although its time is not over and nobody can have revoked it.
     fn ended_early(&self) -> Option<Found> {
-        let mut gone = self.lease.all.iter().filter(|index| self.is_gone(**index));
-        gone.find_map(|index| {
-            let gone = &self.operations[*index];
+        self.those(|one| self.is_gone(one)).find_map(|(index, gone)| {
             let end = gone.completed_ns?;
-            let revokes = |other: &&usize| {
-                let other = &self.operations[**other];
-                other.function == "revoke" && other.ending != Ending::Fail && Some(other.invoked) < gone.completed
-            };
-            if self.lease.all.iter().any(|other| revokes(&other)) {
+            let mut revokes = self.those(|one| one.function == "revoke" && one.ending != Ending::Fail);
+            if revokes.any(|(_, revoke)| Some(revoke.invoked) < gone.completed) {
                 return None;
             }
-            let given = self
-                .before(*index)
-                .filter_map(|(other, operation)| Some((gives_time(operation)?, other)));
-            let given: Vec<(u64, usize)> = given.collect();
-            let (until, last) = given.iter().max().copied().filter(|(until, _)| *until > end)?;
-            let mut shown: Vec<usize> = given.iter().rev().take(SHOWN_MAX).map(|(_, other)| *other).collect();
-            shown.push(*index);
-            shown.sort_unstable();
-            let renewed = &self.operations[last];
+            let given = || self.before(gone).filter(|(_, one)| gives_time(one).is_some());
+            let (_, renewed) = given().max_by_key(|(_, one)| gives_time(one))?;
+            let until = gives_time(renewed).filter(|until| *until > end)?;
+            let shown = given().map(|(other, _)| other).tail(SHOWN_MAX).chain([index]).collect();
             let how = if renewed.function == "grant" {
                 "granted"
             } else {
@@ -257,21 +231,8 @@ impl<'a> Case<'a> {
 
     /// Finds the first answer that the lease or its key exists after an answer that it is gone.
     fn came_back(&self) -> Option<Found> {
-        let mut there = self.lease.all.iter().filter(|index| self.is_there(**index));
-        there.find_map(|index| {
-            let there = &self.operations[*index];
-            let is_before = |other: &&usize| {
-                self.operations[**other]
-                    .completed
-                    .is_some_and(|end| end < there.invoked)
-            };
-            let gone = *self
-                .lease
-                .all
-                .iter()
-                .filter(is_before)
-                .find(|other| self.is_gone(**other))?;
-            let said = &self.operations[gone];
+        self.those(Self::is_there).find_map(|(index, there)| {
+            let (gone, said) = self.before(there).find(|(_, other)| self.is_gone(other))?;
             let end = there.completed_ns?;
             let sentence = format!(
                 "{} was gone, as {} said at {}, and {} still had it at {}.",
@@ -281,25 +242,20 @@ impl<'a> Case<'a> {
                 there.node,
                 seconds(end)
             );
-            Some((end, vec![gone, *index], sentence))
+            Some((end, vec![gone, index], sentence))
         })
     }
 
     /// Finds the first answer that the lease exists long after it had to end.
     fn never_ended(&self, began: &[u64]) -> Option<Found> {
-        let mut there = self.lease.all.iter().filter(|index| self.is_there(**index));
-        there.find_map(|index| {
-            let there = &self.operations[*index];
+        self.those(Self::is_there).find_map(|(index, there)| {
             // A request that timed out may have arrived late and renewed the lease for the last time.
-            let others = self.lease.all.iter().map(|other| &self.operations[*other]);
-            let lengthens = |other: &&Operation| other.function != "look" && other.invoked < there.invoked;
-            let renewed = others
-                .filter(lengthens)
-                .map(|other| other.completed_ns.unwrap_or(other.invoked_ns))
-                .max()?;
+            let others = self.those(|other| other.function != "look" && other.invoked < there.invoked);
+            let ends = others.map(|(_, other)| other.completed_ns.unwrap_or(other.invoked_ns));
+            let renewed = ends.max()?;
             let until = began.partition_point(|time| *time < there.invoked_ns.saturating_add(NOTED_WITHIN_NS));
             let last = until.checked_sub(1).map_or(0, |last| began[last]).max(renewed);
-            let over = last.saturating_add(self.lease.ttl_ns).saturating_add(ENDS_WITHIN_NS);
+            let over = last.saturating_add(self.ttl_ns).saturating_add(ENDS_WITHIN_NS);
             (there.invoked_ns > over).then(|| {
                 let sentence = format!(
                     "{} was not renewed after {}, and {} still had it at {}.",
@@ -308,7 +264,7 @@ impl<'a> Case<'a> {
                     there.node,
                     seconds(there.invoked_ns)
                 );
-                (there.invoked_ns, vec![*index], sentence)
+                (there.invoked_ns, vec![index], sentence)
             })
         })
     }

@@ -5,12 +5,13 @@
 
 use std::mem;
 
-use tribunal_history::{Cause, CauseCode, Completion, Event, Invocation, NodeId, ProcessId, Revision, Seq, Value};
+use tribunal_history::{CauseCode, Completion, Event, ProcessId, Revision, Seq, Value};
 
-use super::Draw;
-use crate::requests::parse::{Asked, read};
+use super::{Draw, cause, invocation};
+use crate::requests::parse::{Asked, named, read};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Kv, Op, Refusal, Txn, TxnRet};
+use crate::spec::fields::list;
 
 /// The parameters of a generated history of requests.
 #[derive(Clone, Copy, Debug)]
@@ -128,14 +129,8 @@ pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
                     done: None,
                 };
                 begun += 1;
-                events.push(Event::Invoke(Invocation {
-                    seq,
-                    time_ns,
-                    process: request.process,
-                    node: NodeId(request.node),
-                    function: function.to_owned(),
-                    input: request.input.clone(),
-                }));
+                let recorded = (function, request.input.clone());
+                events.push(invocation(seq, time_ns, request.process, request.node, recorded));
                 open[client] = Some(request);
             }
             Some(mut request) if request.done.is_none() && !(request.is_lost && world.draw.percent(50)) => {
@@ -144,10 +139,6 @@ pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
             }
             Some(request) => {
                 let mut completion = Completion::new(seq, time_ns, request.process);
-                let cause = |code, text: &str| {
-                    let text = text.to_owned();
-                    Some(Cause { code, text })
-                };
                 events.push(match &request.done {
                     Some(Ok((output, revision))) if !request.is_lost => {
                         completion.output = output.clone();
@@ -155,11 +146,11 @@ pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
                         Event::Ok(completion)
                     }
                     Some(Err(why)) if !request.is_lost => {
-                        completion.cause = cause(CauseCode::InvalidRequest, why);
+                        completion.cause = Some(cause(CauseCode::InvalidRequest, why));
                         Event::Fail(completion)
                     }
                     _ => {
-                        completion.cause = cause(CauseCode::Timeout, "no answer in time");
+                        completion.cause = Some(cause(CauseCode::Timeout, "no answer in time"));
                         Event::Info(completion)
                     }
                 });
@@ -397,42 +388,28 @@ fn output(function: &str, input: &Value, answer: &Answer) -> Value {
     let tells_before = input.get("prev").is_some();
     let kvs = |kvs: &[Kv]| Value::List(kvs.iter().map(kv).collect());
     match answer {
-        Answer::Range { kvs: shown, count } => map(vec![
-            ("kvs", kvs(shown)),
-            ("count", (count.unwrap_or_default() as i64).into()),
-        ]),
-        Answer::Put { prev } => prev
-            .iter()
-            .flatten()
-            .filter(|_| tells_before)
-            .map(kv)
-            .next()
-            .unwrap_or_default(),
+        Answer::Put { prev: Some(Some(prev)) } if tells_before => kv(prev),
+        Answer::Put { .. } => Value::Null,
         Answer::Delete { deleted, prev } => {
             let prev = prev.iter().filter(|_| tells_before).map(|prev| kvs(prev)).next();
             let prev = prev.unwrap_or(Value::List(Vec::new()));
             map(vec![("deleted", (*deleted as i64).into()), ("prev", prev)])
         }
         Answer::Txn(ret) if function == "txn" => txn_output(input, ret),
-        Answer::Txn(ret) => {
-            let range = output(function, input, &ret.answers[0]);
-            let fields = ["kvs", "count"].map(|name| (name, range.get(name).cloned().unwrap_or_default()));
-            map(fields.into_iter().chain([("more", ret.succeeded.into())]).collect())
-        }
+        Answer::Txn(_) | Answer::Range { .. } => Value::map([
+            ("kvs", kvs(answer.shown())),
+            ("count", (answer.count().unwrap_or_default() as i64).into()),
+            ("more", matches!(answer, Answer::Txn(ret) if ret.succeeded).into()),
+        ]),
     }
 }
 
 fn txn_output(input: &Value, ret: &TxnRet) -> Value {
-    let Some(Value::List(parts)) = input.get(if ret.succeeded { "then" } else { "else" }) else {
-        unreachable!("both branches are there");
-    };
-    let answers = parts.iter().zip(&ret.answers).map(|(part, answer)| match part {
-        Value::Map(fields) => {
-            let (function, input) = fields.iter().next().expect("it has a function");
-            output(function, input, answer)
-        }
-        _ => unreachable!("a part is a map"),
-    });
+    let parts = input.get(if ret.succeeded { "then" } else { "else" }).and_then(list);
+    let parts = parts.expect("both branches are there").iter().filter_map(named);
+    let answers = parts
+        .zip(&ret.answers)
+        .map(|((function, input), answer)| output(function, input, answer));
     let answers = Value::List(answers.collect());
     map(vec![("succeeded", ret.succeeded.into()), ("answers", answers)])
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::event::{Cause, CauseCode, Completion, Invocation};
-use tribunal_history::{Event, NodeId, ProcessId, Seq, Value};
+use tribunal_history::event::{CauseCode, Completion};
+use tribunal_history::{Event, ProcessId, Seq, Value};
 
-use super::{Draw, Shape, Wrong};
+use super::{Draw, Shape, Wrong, cause, invocation};
 
 /// The number of lists in use at a time.
 const LISTS: u64 = 10;
@@ -56,14 +56,8 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                     steps.push((key, draw.percent(50).then_some(element)));
                 }
                 let input = steps.iter().map(|(key, appended)| step(*key, *appended, None));
-                events.push(Event::Invoke(Invocation {
-                    seq,
-                    time_ns,
-                    process,
-                    node: NodeId(1 + (client % 3) as u16),
-                    function: "txn".to_owned(),
-                    input: Value::List(input.collect()),
-                }));
+                let request = ("txn", Value::List(input.collect()));
+                events.push(invocation(seq, time_ns, process, 1 + (client % 3) as u16, request));
                 clients[client] = Some(Busy::Open(steps));
                 begun += 1;
                 open += 1;
@@ -137,10 +131,7 @@ fn step(key: i64, appended: Option<i64>, read: Option<&[i64]>) -> Value {
 
 fn completion(seq: Seq, time_ns: u64, process: ProcessId, output: Option<Vec<Value>>) -> Completion {
     Completion {
-        cause: output.is_none().then(|| Cause {
-            code: CauseCode::Timeout,
-            text: "no answer in time".to_owned(),
-        }),
+        cause: output.is_none().then(|| cause(CauseCode::Timeout, "no answer in time")),
         output: output.map_or(Value::Null, Value::List),
         ..Completion::new(seq, time_ns, process)
     }

@@ -19,13 +19,9 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
     let told = |revision| watch.events().find(|event| event.revision == revision);
     missed(watch, known).find_map(|(revision, key, fact)| {
         let other = told(revision)?;
-        Some(
-            Broken::new(format!(
-                "was told of one part of revision {revision} ({}) and not of another ({})",
-                change(&other.key, other.value.as_ref()),
-                change(key, fact.value.as_ref())
-            ))
-            .shown_by(fact),
-        )
+        let one = change(&other.key, other.value.as_ref());
+        let another = change(key, fact.value.as_ref());
+        let what = format!("was told of one part of revision {revision} ({one}) and not of another ({another})");
+        Some(Broken::shown_by(fact.shown_by, what))
     })
 }

@@ -9,13 +9,8 @@ use super::{Broken, change, missed};
 pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
     let first = watch.events().next()?.revision;
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision > first)?;
-    let after = watch.events().find(|event| event.revision > revision)?;
-    Some(
-        Broken::new(format!(
-            "was never told of revision {revision} ({}), and was told of revision {}",
-            change(key, fact.value.as_ref()),
-            after.revision
-        ))
-        .shown_by(fact),
-    )
+    let after = watch.events().find(|event| event.revision > revision)?.revision;
+    let what = change(key, fact.value.as_ref());
+    let what = format!("was never told of revision {revision} ({what}), and was told of revision {after}");
+    Some(Broken::shown_by(fact.shown_by, what))
 }

@@ -41,50 +41,39 @@ pub const SUMMARY: &str = "watches of etcd hear of every change, once, in order,
 /// The property, for people.
 pub const TITLE: &str = "Watches hear of every change, once, in order, and whole";
 
-/// A guarantee of a single watch.
-struct Guarantee {
-    /// The anomaly if it does not hold.
-    class: AnomalyClass,
-    check: fn(&Watch, &Known) -> Option<Broken>,
-}
+/// The check of a guarantee of a single watch.
+type Check = fn(&Watch, &Known) -> Option<Broken>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
-const GUARANTEES: [Guarantee; 9] = [
-    guarantee(AnomalyClass::WatchBeforeStart, start::check),
-    guarantee(AnomalyClass::WatchRepeatedEvent, unique::check),
-    guarantee(AnomalyClass::WatchOutOfOrder, ordered::check),
-    guarantee(AnomalyClass::WatchSplitRevision, atomic::check),
-    guarantee(AnomalyClass::WatchNotResumed, resumable::check),
-    guarantee(AnomalyClass::WatchMissedEvent, complete::check),
-    guarantee(AnomalyClass::WatchProgressAhead, progress::check),
-    guarantee(AnomalyClass::WatchWrongPrevious, previous::check),
-    guarantee(AnomalyClass::WrongAnswer, truthful::check),
+const GUARANTEES: [(AnomalyClass, Check); 9] = [
+    (AnomalyClass::WatchBeforeStart, start::check),
+    (AnomalyClass::WatchRepeatedEvent, unique::check),
+    (AnomalyClass::WatchOutOfOrder, ordered::check),
+    (AnomalyClass::WatchSplitRevision, atomic::check),
+    (AnomalyClass::WatchNotResumed, resumable::check),
+    (AnomalyClass::WatchMissedEvent, complete::check),
+    (AnomalyClass::WatchProgressAhead, progress::check),
+    (AnomalyClass::WatchWrongPrevious, previous::check),
+    (AnomalyClass::WrongAnswer, truthful::check),
 ];
-
-const fn guarantee(class: AnomalyClass, check: fn(&Watch, &Known) -> Option<Broken>) -> Guarantee {
-    Guarantee { class, check }
-}
 
 /// A violation of a guarantee by a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Broken {
     /// The violation, as the rest of a sentence about the watch.
     what: String,
-    /// Indexes of other operations that show it.
-    shown: Vec<usize>,
+    /// Index of another operation that shows it.
+    shown: Option<usize>,
 }
 
 impl Broken {
     fn new(what: String) -> Self {
-        Self {
-            what,
-            shown: Vec::new(),
-        }
+        Self { what, shown: None }
     }
 
-    fn shown_by(mut self, fact: &Fact) -> Self {
-        self.shown.push(fact.shown_by);
-        self
+    fn shown_by(operation: usize, what: String) -> Self {
+        let shown = Some(operation);
+        Self { what, shown }
     }
 }
 
@@ -103,7 +92,7 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     for (index, watch) in watches.iter().enumerate() {
         let broken = GUARANTEES
             .iter()
-            .find_map(|guarantee| Some((guarantee.class, (guarantee.check)(watch, &known)?)));
+            .find_map(|(class, check)| Some((*class, check(watch, &known)?)));
         if let Some((class, broken)) = broken {
             found.entry(class).or_default().push((index, broken));
         }

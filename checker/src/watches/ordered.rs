@@ -3,20 +3,14 @@
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Ordered". Evidence: the events of one
 //! watch.
 
+use itertools::Itertools;
+
+use super::Broken;
 use super::read::{Known, Watch};
-use super::{Broken, change};
 
 pub(super) fn check(watch: &Watch, _: &Known) -> Option<Broken> {
-    let mut last = None;
-    for event in watch.events() {
-        if let Some(before) = last.filter(|before| *before > event.revision) {
-            let what = change(&event.key, event.value.as_ref());
-            return Some(Broken::new(format!(
-                "was told of revision {} ({what}) after revision {before}",
-                event.revision
-            )));
-        }
-        last = Some(event.revision);
-    }
-    None
+    let mut pairs = watch.events().tuple_windows();
+    let (before, event) = pairs.find(|(before, event)| before.revision > event.revision)?;
+    let what = format!("was told of {event} after revision {}", before.revision);
+    Some(Broken::new(what))
 }

@@ -13,11 +13,8 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
         let (key, revision) = (event.key.as_str(), event.revision);
-        let what = change(key, event.value.as_ref());
-        let shown = format!(
-            "was told of revision {revision} ({what}) that it was {} before",
-            change(&before.key, before.value.as_ref())
-        );
+        let previous = change(&before.key, before.value.as_ref());
+        let shown = format!("was told of {event} that it was {previous} before");
         if before.key != key || event.creates {
             return Some(Broken::new(format!("{shown}, though there was no such key")));
         }
@@ -36,14 +33,14 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
         let newer = known.between(key, modified, revision);
         if let Some((newer, fact)) = newer {
             let what = change(key, fact.value.as_ref());
-            return Some(
-                Broken::new(format!("{shown}, though revision {newer} had changed that ({what})")).shown_by(fact),
-            );
+            let what = format!("{shown}, though revision {newer} had changed that ({what})");
+            return Some(Broken::shown_by(fact.shown_by, what));
         }
         let written = known.at(key, modified);
         if let Some(fact) = written.filter(|fact| fact.value != before.value) {
             let what = change(key, fact.value.as_ref());
-            return Some(Broken::new(format!("{shown}, though revision {modified} was {what}")).shown_by(fact));
+            let what = format!("{shown}, though revision {modified} was {what}");
+            return Some(Broken::shown_by(fact.shown_by, what));
         }
     }
     None

@@ -35,7 +35,7 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
                             "was told that it is up to date with revision {revision}, and never of revision {missed} ({what})"
                         ),
                     };
-                    return Some(Broken::new(sentence).shown_by(fact));
+                    return Some(Broken::shown_by(fact.shown_by, sentence));
                 }
                 reached = *revision;
             }
@@ -46,9 +46,5 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
 }
 
 fn ahead(reached: i64, late: &Told) -> String {
-    let what = change(&late.key, late.value.as_ref());
-    format!(
-        "was told that it is up to date with revision {reached}, and then of revision {} ({what})",
-        late.revision
-    )
+    format!("was told that it is up to date with revision {reached}, and then of {late}")
 }

@@ -6,11 +6,12 @@
 //! change, and a key in an answer was changed at its mod revision.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use tribunal_history::{Ending, Operation, Value};
 
-use super::SPECIFICATION;
+use super::{SPECIFICATION, change};
 use crate::spec::fields::{list, text};
 use crate::spec::{Fields, ParseOperation};
 
@@ -49,8 +50,6 @@ pub struct Known {
     pub whole: BTreeMap<i64, (usize, Vec<String>)>,
     /// The contents of ranges at a revision, from answers.
     pub lists: Vec<List>,
-    /// The time of each compaction request, and its revision. Indeterminate compactions are included.
-    pub compactions: Vec<(u64, i64)>,
 }
 
 /// All keys of a range at a revision.
@@ -127,10 +126,7 @@ impl Known {
         if revision <= 0 {
             return;
         }
-        let changes = match self.keys.get_mut(key) {
-            Some(changes) => changes,
-            None => self.keys.entry(key.to_owned()).or_default(),
-        };
+        let changes = self.keys.entry(key.to_owned()).or_default();
         changes.entry(revision).or_insert(Fact { value, shown_by });
     }
 
@@ -150,8 +146,6 @@ pub struct Kv {
     pub key: String,
     /// The value; none if only the key is known.
     pub value: Option<Value>,
-    /// The create revision.
-    pub created: i64,
     /// The mod revision.
     pub modified: i64,
     /// The number of changes since the key was created.
@@ -171,6 +165,13 @@ pub struct Told {
     pub creates: bool,
     /// The previous state of the key, if the event has it.
     pub before: Option<Kv>,
+}
+
+impl fmt::Display for Told {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = change(&self.key, self.value.as_ref());
+        write!(f, "revision {} ({what})", self.revision)
+    }
 }
 
 /// A response to a watch.
@@ -195,8 +196,6 @@ pub struct Watch {
     pub first: i64,
     /// True if puts are filtered out, and true if deletes are.
     pub without: [bool; 2],
-    /// True if events are to hold the previous state of the key.
-    pub with_previous: bool,
     /// The responses.
     pub heard: Vec<Heard>,
     /// True if the last events are from a response whose other fragments did not arrive.
@@ -244,14 +243,8 @@ pub fn read(operations: &[Operation]) -> Result<(Known, Vec<Watch>), ParseOperat
                 }
                 read
             }
-            "compact" => {
-                if operation.ending != Ending::Fail {
-                    let revision = number(&operation.input, "revision");
-                    known.compactions.push((operation.invoked.0, revision));
-                }
-                Some(())
-            }
-            "put" | "delete" | "txn" | "range" | "watch" | "defragment" | "lease-grant" | "lease-revoke" => Some(()),
+            "put" | "delete" | "txn" | "range" | "watch" => Some(()),
+            "compact" | "defragment" | "lease-grant" | "lease-revoke" => Some(()),
             _ => {
                 let expected = "one of watch, range, put, delete, txn, compact, defragment, lease-grant, lease-revoke";
                 return Err(fields.wrong_input(expected));
@@ -411,7 +404,6 @@ fn created(input: &Value, operation: usize, revision: i64) -> Option<Watch> {
             first => first,
         },
         without: [is_without("put"), is_without("delete")],
-        with_previous: input.get("prev").is_some(),
         heard: Vec::new(),
         is_cut: false,
         is_over: false,
@@ -447,18 +439,16 @@ fn kv(value: &Value) -> Option<Kv> {
         return Some(Kv {
             key: text(value, "key")?.to_owned(),
             value: fields.get("value").cloned(),
-            created: number(value, "create"),
             modified: number(value, "mod"),
             version: number(value, "version"),
         });
     }
-    let [key, value, created, modified, version, _] = list(value)? else {
+    let [key, value, Value::Int(_), modified, version, _] = list(value)? else {
         return None;
     };
     Some(Kv {
         key: key.as_text()?.to_owned(),
         value: Some(value.clone()),
-        created: created.as_int()?,
         modified: modified.as_int()?,
         version: version.as_int()?,
     })

@@ -19,14 +19,10 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
             "was cancelled because revision {compacted} is compacted, which it does not need"
         )));
     }
-    let first = watch.events().next()?;
-    let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first.revision)?;
-    Some(
-        Broken::new(format!(
-            "was never told of revision {revision} ({}); the first that it was told of was revision {}",
-            change(key, fact.value.as_ref()),
-            first.revision
-        ))
-        .shown_by(fact),
-    )
+    let first = watch.events().next()?.revision;
+    let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first)?;
+    let what = change(key, fact.value.as_ref());
+    let what =
+        format!("was never told of revision {revision} ({what}); the first that it was told of was revision {first}");
+    Some(Broken::shown_by(fact.shown_by, what))
 }

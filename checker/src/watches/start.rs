@@ -6,16 +6,15 @@
 //! Source: `WatchCreateRequest.start_revision` in etcd's `api/etcdserverpb/rpc.proto`. Evidence: the responses of one
 //! watch.
 
+use super::Broken;
 use super::read::{Heard, Known, Watch};
-use super::{Broken, change};
 
 pub(super) fn check(watch: &Watch, _: &Known) -> Option<Broken> {
     let first = watch.first;
     let what = watch.heard.iter().find_map(|heard| match heard {
         Heard::Events(events) => {
             let early = events.iter().find(|event| event.revision < first)?;
-            let what = change(&early.key, early.value.as_ref());
-            Some(format!("was told of revision {} ({what})", early.revision))
+            Some(format!("was told of {early}"))
         }
         Heard::Progress(revision) if *revision < first - 1 => {
             Some(format!("was told that it is up to date with revision {revision}"))

@@ -10,24 +10,20 @@ use super::{Broken, change};
 pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
     for event in watch.events() {
         let (key, revision) = (event.key.as_str(), event.revision);
-        let told = format!(
-            "was told of revision {revision} ({})",
-            change(key, event.value.as_ref())
-        );
+        let told = format!("was told of {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
             return Some(Broken::new(format!("{told}, which it did not ask for")));
         }
         if let Some((operation, changed)) = known.whole.get(&revision)
             && !changed.iter().any(|changed| changed == key)
         {
-            let mut broken = Broken::new(format!("{told}, though that revision changed {}", changed.join(", ")));
-            broken.shown.push(*operation);
-            return Some(broken);
+            let what = format!("{told}, though that revision changed {}", changed.join(", "));
+            return Some(Broken::shown_by(*operation, what));
         }
         let fact = known.at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
             let what = change(key, fact.value.as_ref());
-            return Some(Broken::new(format!("{told}, though it was {what}")).shown_by(fact));
+            return Some(Broken::shown_by(fact.shown_by, format!("{told}, though it was {what}")));
         }
     }
     None

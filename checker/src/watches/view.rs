@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use tribunal_history::Value;
 
 use super::Broken;
-use super::read::{Heard, Known, List, Watch};
+use super::read::{Known, List, Watch};
 
 /// The values by key.
 type View = BTreeMap<String, Value>;
@@ -46,21 +46,14 @@ pub(super) fn check(watches: &[Watch], known: &Known) -> (Vec<(usize, Broken)>, 
             while let Some(list) = later.next_if(|list| list.revision < until) {
                 compared += 1;
                 if let Some(difference) = difference(view, &list.values) {
-                    let mut broken = Broken::new(format!(
-                        "and the list before it make a view in which {difference} at revision {}",
-                        list.revision
-                    ));
-                    broken.shown.push(list.operation);
-                    return Some(broken);
+                    let at = list.revision;
+                    let what = format!("and the list before it make a view in which {difference} at revision {at}");
+                    return Some(Broken::shown_by(list.operation, what));
                 }
             }
             None
         };
-        let events = watch.heard.iter().filter_map(|heard| match heard {
-            Heard::Events(events) => Some(events),
-            _ => None,
-        });
-        let broken = events.flatten().find_map(|event| {
+        let broken = watch.events().find_map(|event| {
             let broken = compare(&view, event.revision);
             match &event.value {
                 Some(value) => view.insert(event.key.clone(), value.clone()),
