@@ -66,7 +66,7 @@ pub mod linearizability;
 pub mod locks;
 pub mod minimise;
 pub mod online;
-pub mod quorum;
+pub mod raft;
 pub mod requests;
 pub mod revisions;
 mod running;
@@ -80,3 +80,12 @@ mod weaker;
 
 pub use consistency::Consistency;
 pub use judge::{JudgeError, Judgement, Options, Specification, judge, judge_as, specifications};
+
+/// Former name of [`raft`], with the former names of its items.
+#[deprecated(note = "it is called `raft`; see there for `IncarnationEvents`, `Location` and `LogReader`")]
+pub mod quorum {
+    pub use crate::raft::*;
+    pub use crate::raft::{
+        IncarnationEvents as Life, Location as Held, LogReader as Witness, NoLogReader as NoWitness,
+    };
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tribunal_history::evidence::{Chain, Member};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Term};
 
-use super::Witness;
+use super::LogReader;
 
 /// The source and the time of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl View {
     }
 
     /// Updates the state with an event.
-    pub(super) fn hear(&mut self, moment: &Moment, evidence: &Evidence, witness: &mut dyn Witness) {
+    pub(super) fn hear(&mut self, moment: &Moment, evidence: &Evidence, logs: &mut dyn LogReader) {
         let member = self.nodes.entry(moment.node).or_default();
         member.hear(evidence);
         match evidence {
@@ -81,7 +81,7 @@ impl View {
                 self.node_ids.insert(*id, moment.node);
             }
             Evidence::Commit { index, term, chain } => {
-                self.committed.advance(*index, *term, *chain, witness, &self.nodes);
+                self.committed.advance(*index, *term, *chain, logs, &self.nodes);
             }
             Evidence::Apply { index, term, .. } => self.committed.learn_term(*index, *term),
             _ => {}
@@ -132,7 +132,7 @@ impl Committed {
         index: LogIndex,
         term: Term,
         chain: Option<Chain>,
-        witness: &mut dyn Witness,
+        logs: &mut dyn LogReader,
         nodes: &BTreeMap<NodeId, Member>,
     ) {
         let Ok(at) = usize::try_from(index.0) else { return };
@@ -154,7 +154,7 @@ impl Committed {
         self.entries[at] = (Some(term), chain);
         if let Some(chain) = chain {
             for node in nodes.keys() {
-                let Some(log) = witness.log(*node) else { continue };
+                let Some(log) = logs.log(*node) else { continue };
                 if log.position(index).is_some_and(|position| position.chain == chain) {
                     for (at, entry) in self.entries.iter_mut().enumerate().skip(first) {
                         if let Some(position) = log.position(LogIndex(at as u64)) {

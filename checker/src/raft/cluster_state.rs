@@ -4,12 +4,12 @@ use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Picture, Standing};
 use tribunal_history::{LogIndex, MemberId};
 
-use super::{Held, View, Witness};
+use super::{Location, LogReader, View};
 
 /// Draws the members of a configuration, and every other node that has reported an event.
 pub fn draw(
     view: &View,
-    witness: &mut dyn Witness,
+    logs: &mut dyn LogReader,
     configuration: Option<&Configuration>,
     entry: Option<(LogIndex, Option<Chain>)>,
 ) -> Picture {
@@ -20,7 +20,7 @@ pub fn draw(
             node: Some(node),
             member: member.member,
             standing: standing(configuration, member.member),
-            is_up: witness.is_up(node),
+            is_up: logs.is_up(node),
             term: member.vote.map(|vote| vote.term),
             leads: member.leads,
             durable_last: member.log.last(),
@@ -42,7 +42,7 @@ pub fn draw(
                 _ => Holding::Unknown,
             };
         }
-        if let Some(log) = witness.log(node) {
+        if let Some(log) = logs.log(node) {
             drawn.basis = Basis::DurableImage;
             drawn.durable_last = log.last().map(|last| last.index);
             drawn.durable_chain = log.last().map(|last| chain_text(last.chain));
@@ -53,8 +53,8 @@ pub fn draw(
             if let Some((index, chain)) = entry {
                 drawn.at_entry = log.position(index).map(|position| position.term);
                 drawn.holds = match chain.map(|chain| log.holds(index, chain)) {
-                    Some(Some(Held::Log(_))) => Holding::Log,
-                    Some(Some(Held::Snapshot(_))) => Holding::Snapshot,
+                    Some(Some(Location::Log(_))) => Holding::Log,
+                    Some(Some(Location::Snapshot(_))) => Holding::Snapshot,
                     Some(None) if drawn.at_entry.is_some() => Holding::Other,
                     Some(None) => Holding::No,
                     None => Holding::Unknown,

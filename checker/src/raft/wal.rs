@@ -41,9 +41,9 @@ pub trait Files {
     fn read_at(&self, path: &str, offset: u64, length: usize) -> impl AsRef<[u8]>;
 }
 
-/// The way in which a disk holds an entry.
+/// The location of an entry on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Held {
+pub enum Location {
     /// In the log, accepted under the leader of this term.
     Log(Term),
     /// In a snapshot that ends at this index.
@@ -144,12 +144,12 @@ impl DurableLog {
     }
 
     /// Returns how the disk holds the entry with this index and chain, if it does.
-    pub fn holds(&self, index: LogIndex, chain: Chain) -> Option<Held> {
+    pub fn holds(&self, index: LogIndex, chain: Chain) -> Option<Location> {
         if let Some(snapshot) = self.snapshot
             && snapshot.index >= index
         {
             let same = snapshot.index > index || snapshot.chain == chain;
-            return same.then_some(Held::Snapshot(snapshot.index));
+            return same.then_some(Location::Snapshot(snapshot.index));
         }
         let is_whole = self.purged.is_none_or(|purged| {
             let covered = self.snapshot.is_some_and(|snapshot| snapshot.index >= purged.index);
@@ -160,7 +160,7 @@ impl DurableLog {
                     .is_none_or(|first| first.position.index.0 <= purged.index.0 + 1)
         });
         let entry = self.entry(index)?;
-        (is_whole && entry.position.chain == chain).then_some(Held::Log(entry.under))
+        (is_whole && entry.position.chain == chain).then_some(Location::Log(entry.under))
     }
 
     fn entry(&self, index: LogIndex) -> Option<&Entry> {

@@ -18,19 +18,19 @@ use super::{Broken, Invariant, Scene};
 #[derive(Default)]
 pub struct ReadIndexFresh {
     /// The highest index that a client has seen the effect of, with the operation that showed it.
-    floor: Option<(LogIndex, Known)>,
+    floor: Option<(LogIndex, ShownBy)>,
     /// The floor at the arrival of each read in progress.
-    begun: BTreeMap<(NodeId, Incarnation, u64), Option<(LogIndex, Known)>>,
+    begun: BTreeMap<(NodeId, Incarnation, u64), Option<(LogIndex, ShownBy)>>,
 }
 
 /// The operation that showed an entry, and its node.
 #[derive(Clone, Copy)]
-enum Known {
+enum ShownBy {
     Acknowledged(u64, NodeId),
     Read(u64, NodeId),
 }
 
-impl fmt::Display for Known {
+impl fmt::Display for ShownBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acknowledged(operation, node) => write!(f, "operation {operation} was acknowledged by {node}"),
@@ -49,10 +49,10 @@ impl Invariant for ReadIndexFresh {
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
-        let life = |read| (node, scene.moment.incarnation, read);
+        let key = |read| (node, scene.moment.incarnation, read);
         match *scene.evidence {
             Evidence::Ack { index, operation, .. } => {
-                self.raise(index, Known::Acknowledged(operation, node));
+                self.raise(index, ShownBy::Acknowledged(operation, node));
                 None
             }
             Evidence::Boot { .. } => {
@@ -60,8 +60,8 @@ impl Invariant for ReadIndexFresh {
                 None
             }
             Evidence::ReadBegun { read } => {
-                self.begun.insert(life(read), self.floor);
-                self.begun.remove(&life(read.saturating_sub(READS_MAX)));
+                self.begun.insert(key(read), self.floor);
+                self.begun.remove(&key(read.saturating_sub(READS_MAX)));
                 None
             }
             Evidence::Read {
@@ -71,7 +71,7 @@ impl Invariant for ReadIndexFresh {
                 ..
             } => {
                 let applied = scene.view.node(node).and_then(|member| member.applied);
-                let floor = self.begun.remove(&life(read))?;
+                let floor = self.begun.remove(&key(read))?;
                 *judged += 1;
                 if applied < Some(read_index) {
                     let has = applied.map_or_else(|| "nothing".to_owned(), |applied| format!("entry {applied}"));
@@ -81,7 +81,7 @@ impl Invariant for ReadIndexFresh {
                     return Some(Broken::at(read_index, None, sentence));
                 }
                 let answer = applied.unwrap_or(read_index);
-                self.raise(answer, Known::Read(operation, node));
+                self.raise(answer, ShownBy::Read(operation, node));
                 let (index, why) = floor?;
                 (read_index < index).then(|| {
                     let sentence = format!(
@@ -97,7 +97,7 @@ impl Invariant for ReadIndexFresh {
 }
 
 impl ReadIndexFresh {
-    fn raise(&mut self, index: LogIndex, why: Known) {
+    fn raise(&mut self, index: LogIndex, why: ShownBy) {
         if self.floor.is_none_or(|(floor, _)| floor < index) {
             self.floor = Some((index, why));
         }

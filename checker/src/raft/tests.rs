@@ -6,12 +6,12 @@ use tribunal_history::evidence::{Ballot, Chain, Configuration, Position};
 use tribunal_history::picture::{Holding, Standing};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
 
-use super::{Auditor, DurableLog, Moment, NoWitness, Scope, Witness};
+use super::{Auditor, DurableLog, LogReader, Moment, NoLogReader, Scope};
 
 /// A cluster of n1, n2, n3 with members 11, 12, 13, which reports its events to an auditor.
 pub(super) struct Cluster {
     auditor: Auditor,
-    lives: BTreeMap<u16, u32>,
+    incarnations: BTreeMap<u16, u32>,
     time_ns: u64,
 }
 
@@ -42,7 +42,7 @@ impl Cluster {
     fn silent(scope: Scope) -> Self {
         Self {
             auditor: Auditor::new(scope),
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             time_ns: 0,
         }
     }
@@ -77,25 +77,25 @@ impl Cluster {
     }
 
     pub(super) fn say(&mut self, node: u16, evidence: Evidence) {
-        self.say_with(node, evidence, &mut NoWitness);
+        self.say_with(node, evidence, &mut NoLogReader);
     }
 
-    fn say_with(&mut self, node: u16, evidence: Evidence, witness: &mut dyn Witness) {
+    fn say_with(&mut self, node: u16, evidence: Evidence, logs: &mut dyn LogReader) {
         self.time_ns += 1_000;
         let moment = Moment {
             node: NodeId(node),
-            incarnation: Incarnation(self.lives.get(&node).copied().unwrap_or_default()),
+            incarnation: Incarnation(self.incarnations.get(&node).copied().unwrap_or_default()),
             time_ns: self.time_ns,
             own_ns: self.time_ns,
         };
-        self.auditor.hear(moment, &evidence, witness);
+        self.auditor.hear(moment, &evidence, logs);
     }
 
     pub(super) fn boot(&mut self, node: u16, vote: Option<Ballot>, last: Option<Position>) {
-        if let Some(life) = self.lives.get_mut(&node) {
-            *life += 1;
+        if let Some(incarnation) = self.incarnations.get_mut(&node) {
+            *incarnation += 1;
         } else {
-            self.lives.insert(node, 0);
+            self.incarnations.insert(node, 0);
         }
         self.say(
             node,
@@ -244,7 +244,7 @@ fn a_healthy_cluster_is_silent_and_everything_is_judged() {
     cluster.read(1, 2, true);
     cluster.persist(3, 2, 2, 1);
     cluster.apply(3, 2, 1, 2, 7);
-    cluster.auditor.failed(8, 0, &mut NoWitness);
+    cluster.auditor.failed(8, 0, &mut NoLogReader);
     // The divergent tail of a deposed leader is truncated, as it must be.
     cluster.persist(1, 3, 4, 1);
     cluster.elect(2, &[2, 3], 2);
@@ -282,11 +282,11 @@ fn an_acknowledgement_before_the_commit_is_seen_with_who_had_what() {
     assert_eq!(cluster.broken(), ["acknowledged-on-quorum"]);
     let finding = &cluster.auditor.findings()[0];
     assert!(finding.sentence.contains("only n1 has it"), "{}", finding.sentence);
-    let picture = finding.picture.as_ref().expect("a picture");
-    assert_eq!(picture.entry, Some(LogIndex(2)));
-    assert_eq!(picture.members.len(), 3);
-    assert!(picture.members.iter().all(|member| member.standing == Standing::Voter));
-    assert_eq!(picture.members[1].holds, Holding::No);
+    let state = finding.picture.as_ref().expect("a state");
+    assert_eq!(state.entry, Some(LogIndex(2)));
+    assert_eq!(state.members.len(), 3);
+    assert!(state.members.iter().all(|member| member.standing == Standing::Voter));
+    assert_eq!(state.members[1].holds, Holding::No);
 }
 
 #[test]
@@ -529,10 +529,10 @@ fn nothing_that_was_applied_is_cut_off() {
     assert_eq!(cluster.broken(), ["committed-kept"]);
 }
 
-/// A witness for which every disk is empty.
+/// A logs for which every disk is empty.
 struct Empty(DurableLog);
 
-impl Witness for Empty {
+impl LogReader for Empty {
     fn log(&mut self, _node: NodeId) -> Option<&DurableLog> {
         Some(&self.0)
     }
@@ -682,11 +682,11 @@ fn an_operation_is_committed_once() {
 fn what_failed_has_no_effect_before_or_after() {
     let mut cluster = Cluster::founded();
     cluster.write();
-    cluster.auditor.failed(7, 0, &mut NoWitness);
+    cluster.auditor.failed(7, 0, &mut NoLogReader);
     assert_eq!(cluster.broken(), ["failed-stays-out"]);
 
     let mut cluster = Cluster::founded();
-    cluster.auditor.failed(7, 0, &mut NoWitness);
+    cluster.auditor.failed(7, 0, &mut NoLogReader);
     cluster.write();
     assert_eq!(cluster.broken(), ["failed-stays-out"]);
 }

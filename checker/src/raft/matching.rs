@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use tribunal_history::evidence::Chain;
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 
-use super::{Broken, Invariant, Scene, picture};
+use super::{Broken, Invariant, Scene, cluster_state};
 
 /// The invariant that entries with equal index and term mean equal logs.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct LogsMatch {
 }
 
 /// Number of entries that are remembered; the oldest are dropped first.
-const PLACES_MAX: usize = 1 << 16;
+const ENTRIES_MAX: usize = 1 << 16;
 
 impl Invariant for LogsMatch {
     const ID: &'static str = "logs-match";
@@ -48,14 +48,14 @@ impl Invariant for LogsMatch {
         let known = self.chains.get(&(index, term)).copied().or_else(of_committed);
         let Some((other, by)) = known else {
             self.chains.insert((index, term), (chain, node));
-            if self.chains.len() > PLACES_MAX {
+            if self.chains.len() > ENTRIES_MAX {
                 self.chains.pop_first();
             }
             return None;
         };
         *judged += 1;
         (other != chain).then(|| {
-            let (one, two) = (picture::chain_text(chain), picture::chain_text(other));
+            let (one, two) = (cluster_state::chain_text(chain), cluster_state::chain_text(other));
             let sentence = format!(
                 "{node} and {by} both have entry {index} of term {term}, but not the same log: chain {one} and {two}"
             );

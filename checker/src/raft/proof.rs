@@ -8,6 +8,9 @@
 //! A leader must have committed the entry before it answers. All nodes of a run share one clock, so entries that became
 //! durable after the answer do not count.
 //!
+//! The [`Auditor`](super::Auditor) cannot prove this: it needs one order of all events, and keeps only the present
+//! state of each member. Here each report keeps its time.
+//!
 //! Blind spot: entries that a member got in a snapshot only count for it at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +22,7 @@ use super::DurableLog;
 
 /// The events of one incarnation of a node.
 #[derive(Clone, Debug)]
-pub struct Life {
+pub struct IncarnationEvents {
     /// The node.
     pub node: NodeId,
     /// The incarnation.
@@ -61,15 +64,15 @@ struct Configured {
     until: u64,
 }
 
-/// The events of a member, summarized.
+/// The entries and configurations that a member reported as durable.
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct Claims {
     node: NodeId,
     claims: Vec<Claim>,
     configured: Vec<Configured>,
 }
 
-impl Known {
+impl Claims {
     /// Drops the claims on entries after `last`, and ends the configurations in them.
     fn truncate(&mut self, last: Option<LogIndex>, at: u64) {
         let cut = self.configured.iter_mut().filter(|one| Some(one.index) > last);
@@ -117,10 +120,10 @@ struct Acknowledged {
     at: u64,
 }
 
-/// Proves as many acknowledged writes as possible. `lives` has the incarnations of each node in order; `disks` has the
-/// logs on the nodes' disks at the end, as far as they can be read.
-pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
-    let mut members: BTreeMap<MemberId, Known> = BTreeMap::new();
+/// Proves as many acknowledged writes as possible. The `incarnations` of each node are in order; `disks` has the logs
+/// on the nodes' disks at the end, as far as they can be read.
+pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
+    let mut members: BTreeMap<MemberId, Claims> = BTreeMap::new();
     let mut writes = Vec::new();
     let mut proof = Proof::default();
     let mut early: BTreeSet<u64> = BTreeSet::new();
@@ -130,12 +133,12 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
             proof.against.push(what);
         }
     };
-    for life in lives {
-        let node = life.node;
+    for incarnation in incarnations {
+        let node = incarnation.node;
         let mut own = MemberId::default();
         let mut leads = None;
         let mut committed = None;
-        for Stamped { time_ns, evidence } in &life.events {
+        for Stamped { time_ns, evidence } in &incarnation.events {
             match evidence {
                 Evidence::Boot { member, last, .. } => {
                     own = *member;
@@ -234,7 +237,7 @@ pub fn prove(lives: &[Life], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
 /// Returns whether a majority of the readable disks holds an entry, or a snapshot that covers it.
 fn is_on_disks(
     write: &Acknowledged,
-    members: &BTreeMap<MemberId, Known>,
+    members: &BTreeMap<MemberId, Claims>,
     disks: &BTreeMap<NodeId, DurableLog>,
 ) -> bool {
     let holds = |log: &DurableLog| {
@@ -262,16 +265,16 @@ mod tests {
     }
 
     /// Incarnations in which nodes persist entry 1 of term 1.
-    struct Lives(Vec<Life>);
+    struct Incarnations(Vec<IncarnationEvents>);
 
-    impl Lives {
+    impl Incarnations {
         /// Starts with n1 as the leader, and n1, n2 and n3 as voters.
         fn begun() -> Self {
-            let mut lives = Self(Vec::new());
+            let mut incarnations = Self(Vec::new());
             for node in 1..=3 {
-                lives.boot(node, None);
+                incarnations.boot(node, None);
                 let voters = vec![vec![member(1), member(2), member(3)]];
-                lives.say(
+                incarnations.say(
                     node,
                     0,
                     Evidence::Configured {
@@ -284,7 +287,7 @@ mod tests {
                     },
                 );
             }
-            lives.say(
+            incarnations.say(
                 1,
                 0,
                 Evidence::Vote {
@@ -293,12 +296,16 @@ mod tests {
                     committed: true,
                 },
             );
-            lives
+            incarnations
         }
 
         fn boot(&mut self, node: u16, last: Option<u64>) {
-            let before = self.0.iter().filter(|life| life.node == NodeId(node)).count();
-            self.0.push(Life {
+            let before = self
+                .0
+                .iter()
+                .filter(|incarnation| incarnation.node == NodeId(node))
+                .count();
+            self.0.push(IncarnationEvents {
                 node: NodeId(node),
                 incarnation: Incarnation(before as u32),
                 events: Vec::new(),
@@ -322,8 +329,12 @@ mod tests {
         }
 
         fn say(&mut self, node: u16, time_ms: u64, evidence: Evidence) {
-            let life = self.0.iter_mut().rev().find(|life| life.node == NodeId(node));
-            life.expect("it lives").events.push(Stamped {
+            let incarnation = self
+                .0
+                .iter_mut()
+                .rev()
+                .find(|incarnation| incarnation.node == NodeId(node));
+            incarnation.expect("it has booted").events.push(Stamped {
                 time_ns: time_ms * 1_000_000,
                 evidence,
             });
@@ -378,11 +389,11 @@ mod tests {
     /// A member that does not know a new voter yet may answer for a leader that counted it.
     #[test]
     fn who_votes_is_known_by_those_who_held_the_entry() {
-        let mut lives = Lives::begun();
-        lives.boot(4, None);
+        let mut incarnations = Incarnations::begun();
+        incarnations.boot(4, None);
         for node in [1, 4] {
             let voters = vec![(1..=4).map(member).collect()];
-            lives.say(
+            incarnations.say(
                 node,
                 0,
                 Evidence::Configured {
@@ -396,34 +407,34 @@ mod tests {
             );
         }
         for node in [1, 4] {
-            lives.persist(node, 1);
+            incarnations.persist(node, 1);
         }
-        lives.commit();
-        lives.ack(3);
-        assert_eq!(lives.proof().0, 0, "two of four are no majority");
-        lives.persist(2, 2);
-        assert_eq!(lives.proof().0, 1);
+        incarnations.commit();
+        incarnations.ack(3);
+        assert_eq!(incarnations.proof().0, 0, "two of four are no majority");
+        incarnations.persist(2, 2);
+        assert_eq!(incarnations.proof().0, 1);
     }
 
     #[test]
     fn a_write_that_a_majority_holds_is_proved() {
-        let mut lives = Lives::begun();
-        lives.persist(1, 1);
-        lives.persist(3, 1);
-        lives.commit();
-        lives.ack(1);
-        lives.ack(2);
-        assert_eq!(lives.proof(), (2, 2, Vec::new()));
+        let mut incarnations = Incarnations::begun();
+        incarnations.persist(1, 1);
+        incarnations.persist(3, 1);
+        incarnations.commit();
+        incarnations.ack(1);
+        incarnations.ack(2);
+        assert_eq!(incarnations.proof(), (2, 2, Vec::new()));
     }
 
     #[test]
     fn a_write_that_one_node_holds_is_not_proved() {
-        let mut lives = Lives::begun();
-        lives.persist(1, 1);
-        lives.commit();
-        lives.ack(1);
-        lives.persist(2, 4);
-        let (proved, acknowledged, against) = lives.proof();
+        let mut incarnations = Incarnations::begun();
+        incarnations.persist(1, 1);
+        incarnations.commit();
+        incarnations.ack(1);
+        incarnations.persist(2, 4);
+        let (proved, acknowledged, against) = incarnations.proof();
         assert_eq!((proved, acknowledged), (0, 1));
         assert!(
             against[0].contains("no majority is known to have held it"),
@@ -433,41 +444,41 @@ mod tests {
 
     #[test]
     fn a_leader_that_answers_before_the_commit_is_told() {
-        let mut lives = Lives::begun();
-        lives.persist(1, 1);
-        lives.persist(2, 1);
-        lives.ack(1);
-        lives.commit();
-        let (proved, _, against) = lives.proof();
+        let mut incarnations = Incarnations::begun();
+        incarnations.persist(1, 1);
+        incarnations.persist(2, 1);
+        incarnations.ack(1);
+        incarnations.commit();
+        let (proved, _, against) = incarnations.proof();
         assert_eq!(proved, 0);
         assert!(against[0].contains("before it was committed"), "{against:?}");
     }
 
     #[test]
     fn a_new_leader_may_pass_on_what_the_one_before_committed() {
-        let mut lives = Lives::begun();
-        lives.persist(1, 1);
-        lives.persist(2, 1);
-        lives.commit();
+        let mut incarnations = Incarnations::begun();
+        incarnations.persist(1, 1);
+        incarnations.persist(2, 1);
+        incarnations.commit();
         let vote = Evidence::Vote {
             term: Term(2),
             voted_for: member(2),
             committed: true,
         };
-        lives.say(2, 2, vote);
-        lives.ack(2);
-        assert_eq!(lives.proof(), (1, 1, Vec::new()));
+        incarnations.say(2, 2, vote);
+        incarnations.ack(2);
+        assert_eq!(incarnations.proof(), (1, 1, Vec::new()));
     }
 
     #[test]
     fn what_a_later_life_lacks_was_not_durable() {
-        let mut lives = Lives::begun();
-        lives.persist(1, 1);
-        lives.persist(2, 1);
-        lives.commit();
-        lives.ack(1);
-        lives.boot(2, Some(0));
-        let (proved, _, against) = lives.proof();
+        let mut incarnations = Incarnations::begun();
+        incarnations.persist(1, 1);
+        incarnations.persist(2, 1);
+        incarnations.commit();
+        incarnations.ack(1);
+        incarnations.boot(2, Some(0));
+        let (proved, _, against) = incarnations.proof();
         assert_eq!(proved, 0);
         assert!(against[0].contains("started again with entry 0"), "{against:?}");
         assert_eq!(against.len(), 2, "{against:?}");

@@ -3,8 +3,8 @@
 //!
 //! An [`Auditor`] receives every event of every node ([`Evidence`]) in order. Each [`Property`] is a state machine of
 //! its own, in its own file, with its source and its blind spot; it reports a violation at the event that causes it,
-//! with a [picture](tribunal_history::Picture) of the state of every member. Where the durable bytes of the disks can
-//! be read ([`Witness`]), these count and not the events: a store that reports an entry as durable too early is not
+//! with the [state](tribunal_history::Picture) of every member. Where the durable bytes of the disks can
+//! be read ([`LogReader`]), these count and not the events: a store that reports an entry as durable too early is not
 //! believed.
 //!
 //! There are two scopes ([`Scope`]): a simulation has one order of all events, and every disk can be read. For real
@@ -20,6 +20,7 @@
 mod acknowledged;
 mod applied;
 mod boot;
+mod cluster_state;
 mod committed;
 mod completeness;
 mod confirmed;
@@ -29,7 +30,6 @@ mod kept;
 mod matching;
 mod once;
 mod own_term;
-mod picture;
 mod proof;
 mod reads;
 mod view;
@@ -40,13 +40,13 @@ use itertools::Itertools;
 use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, NodeId, Outcome, Term};
 
-pub use proof::{Life, Proof, prove};
+pub use proof::{IncarnationEvents, Proof, prove};
 pub use tribunal_history::evidence::{Log, Member};
 pub use view::{Committed, Moment, View};
-pub use wal::{Changes, DurableLog, Files, Held};
+pub use wal::{Changes, DurableLog, Files, Location};
 
 /// A view of the cluster from outside, independent of the events that it reports.
-pub trait Witness {
+pub trait LogReader {
     /// Returns the log that a node's disk durably holds; none if it cannot be read or trusted.
     fn log(&mut self, node: NodeId) -> Option<&DurableLog>;
 
@@ -56,11 +56,11 @@ pub trait Witness {
     }
 }
 
-/// A [`Witness`] that sees nothing.
+/// A [`LogReader`] that sees nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoWitness;
+pub struct NoLogReader;
 
-impl Witness for NoWitness {
+impl LogReader for NoLogReader {
     fn log(&mut self, _node: NodeId) -> Option<&DurableLog> {
         None
     }
@@ -85,7 +85,7 @@ pub struct Scene<'a> {
     /// The cluster before the event.
     pub view: &'a View,
     /// The view from outside at the time of the event.
-    pub witness: &'a mut dyn Witness,
+    pub witness: &'a mut dyn LogReader,
     /// The order and completeness of the events.
     pub scope: Scope,
 }
@@ -246,25 +246,25 @@ impl Auditor {
     }
 
     /// Processes an event. If the scope is exact, this must be called at the time of the event.
-    pub fn hear(&mut self, moment: Moment, evidence: &Evidence, witness: &mut dyn Witness) {
+    pub fn hear(&mut self, moment: Moment, evidence: &Evidence, logs: &mut dyn LogReader) {
         self.events += 1;
         for (property, broken) in &mut self.properties {
             let heard = property.hear(&mut Scene {
                 moment,
                 evidence,
                 view: &self.view,
-                witness,
+                witness: logs,
                 scope: self.scope,
             });
             if let Some(found) = heard {
                 *broken += 1;
                 if *broken == 1 {
-                    let finding = finding(property.as_ref(), found, moment.time_ns, &self.view, witness);
+                    let finding = finding(property.as_ref(), found, moment.time_ns, &self.view, logs);
                     self.findings.push(finding);
                 }
             }
         }
-        self.view.hear(&moment, evidence, witness);
+        self.view.hear(&moment, evidence, logs);
     }
 
     /// Marks a node's disk as unreliable from here on; none if it is reliable again because it was replaced.
@@ -273,12 +273,12 @@ impl Auditor {
     }
 
     /// Processes the completion of an operation that failed without an effect.
-    pub fn failed(&mut self, operation: u64, time_ns: u64, witness: &mut dyn Witness) {
+    pub fn failed(&mut self, operation: u64, time_ns: u64, logs: &mut dyn LogReader) {
         for (property, broken) in &mut self.properties {
             if let Some(found) = property.failed(operation) {
                 *broken += 1;
                 if *broken == 1 {
-                    let finding = finding(property.as_ref(), found, time_ns, &self.view, witness);
+                    let finding = finding(property.as_ref(), found, time_ns, &self.view, logs);
                     self.findings.push(finding);
                 }
             }
@@ -317,22 +317,22 @@ impl Auditor {
     }
 }
 
-fn finding(property: &dyn Property, broken: Broken, time_ns: u64, view: &View, witness: &mut dyn Witness) -> Finding {
+fn finding(property: &dyn Property, broken: Broken, time_ns: u64, view: &View, logs: &mut dyn LogReader) -> Finding {
     let leader = view.leader().or_else(|| Some(view.nodes().next()?.1));
     let in_force = leader.and_then(Member::configuration).cloned();
     let configuration = broken.configuration.or(in_force);
     Finding {
-        context: led_then(view, witness),
+        context: led_then(view, logs),
         time_ns,
-        picture: Some(picture::draw(view, witness, configuration.as_ref(), broken.entry)),
+        picture: Some(cluster_state::draw(view, logs, configuration.as_ref(), broken.entry)),
         ..Finding::new(property.id(), AnomalyClass::BrokenPromise, broken.sentence)
     }
 }
 
-fn led_then(view: &View, witness: &dyn Witness) -> String {
+fn led_then(view: &View, logs: &dyn LogReader) -> String {
     let leaders: Vec<String> = view
         .nodes()
-        .filter(|(node, _)| witness.is_up(*node) != Some(false))
+        .filter(|(node, _)| logs.is_up(*node) != Some(false))
         .filter_map(|(node, member)| member.leads.map(|term| format!("{node} led term {term}")))
         .collect();
     match leaders.as_slice() {
@@ -346,7 +346,7 @@ fn led_then(view: &View, witness: &dyn Witness) -> String {
 /// counted it.
 fn holds_durably(
     view: &View,
-    witness: &mut dyn Witness,
+    logs: &mut dyn LogReader,
     member: MemberId,
     entry: (LogIndex, Term, Option<Chain>),
     accepted: Option<Term>,
@@ -356,10 +356,10 @@ fn holds_durably(
     let Some(known) = view.node(node).filter(|known| known.member == member) else {
         return false;
     };
-    match (witness.log(node), chain) {
+    match (logs.log(node), chain) {
         (Some(log), Some(chain)) => match log.holds(index, chain) {
-            Some(Held::Log(under)) => accepted.is_none_or(|leader| under <= leader),
-            Some(Held::Snapshot(_)) => true,
+            Some(Location::Log(under)) => accepted.is_none_or(|leader| under <= leader),
+            Some(Location::Snapshot(_)) => true,
             None => false,
         },
         _ => known.says_it_holds(index, term, chain),
