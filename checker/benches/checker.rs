@@ -194,7 +194,7 @@ fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
     let mut runs = 0;
     loop {
         let once_begun = Instant::now();
-        let told = black_box(once());
+        let result = black_box(once());
         shortest = shortest.min(once_begun.elapsed());
         runs += 1;
         if runs < 5 && begun.elapsed() < AGAIN_MAX {
@@ -205,21 +205,21 @@ fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
             None => begun.elapsed(),
         };
         let processor = processor / runs;
-        return (told, Times { shortest, processor });
+        return (result, Times { shortest, processor });
     }
 }
 
 /// Returns the processor time of this thread, if the system provides it, in ticks of some milliseconds.
 fn processor_time() -> Option<Duration> {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    told.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    stat.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Returns the processor time of all threads, including those that have ended, in ticks of 10 ms.
 fn processor_time_of_all() -> Option<Duration> {
-    let told = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // The name may contain anything. After it come the state and ten numbers.
-    let mut numbers = told.rsplit(')').next()?.split_whitespace().skip(11);
+    let mut numbers = stat.rsplit(')').next()?.split_whitespace().skip(11);
     let mut ticks = || numbers.next()?.parse::<u64>().ok();
     Some(Duration::from_millis(10 * (ticks()? + ticks()?)))
 }
@@ -415,7 +415,7 @@ fn world(kind: &'static str, names: u64, operations: usize) -> Vec<Event> {
         operations,
         clients: 20,
         names,
-        doubts: 10,
+        indeterminate: 10,
         lies: 0,
         seed: 9,
     };

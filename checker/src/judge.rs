@@ -206,7 +206,7 @@ pub struct Specification {
     /// judged by [`Consistency::SerializableReads`] instead.
     pub consistency: Consistency,
     pub(crate) judge: Judge,
-    /// Creates what follows a history while it is recorded, if the specification supports that.
+    /// Creates the online checker, if the specification has one.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
     /// See [`sensitivity`](crate::sensitivity::sensitivity).
     pub(crate) sensitivity: Sense,
@@ -215,7 +215,7 @@ pub struct Specification {
 /// Judges a history.
 type Judge = fn(&[Event], &Options) -> Result<Judgement, JudgeError>;
 
-/// Injects so many errors of each kind into a history, and reports which ones would have been detected.
+/// Injects a number of errors of each kind into a history, and reports which ones would have been detected.
 type Sense = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, JudgeError>;
 
 /// Returns a specification that is neither followed online nor measured for sensitivity.

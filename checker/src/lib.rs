@@ -39,11 +39,11 @@
 //! use tribunal_checker::{linearizability::{Entry, Partition, rounds}, spec::{Register, register::{Op, Ret}}};
 //!
 //! // Each operation with its result and its times, from any clock or counter that all clients share.
-//! let told = |op, ret, call, end| Entry::<Register> { id: 0, op, ret: Some(ret), call, end: Some(end) };
+//! let entry = |op, ret, call, end| Entry::<Register> { id: 0, op, ret: Some(ret), call, end: Some(end) };
 //! let history = vec![
-//!     told(Op::write("x", 1), Ret::Written, 0, 3),
-//!     told(Op::read("x"), Ret::Value(1.into()), 1, 2),
-//!     told(Op::read("x"), Ret::Value(None::<i64>.into()), 4, 5),
+//!     entry(Op::write("x", 1), Ret::Written, 0, 3),
+//!     entry(Op::read("x"), Ret::Value(1.into()), 1, 2),
+//!     entry(Op::read("x"), Ret::Value(None::<i64>.into()), 4, 5),
 //! ];
 //! let object = Partition::new(None, &history);
 //! let decided = rounds::decide(&[object], &mut tribunal_checker::budget::Budget::new(1_000_000, None, 1 << 30));

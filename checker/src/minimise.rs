@@ -24,7 +24,7 @@
 //! ([`Spec::within`]), such as one element of a set, by dropping reads, and to the operations after the last moment at
 //! which only one state is possible (`late`). Where a write replaces the whole object, the part of the history that
 //! begins with it ([`window`]) is tried first. Strings lose the tokens that no read shows and those that have no part
-//! in the violation (`texts`).
+//! in the violation (`strings`).
 //!
 //! Each of these steps leaves out what it can by [`smallest`]. The result is verified by an engine that shares nothing
 //! with the first, [`brute`].
@@ -43,7 +43,7 @@ use crate::spec::erased::{Entry, Partition, erase, restore};
 use crate::spec::{Class, Erased, Spec};
 
 mod late;
-mod texts;
+mod strings;
 
 /// Time limit for one counterexample. Steps on large objects take long; the smallest result so far is reported.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -122,8 +122,8 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         entries = drop_hidden(&mut prover, entries);
     }
     if !values_are_known(&entries) {
-        entries = texts::drop_unseen(&mut prover, entries);
-        entries = texts::drop_tokens(&mut prover, entries);
+        entries = strings::drop_unseen(&mut prover, entries);
+        entries = strings::drop_tokens(&mut prover, entries);
         let mut late = late::beginnings(&entries, LATE_LEAST).into_iter();
         // A few operations explain more than a state does.
         if entries.len() > READABLE

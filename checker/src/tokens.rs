@@ -29,7 +29,7 @@ impl<'a> Tokens<'a> {
         let mut tokens: BTreeMap<String, Makers<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
-            if !is_of_text(&class) || leaves_something_empty(&entry.op, &class) {
+            if !is_of_string(&class) || leaves_something_empty(&entry.op, &class) {
                 return None;
             }
             let Some(token) = class.clone().token() else { continue };
@@ -113,7 +113,7 @@ fn leaves_something_empty(op: &Op, class: &Class) -> bool {
 }
 
 /// Returns whether the operation is a read or a change of a string.
-pub fn is_of_text(class: &Class) -> bool {
+pub fn is_of_string(class: &Class) -> bool {
     match class {
         Class::Read(Some(value)) | Class::Write(value) => matches!(value, Value::Text(_) | Value::Null),
         Class::Grow(value) => matches!(value, Value::Text(_)),

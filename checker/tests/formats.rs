@@ -90,7 +90,7 @@ fn register(state: &mut State, function: &str, request: &Datum) -> Option<Datum>
     Some(request.clone())
 }
 
-fn texts(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
+fn strings(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_insert_with(|| vec![Nil]);
     match (function, request, &held[0]) {
         ("get", _, text) => return Some(text.clone()),
@@ -205,7 +205,7 @@ const OBJECTS: [Object; 12] = [
             1 | 2 => ("append", Text(format!("a{index}"))),
             _ => ("get", Nil),
         },
-        answer: texts,
+        answer: strings,
     },
     Object {
         specification: "set",

@@ -45,7 +45,7 @@ fn a_history_that_observes_nothing_is_vacuous() {
 }
 
 #[test]
-fn an_operation_in_doubt_may_take_effect_late_or_never() {
+fn an_indeterminate_operation_may_take_effect_late_or_never() {
     for seen in [1, 2] {
         let mut history = History::default();
         history
@@ -98,7 +98,7 @@ fn renumber(events: &mut [Event]) {
 }
 
 #[test]
-fn a_stale_read_is_told_with_keys_clients_nodes_times_fault_and_leaders() {
+fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
     let mut history = History::default();
     history
         .write(1, "k2", 1844)
@@ -135,7 +135,11 @@ fn a_stale_read_is_told_with_keys_clients_nodes_times_fault_and_leaders() {
         .collect();
     assert_eq!(labels, ["write k2 = 1844", "write k2 = 1131", "read k2 → 1844"]);
     assert_eq!(finding.state_before, Value::Null);
-    let states: Vec<&Value> = finding.longest_legal.iter().map(|placed| &placed.state).collect();
+    let states: Vec<&Value> = finding
+        .longest_legal
+        .iter()
+        .map(|linearized| &linearized.state)
+        .collect();
     assert_eq!(states, [&Value::Int(1844), &Value::Int(1131)]);
     assert_eq!(finding.blocked.len(), 1);
     assert_eq!(finding.blocked[0].why, "k2 is 1131, not 1844");

@@ -105,7 +105,7 @@ fn last_is_wrong(
 }
 
 #[test]
-fn what_came_long_before_is_told_by_the_state_that_it_left() {
+fn what_came_long_before_is_reported_by_the_state_that_it_left() {
     let value = |value: i64| Value::map([("value", value.into())]);
     let lock = |round| (["acquire", "release"][(round % 2) as usize], Value::Null, Value::Null);
     let why = "does not fit, since";
@@ -191,7 +191,7 @@ fn every_small_counterexample_is_illegal_by_itself() {
 
 /// No operation can be removed from the middle of an appended string, and indeterminate ones allow many explanations.
 #[test]
-fn texts_with_much_in_doubt_leave_few_operations() {
+fn strings_with_many_indeterminate_leave_few_operations() {
     let shape = Shape {
         operations: 100_000,
         clients: 100,

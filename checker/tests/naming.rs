@@ -269,7 +269,7 @@ fn what_an_old_copy_answers_is_a_stale_read() {
 /// An acknowledged write is lost by a kill; the value read afterwards was made from the previous value by an
 /// indeterminate request.
 #[test]
-fn a_lost_write_is_told_through_what_was_made_from_the_value_before_it() {
+fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
     let mut history = History::default();
     history
         .write(0, "k7", 1731)

@@ -7,8 +7,12 @@ use tribunal_checker::spec::fifo_queue::{Op, Ret};
 use tribunal_checker::spec::{FifoQueue, Spec};
 
 /// Generates operations of a few clients on a queue, with unique values. `lies` percent of the dequeues return a wrong
-/// value, and `doubts` percent of the operations are indeterminate.
-fn entries(rng: &mut ChaCha8Rng, [operations, clients]: [usize; 2], [lies, doubts]: [u32; 2]) -> Vec<Entry<FifoQueue>> {
+/// value, and `indeterminate` percent of the operations are indeterminate.
+fn entries(
+    rng: &mut ChaCha8Rng,
+    [operations, clients]: [usize; 2],
+    [lies, indeterminate]: [u32; 2],
+) -> Vec<Entry<FifoQueue>> {
     let mut queue = FifoQueue::default();
     let mut entries: Vec<Entry<FifoQueue>> = Vec::new();
     let mut open: Vec<Option<usize>> = vec![None; clients];
@@ -33,7 +37,7 @@ fn entries(rng: &mut ChaCha8Rng, [operations, clients]: [usize; 2], [lies, doubt
             }
             continue;
         };
-        if rng.random_range(0..100) < doubts {
+        if rng.random_range(0..100) < indeterminate {
             if rng.random_range(0..2) == 0 {
                 queue.invoke(&entries[id].op);
             }

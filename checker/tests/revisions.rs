@@ -91,7 +91,7 @@ fn a_definite_failure_that_took_effect_is_a_finding_of_its_own() {
 }
 
 #[test]
-fn what_is_in_doubt_fills_the_gap_that_it_explains() {
+fn what_is_indeterminate_fills_the_gap_that_it_explains() {
     let mut history = History::default();
     at(history.write(0, "x", 1), 2);
     history.invoke(1, "write", crate::support::write("x", 2)).info(1);

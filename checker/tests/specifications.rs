@@ -26,7 +26,7 @@ fn entries<S: Spec>(
     let mut entries: Vec<Entry<S>> = Vec::new();
     let mut open: Vec<Option<usize>> = vec![None; rng.random_range(1..=4)];
     let lies = [0, 10, 30][rng.random_range(0..3)];
-    let doubts = [0, 20, 40][rng.random_range(0..3)];
+    let indeterminate = [0, 20, 40][rng.random_range(0..3)];
     let operations = rng.random_range(1..=7);
     for now in 0..operations * 3 {
         let client = rng.random_range(0..open.len());
@@ -47,7 +47,7 @@ fn entries<S: Spec>(
         // The other store has a history of its own.
         other.invoke(&draw(rng));
         let invented = other.invoke(&entries[id].op);
-        if rng.random_range(0..100) >= doubts {
+        if rng.random_range(0..100) >= indeterminate {
             let ret = if rng.random_range(0..100) < lies {
                 invented
             } else {

@@ -65,8 +65,8 @@ fn keys_that_look_alike_are_several_objects() {
     for [written, ..] in &pairs {
         operations.push(("write", written.as_str(), written.as_str()));
     }
-    for [_, asked, read] in &pairs {
-        operations.push(("read", asked.as_str(), read.as_str()));
+    for [_, request, read] in &pairs {
+        operations.push(("read", request.as_str(), read.as_str()));
     }
     let judgement = judged("cas-register", &rows(&operations));
     assert_eq!(

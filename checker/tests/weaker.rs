@@ -216,8 +216,8 @@ fn recorded(ops: &[Op]) -> History {
 }
 
 /// Returns whether some order that preserves the order of each client explains all certain operations.
-fn has_order(ops: &[Op], placed: &mut Vec<usize>, held: [i64; 2]) -> bool {
-    let left = |at: &usize| !placed.contains(at);
+fn has_order(ops: &[Op], linearized: &mut Vec<usize>, held: [i64; 2]) -> bool {
+    let left = |at: &usize| !linearized.contains(at);
     let waiting: Vec<usize> = (0..ops.len()).filter(left).collect();
     if waiting.iter().all(|at| !ops[*at].is_certain) {
         return true;
@@ -236,9 +236,9 @@ fn has_order(ops: &[Op], placed: &mut Vec<usize>, held: [i64; 2]) -> bool {
         if let Some(made) = op.made {
             after[op.key] = made;
         }
-        placed.push(at);
-        let found = has_order(ops, placed, after);
-        placed.pop();
+        linearized.push(at);
+        let found = has_order(ops, linearized, after);
+        linearized.pop();
         found
     })
 }

@@ -147,13 +147,13 @@ fn a_queue_that_was_drained_has_lost_nothing() {
         (Outcome::Fail, AnomalyClass::LostWrite)
     );
     // An indeterminate dequeue and a drain may have removed the values.
-    let mut doubtful = History {
+    let mut indeterminate = History {
         events: history.events,
         ..History::default()
     };
-    doubtful.invoke(3, "dequeue", Value::Null).info(3);
-    doubtful.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
-    assert_eq!(judged("total-queue", &doubtful).outcome, Outcome::Pass);
+    indeterminate.invoke(3, "dequeue", Value::Null).info(3);
+    indeterminate.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
+    assert_eq!(judged("total-queue", &indeterminate).outcome, Outcome::Pass);
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
     let mut entries: Vec<Entry<Register>> = Vec::new();
     let mut open: Vec<Option<usize>> = vec![None; rng.random_range(1..=4)];
     let lies = [0, 10, 30][rng.random_range(0..3)];
-    let doubts = [0, 20, 50][rng.random_range(0..3)];
+    let indeterminate = [0, 20, 50][rng.random_range(0..3)];
     let repeats = [0, 0, 10][rng.random_range(0..3)];
     let operations = rng.random_range(1..=7);
     let mut last = 0i64;
@@ -56,7 +56,7 @@ fn entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
             continue;
         };
         let response = store.invoke(&entries[id].op);
-        if rng.random_range(0..100) >= doubts {
+        if rng.random_range(0..100) >= indeterminate {
             let lie = rng.random_range(0..100) < lies;
             let ret = match &entries[id].op.action {
                 _ if !lie => response,

@@ -23,7 +23,7 @@ mod contents;
 mod lineage;
 mod sentence;
 mod story;
-mod texts;
+mod strings;
 
 pub(crate) use anomaly::Anomaly;
 pub(crate) use sentence::capital;
@@ -362,7 +362,7 @@ impl Story {
     fn since_ns(&self, case: &Facts<'_>) -> Option<u64> {
         let id = match self {
             Self::Replaced { newer, .. } => *newer,
-            Self::Missing { witness, .. } => *witness,
+            Self::Missing { shown_by, .. } => *shown_by,
             Self::Lacks(missing) => case.partition.entries[missing.parts.first()?.1].id,
             Self::LostUpdate { first, .. } => *first,
             _ => return None,

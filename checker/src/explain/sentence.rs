@@ -103,12 +103,12 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
         ),
         Story::Missing {
             observer,
-            witness,
+            shown_by,
             token,
             is_lost,
         } => {
-            let (early, late) = (&case.operations[*witness], &case.operations[*observer]);
-            let how = match class_of(case, *witness) {
+            let (early, late) = (&case.operations[*shown_by], &case.operations[*observer]);
+            let how = match class_of(case, *shown_by) {
                 Some(Class::Grow(_)) => "added",
                 Some(Class::Write(_)) => "written",
                 _ => "seen there",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::lineage::{Lineage, Zone};
-use super::{Facts, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, texts};
+use super::{Facts, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, strings};
 use crate::linearizability::brute;
 use crate::linearizability::elements::{self, Missing};
 use crate::sort::sort_by_number;
@@ -82,7 +82,7 @@ pub enum Story {
         /// The read.
         observer: usize,
         /// The operation that had added the part, or had read it.
-        witness: usize,
+        shown_by: usize,
         /// The missing part.
         token: String,
         /// True if the string went on without it.
@@ -134,7 +134,7 @@ pub fn tell(case: &Facts<'_>) -> Story {
         return story;
     }
     if case.partition.entries.iter().any(is_opaque) {
-        return texts::tell(case).unwrap_or(Story::Other);
+        return strings::tell(case).unwrap_or(Story::Other);
     }
     let lineage = Lineage::new(&case.minimal.entries);
     phantom(case, &lineage)
@@ -176,7 +176,7 @@ fn phantom_value(case: &Facts<'_>, entry: &Entry, end: u64, observed: &Value, va
             let operation = observer;
             return Some(Story::ExecutedTwice { operation, value });
         }
-        if let story @ Some(Story::Phantom { failed: Some(_), .. }) = texts::phantom(case, entry) {
+        if let story @ Some(Story::Phantom { failed: Some(_), .. }) = strings::phantom(case, entry) {
             return story;
         }
     }

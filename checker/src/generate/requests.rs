@@ -8,7 +8,7 @@ use std::mem;
 use tribunal_history::{CauseCode, Completion, Event, ProcessId, Revision, Seq, Value};
 
 use super::{Draw, cause, invocation};
-use crate::requests::parse::{Asked, named, read};
+use crate::requests::parse::{Call, named, read};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Kv, Op, Refusal, Txn, TxnRet};
 use crate::spec::fields::list;
@@ -169,26 +169,26 @@ impl World {
         let before = self.state.clone();
         let mut done = self.answer(open.function, &open.input);
         let has_changed = self.state.revision() > before.revision();
-        let is_told = !open.is_lost;
+        let is_answered = !open.is_lost;
         match self.wrong {
             Some(Planted::Twice) if has_changed => {
                 let between = self.state.revision();
                 let _ = self.answer(open.function, &open.input);
                 self.planted_if(self.state.revision() > between);
             }
-            Some(Planted::Forgotten) if has_changed && is_told => {
+            Some(Planted::Forgotten) if has_changed && is_answered => {
                 self.state = before;
                 self.planted_if(true);
             }
-            Some(Planted::Refused) if has_changed && is_told => {
+            Some(Planted::Refused) if has_changed && is_answered => {
                 done = Err("refused");
                 self.planted_if(true);
             }
-            Some(Planted::Unfounded) if is_told && done.is_ok() && open.function == "range" => {
+            Some(Planted::Unfounded) if is_answered && done.is_ok() && open.function == "range" => {
                 done = Err(Refusal::Future.text());
                 self.planted_if(true);
             }
-            Some(Planted::Stale) if is_told && !has_changed && before.revision() > 12 => {
+            Some(Planted::Stale) if is_answered && !has_changed && before.revision() > 12 => {
                 let mut past = before.clone();
                 past.revert(before.revision() - 10);
                 let now = mem::replace(&mut self.state, past);
@@ -200,7 +200,7 @@ impl World {
                 }
                 self.planted_if(is_plain);
             }
-            Some(Planted::Changed) if is_told => {
+            Some(Planted::Changed) if is_answered => {
                 if let Ok((output, revision)) = &mut done {
                     let is_changed = change(&mut self.draw, output);
                     *revision = revision.map(|revision| revision + u64::from(!is_changed && has_changed));
@@ -219,24 +219,24 @@ impl World {
     /// Answers a request as etcd does.
     fn answer(&mut self, function: &str, input: &Value) -> Done {
         match read(function, input).expect("it is made as it is read") {
-            Asked::Defragment => Ok((Value::Null, None)),
-            Asked::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
+            Call::Defragment => Ok((Value::Null, None)),
+            Call::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
                 Err(Refusal::Compacted.text())
             }
-            Asked::Compact(revision) if revision > self.state.revision() => Err(Refusal::Future.text()),
-            Asked::Compact(revision) => {
+            Call::Compact(revision) if revision > self.state.revision() => Err(Refusal::Future.text()),
+            Call::Compact(revision) => {
                 self.compacted = Some(revision);
                 Ok((Value::Null, None))
             }
-            Asked::Keys(txn, _) if txn.changes_twice() => Err(Refusal::Twice.text()),
-            Asked::Keys(txn, _) if txn.may_be_stale() => {
+            Call::Keys(txn, _) if txn.changes_twice() => Err(Refusal::Twice.text()),
+            Call::Keys(txn, _) if txn.may_be_stale() => {
                 // The member may lag behind, also with its compactions.
                 let mut member = self.state.clone();
                 member.revert(member.revision().saturating_sub(self.draw.below(4)).max(1));
                 let compacted = if self.draw.percent(50) { self.compacted } else { None };
                 done(function, input, &txn, &mut member, compacted)
             }
-            Asked::Keys(txn, _) => done(function, input, &txn, &mut self.state, self.compacted),
+            Call::Keys(txn, _) => done(function, input, &txn, &mut self.state, self.compacted),
         }
     }
 

@@ -55,7 +55,7 @@ pub struct Stuck {
 pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
     let mut walk = Walk {
         entries,
-        known: entries.iter().map(|entry| Known::of(entry)).collect(),
+        summaries: entries.iter().map(|entry| Summary::of(entry)).collect(),
         state: initial(entries),
         open: Vec::new(),
         indeterminate: Vec::new(),
@@ -85,7 +85,7 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
 struct Walk<'a, S: Spec> {
     entries: &'a [&'a Entry<S>],
     /// By entry.
-    known: Vec<Known>,
+    summaries: Vec<Summary>,
     state: S,
     /// Required operations that may come next, in order of ends.
     open: Vec<u32>,
@@ -112,7 +112,7 @@ struct Walk<'a, S: Spec> {
 
 /// The properties of an entry that are needed often. Entries may lie far apart, with those of all other keys between
 /// them: reading them one by one as needed waits for memory each time, and reading all of them first does not.
-struct Known {
+struct Summary {
     call: u64,
     end: Option<u64>,
     /// True if the operation leaves every state as it is.
@@ -122,7 +122,7 @@ struct Known {
     only_reads: bool,
 }
 
-impl Known {
+impl Summary {
     fn of<S: Spec>(entry: &Entry<S>) -> Self {
         // The result is not needed yet, but will be, and it lies in another cache line.
         black_box(entry.ret.is_some());
@@ -223,10 +223,10 @@ impl<S: Spec> Walk<'_, S> {
         loop {
             self.steps += 1;
             let entry = self.entries[index as usize];
-            let known = &self.known[index as usize];
-            let is_done = match known.only_reads {
+            let summary = &self.summaries[index as usize];
+            let is_done = match summary.only_reads {
                 true => entry.step(&mut self.state),
-                false => self.change_alone(entry, known.is_read),
+                false => self.change_alone(entry, summary.is_read),
             };
             if !is_done {
                 self.open.push(index);
@@ -262,7 +262,7 @@ impl<S: Spec> Walk<'_, S> {
 
     /// Returns true if the next operation ends before another one begins.
     fn is_next_alone(&self) -> bool {
-        match &self.known[self.let_in..] {
+        match &self.summaries[self.let_in..] {
             [next, other, ..] => next.end.is_some_and(|end| other.call > end),
             [next] => next.end.is_some(),
             [] => false,
@@ -319,8 +319,8 @@ impl<S: Spec> Walk<'_, S> {
             }
             self.steps += 1;
             let entry = &self.entries[self.open[index] as usize];
-            let known = &self.known[self.open[index] as usize];
-            if known.only_reads {
+            let summary = &self.summaries[self.open[index] as usize];
+            if summary.only_reads {
                 match entry.step(&mut self.state) {
                     true => return Some(Next::Read { index }),
                     false => continue,
@@ -331,7 +331,7 @@ impl<S: Spec> Walk<'_, S> {
                 continue;
             }
             if state == self.state {
-                return Some(match known.is_read {
+                return Some(match summary.is_read {
                     true => Next::Read { index },
                     false => Next::Choice { index, state },
                 });
@@ -423,7 +423,7 @@ impl<S: Spec> Walk<'_, S> {
 
     /// Adds an operation to those that may come next.
     fn open_up(&mut self, entry: u32) {
-        let end_of = |entry: u32| self.known[entry as usize].end;
+        let end_of = |entry: u32| self.summaries[entry as usize].end;
         let end = end_of(entry);
         match end {
             Some(_) => {
@@ -439,8 +439,8 @@ impl<S: Spec> Walk<'_, S> {
 
     /// Adds the operations that begin before the first end among the open ones.
     fn let_in(&mut self) {
-        while let Some(entry) = self.known.get(self.let_in) {
-            let end_of = |open: &u32| self.known[*open as usize].end;
+        while let Some(entry) = self.summaries.get(self.let_in) {
+            let end_of = |open: &u32| self.summaries[*open as usize].end;
             if self
                 .open
                 .first()

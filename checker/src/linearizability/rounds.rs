@@ -213,18 +213,18 @@ fn search(all: &[Undecided], mut decided: Decided, budget: &mut Budget) -> Decis
             held: AtomicU64::new(held.fold(0, u64::saturating_add)),
         };
         let is_long = searched.len() > 1 && round.has_room(&searched, budget);
-        let mut went = shared(
+        let mut progress = shared(
             &mut searched.into_iter(),
             is_long,
             budget,
             &|one, budget: &mut Budget| round.go_on(one, budget),
         );
-        sort_by_number(&mut went, |(index, _)| *index as u64);
+        sort_by_number(&mut progress, |(index, _)| *index as u64);
         searched = Vec::new();
-        for (index, went) in went {
-            match went {
-                Went::Over(decision) => decided.note(index, decision, Engine::DepthFirst),
-                Went::On(one, reached) => {
+        for (index, progress) in progress {
+            match progress {
+                Progress::Finished(decision) => decided.note(index, decision, Engine::DepthFirst),
+                Progress::Paused(one, reached) => {
                     limit = limit.or(reached);
                     searched.push(one);
                 }
@@ -333,11 +333,11 @@ struct Round {
 }
 
 /// The result of a search after a round. One that is over frees its memory at once.
-enum Went<'a> {
+enum Progress<'a> {
     /// It has decided, or exceeds the memory limit.
-    Over(Decision),
+    Finished(Decision),
     /// It continues in the next round, unless a limit was reached.
-    On(Searched<'a>, Option<Limit>),
+    Paused(Searched<'a>, Option<Limit>),
 }
 
 /// Maximum memory that a search takes for a step or an operation, in bytes, roughly.
@@ -361,19 +361,24 @@ impl Round {
         operations >= SHARED_FROM && budget.steps_left() > steps && budget.reached(held).is_none()
     }
 
-    fn go_on<'a>(&self, mut one: Searched<'a>, budget: &mut Budget) -> (usize, Went<'a>) {
+    fn go_on<'a>(&self, mut one: Searched<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
         let own = one.memory_bytes();
         let others = self.held.fetch_sub(own, Ordering::Relaxed).saturating_sub(own);
         let reached = match budget.reached(others.saturating_add(own)) {
             Some(limit) => Some(limit),
             None => match one.advance(self.steps(&one), others, budget) {
-                Ok(Some(answer)) => return (one.index, Went::Over(Decision::of(&one.partition.entries, answer))),
-                Err(Limit::Memory) => return (one.index, Went::Over(one.unknown(Some(Limit::Memory)))),
+                Ok(Some(answer)) => {
+                    return (
+                        one.index,
+                        Progress::Finished(Decision::of(&one.partition.entries, answer)),
+                    );
+                }
+                Err(Limit::Memory) => return (one.index, Progress::Finished(one.unknown(Some(Limit::Memory)))),
                 reached => reached.err(),
             },
         };
         self.held.fetch_add(one.memory_bytes(), Ordering::Relaxed);
-        (one.index, Went::On(one, reached))
+        (one.index, Progress::Paused(one, reached))
     }
 }
 

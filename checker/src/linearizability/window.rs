@@ -12,7 +12,7 @@ use super::{Answer, Entry, Partition, Search, Wgl};
 use crate::spec::erased::{self, erase};
 use crate::spec::{Class, Spec};
 
-/// Maximum number of writes that it is worth to go back.
+/// Maximum number of writes to go back.
 pub const WRITES_MAX: usize = 64;
 
 /// Returns a part of the history around the end of the entry `blocked` that cannot be explained, if one was found, and

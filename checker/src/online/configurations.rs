@@ -37,7 +37,7 @@ const LIKELY_MAX: usize = 16;
 
 /// Number of indeterminate operations that are tried, the latest first. Earlier ones have hardly ever taken effect so
 /// late.
-const DOUBTS_TRIED_MAX: usize = 64;
+const INDETERMINATE_MAX: usize = 64;
 
 /// Number of operations after which past states are dropped.
 const PAST_MAX: usize = 1 << 8;
@@ -49,7 +49,7 @@ pub struct Configurations {
     /// Operations that began and have not ended, sorted by their ends.
     open: Vec<Open>,
     /// Indeterminate operations, grouped if they are equal, sorted by class.
-    doubts: Vec<Doubt>,
+    indeterminate: Vec<Indeterminate>,
     next_class: u32,
     /// True if no other configuration is possible.
     is_complete: bool,
@@ -95,7 +95,7 @@ struct Open {
 }
 
 #[derive(Clone, Debug)]
-struct Doubt {
+struct Indeterminate {
     class: u32,
     op: Op,
     /// True if the operation overwrites or adds to any value.
@@ -179,7 +179,7 @@ impl Configurations {
         if work.is_empty() && !done.is_empty() {
             self.steps_left = self.steps_left.saturating_sub(closure.steps);
             self.all = done;
-            self.settle_doubts();
+            self.drop_used();
             return Ok(());
         }
         // A client that is not in the history may have created the missing revision.
@@ -210,7 +210,7 @@ impl Configurations {
             done.truncate(LIKELY_MAX);
         }
         self.all = done;
-        self.settle_doubts();
+        self.drop_used();
         Ok(())
     }
 
@@ -275,25 +275,25 @@ impl Configurations {
                 self.go_on(closure, next);
             }
         }
-        let are_plain = self.doubts.iter().all(|doubt| doubt.is_plain);
-        for (age, doubt) in (0u32..).zip(self.doubts.iter().rev()) {
-            if age as usize == DOUBTS_TRIED_MAX {
+        let are_plain = self.indeterminate.iter().all(|group| group.is_plain);
+        for (age, group) in (0u32..).zip(self.indeterminate.iter().rev()) {
+            if age as usize == INDETERMINATE_MAX {
                 closure.is_cut = true;
                 break;
             }
-            if count(&from.used, doubt.class) as usize == doubt.calls.len() {
+            if count(&from.used, group.class) as usize == group.calls.len() {
                 continue;
             }
             closure.steps += 1;
             let mut state = from.state.clone();
-            state.invoke(&doubt.op);
+            state.invoke(&group.op);
             if state == from.state || are_plain && !self.may_be_seen(&state, from.linearized) {
                 continue;
             }
             let next = Configuration {
                 state,
                 linearized: from.linearized,
-                used: one_more(&from.used, doubt.class),
+                used: one_more(&from.used, group.class),
                 cost: from.cost.saturating_add(1 + age),
             };
             self.go_on(closure, next);
@@ -330,7 +330,7 @@ impl Configurations {
     }
 
     /// Drops indeterminate operations that all configurations have used.
-    fn settle_doubts(&mut self) {
+    fn drop_used(&mut self) {
         let Some(first) = self.all.first() else { return };
         let least = |class| self.all.iter().map(|one| count(&one.used, class)).min().unwrap_or(0);
         let by_all = first.used.iter().map(|&(class, _)| (class, least(class)));
@@ -344,10 +344,10 @@ impl Configurations {
             let used = used.map(|(class, count)| (*class, count - by_all(*class)));
             configuration.used = used.filter(|(_, count)| *count > 0).collect();
         }
-        for doubt in &mut self.doubts {
-            doubt.calls.drain(..by_all(doubt.class) as usize);
+        for group in &mut self.indeterminate {
+            group.calls.drain(..by_all(group.class) as usize);
         }
-        self.doubts.retain(|doubt| !doubt.calls.is_empty());
+        self.indeterminate.retain(|group| !group.calls.is_empty());
     }
 
     /// Drops configurations that another one leads to by an operation that is still open: it need not be linearized
@@ -387,17 +387,17 @@ impl Configurations {
     pub fn only(&self) -> Option<(&Erased, Vec<u64>)> {
         let [one] = &self.all[..] else { return None };
         let open = self.open.iter().filter(|open| one.linearized & open.bit == 0);
-        let doubts = self.doubts.iter().flat_map(|doubt| &doubt.calls);
-        let left = open.map(|open| open.entry.call).chain(doubts.copied()).collect();
+        let indeterminate = self.indeterminate.iter().flat_map(|group| &group.calls);
+        let left = open.map(|open| open.entry.call).chain(indeterminate.copied()).collect();
         self.is_complete.then_some((&one.state, left))
     }
 
-    fn doubt(&mut self, op: Op, call: u64) {
-        if let Some(doubt) = self.doubts.iter_mut().find(|doubt| doubt.op == op) {
-            doubt.calls.push(call);
+    fn add_indeterminate(&mut self, op: Op, call: u64) {
+        if let Some(group) = self.indeterminate.iter_mut().find(|group| group.op == op) {
+            group.calls.push(call);
             return;
         }
-        self.doubts.push(Doubt {
+        self.indeterminate.push(Indeterminate {
             class: self.next_class,
             is_plain: matches!(Erased::class(&op, None), Class::Write(_) | Class::Grow(_)),
             op,
@@ -423,7 +423,7 @@ impl Object for Configurations {
                 cost: 0,
             }],
             open: Vec::new(),
-            doubts: Vec::new(),
+            indeterminate: Vec::new(),
             next_class: 0,
             is_complete: true,
             newest: 0,
@@ -433,7 +433,7 @@ impl Object for Configurations {
     }
 
     fn rest(&self) -> Option<Erased> {
-        let is_settled = self.open.is_empty() && self.doubts.is_empty() && self.newest == 0 && self.is_complete;
+        let is_settled = self.open.is_empty() && self.indeterminate.is_empty() && self.newest == 0 && self.is_complete;
         match &self.all[..] {
             [only] if is_settled => Some(only.state.clone()),
             _ => None,
@@ -443,7 +443,7 @@ impl Object for Configurations {
     fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
         self.steps_left = STEPS_MAX.min(self.steps_left + STEPS_EACH);
         if !entry.is_required() {
-            self.doubt(entry.op, entry.call);
+            self.add_indeterminate(entry.op, entry.call);
             return Ok(());
         }
         let ret = entry.ret.as_ref().ok_or(Stop::GivenUp)?;
@@ -486,6 +486,6 @@ impl Object for Configurations {
     }
 
     fn remembered(&self) -> usize {
-        self.all.len() + self.open.len() + self.doubts.iter().map(|doubt| doubt.calls.len()).sum::<usize>()
+        self.all.len() + self.open.len() + self.indeterminate.iter().map(|group| group.calls.len()).sum::<usize>()
     }
 }

@@ -61,7 +61,7 @@ const OBJECTS_MAX: usize = 1 << 23;
 #[derive(Clone)]
 pub struct Delayed<T: Object> {
     reader: &'static dyn Reader,
-    objects: QuickMap<Box<str>, Held<T, T::Rest>>,
+    objects: QuickMap<Box<str>, Slot<T, T::Rest>>,
     /// Number of objects at which to look again for those that can be dropped.
     sweep_at: usize,
     /// Operations whose events were not all passed to their objects.
@@ -99,7 +99,7 @@ struct Pending {
 
 /// An object, in the form in which it is kept.
 #[derive(Clone)]
-enum Held<T, R> {
+enum Slot<T, R> {
     Resting(R),
     Followed(Box<T>),
     /// The object is violated or given up.
@@ -214,7 +214,7 @@ impl<T: Object> Delayed<T> {
                 if self.events.len() <= WAITING_MAX {
                     break;
                 }
-                self.doubt(index);
+                self.stop_waiting(index);
             }
             self.events.pop_front();
             let violation = self.judge(index, moment);
@@ -227,7 +227,7 @@ impl<T: Object> Delayed<T> {
     }
 
     /// Counts an open operation as indeterminate.
-    fn doubt(&mut self, index: usize) {
+    fn stop_waiting(&mut self, index: usize) {
         let pending = &mut self.pending[index];
         pending.is_open = false;
         self.late.insert(self.first + index as u64, pending.operation.clone());
@@ -303,16 +303,16 @@ impl<T: Object> Delayed<T> {
                 self.followed.given_up += 1;
                 return Ok(());
             }
-            self.objects.insert(key.into(), Held::Resting(T::fresh(op)));
+            self.objects.insert(key.into(), Slot::Resting(T::fresh(op)));
         }
-        let held = self.objects.get_mut(key).expect("it was just put there");
-        let mut object = match std::mem::replace(held, Held::Over) {
-            Held::Resting(rest) => Box::new(T::resume(rest)),
-            Held::Followed(object) => {
+        let slot = self.objects.get_mut(key).expect("it was just put there");
+        let mut object = match std::mem::replace(slot, Slot::Over) {
+            Slot::Resting(rest) => Box::new(T::resume(rest)),
+            Slot::Followed(object) => {
                 self.followed.remembered -= object.remembered();
                 object
             }
-            Held::Over => return Ok(()),
+            Slot::Over => return Ok(()),
         };
         match act(&mut object) {
             Ok(()) => {}
@@ -322,11 +322,11 @@ impl<T: Object> Delayed<T> {
                 return Ok(());
             }
         }
-        *held = match object.rest() {
-            Some(rest) => Held::Resting(rest),
+        *slot = match object.rest() {
+            Some(rest) => Slot::Resting(rest),
             None => {
                 self.followed.remembered += object.remembered();
-                Held::Followed(object)
+                Slot::Followed(object)
             }
         };
         Ok(())
@@ -339,7 +339,7 @@ impl<T: Object> Delayed<T> {
         }
         let fresh = T::fresh(op);
         self.objects
-            .retain(|_, held| !matches!(held, Held::Resting(rest) if *rest == fresh));
+            .retain(|_, slot| !matches!(slot, Slot::Resting(rest) if *rest == fresh));
         self.sweep_at = SWEEP_AT_MIN.max(2 * self.objects.len());
     }
 }
@@ -361,7 +361,7 @@ impl<T: Object> Follow for Delayed<T> {
     fn finish(&mut self) -> Vec<Violation> {
         for index in 0..self.pending.len() {
             if self.pending[index].is_open {
-                self.doubt(index);
+                self.stop_waiting(index);
             }
         }
         std::iter::from_fn(|| self.catch_up()).collect()

@@ -80,7 +80,7 @@ pub struct Key {
     /// Values that took effect and may be seen again, and those that open operations request.
     values: Values,
     /// Values of indeterminate operations that were not seen.
-    doubts: Values,
+    indeterminate: Values,
     blocks: Blocks,
     /// Number of values at which to look again for dead ones.
     sweep_at: usize,
@@ -102,7 +102,7 @@ impl Default for Key {
         };
         Self {
             values: std::iter::once((ValueId::NULL, initial)).collect(),
-            doubts: QuickMap::default(),
+            indeterminate: QuickMap::default(),
             blocks,
             sweep_at: SWEEP_AT_MIN,
             chain: Vec::new(),
@@ -113,12 +113,12 @@ impl Default for Key {
 impl Key {
     /// Returns the number of values in memory.
     pub fn remembered(&self) -> usize {
-        self.values.len() + self.doubts.len()
+        self.values.len() + self.indeterminate.len()
     }
 
     /// Handles a call that may set `to`, whatever the value is, or if it is `from`.
     pub fn requested(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), Stop> {
-        if self.doubts.contains_key(&to) {
+        if self.indeterminate.contains_key(&to) {
             return Err(Stop::GivenUp);
         }
         match self.values.entry(to) {
@@ -143,12 +143,12 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call` if it is not known whether it set `to`.
-    pub fn doubted(&mut self, call: u64, to: ValueId) {
+    pub fn ended_indeterminate(&mut self, call: u64, to: ValueId) {
         if let Entry::Occupied(requested) = self.values.entry(to)
             && requested.get().call == call
             && requested.get().made.is_none()
         {
-            self.doubts.insert(to, requested.remove());
+            self.indeterminate.insert(to, requested.remove());
         }
     }
 
@@ -198,9 +198,9 @@ impl Key {
         self.chain.clear();
         let joined = loop {
             let requested = self.values.get(&next).copied().or_else(|| {
-                let doubt = self.doubts.remove(&next)?;
-                self.values.insert(next, doubt);
-                Some(doubt)
+                let unseen = self.indeterminate.remove(&next)?;
+                self.values.insert(next, unseen);
+                Some(unseen)
             });
             let RequestedValue { call, from, .. } = requested.ok_or(Stop::Violated(Reason::NotCurrent))?;
             last_call = last_call.max(call);

@@ -37,9 +37,9 @@ pub struct Order {
     /// Operations that ended and are not final.
     waiting: BTreeMap<Position, Effect>,
     /// Indeterminate operations whose effect was not seen, by the value that they set.
-    doubts: QuickMap<ValueId, Vec<Open>>,
-    /// Number of operations in `doubts`.
-    doubtful: usize,
+    indeterminate: QuickMap<ValueId, Vec<Open>>,
+    /// Number of operations in `indeterminate`.
+    indeterminate_count: usize,
     /// The highest revision in any response.
     seen: i64,
 }
@@ -72,8 +72,8 @@ impl Default for Order {
             held: ValueId::NULL,
             open: Vec::new(),
             waiting: BTreeMap::new(),
-            doubts: QuickMap::default(),
-            doubtful: 0,
+            indeterminate: QuickMap::default(),
+            indeterminate_count: 0,
             seen: 0,
         }
     }
@@ -82,7 +82,7 @@ impl Default for Order {
 impl Order {
     /// Returns the number of operations in memory that are not open.
     pub fn remembered(&self) -> usize {
-        self.waiting.len() + self.doubtful
+        self.waiting.len() + self.indeterminate_count
     }
 
     /// Handles a request at `call`.
@@ -124,9 +124,9 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
-    pub fn doubted(&mut self, call: u64) -> Result<(), Stop> {
+    pub fn ended_indeterminate(&mut self, call: u64) -> Result<(), Stop> {
         let open = self.over(call);
-        self.doubt(open);
+        self.add_indeterminate(open);
         self.settle(self.final_up_to())
     }
 
@@ -137,7 +137,7 @@ impl Order {
         }
         let mut last = self.clone();
         for open in std::mem::take(&mut last.open) {
-            last.doubt(open);
+            last.add_indeterminate(open);
         }
         last.settle(i64::MAX).is_ok()
     }
@@ -154,10 +154,10 @@ impl Order {
         self.open.first().map_or(self.seen, |oldest| oldest.bound)
     }
 
-    fn doubt(&mut self, open: Open) {
+    fn add_indeterminate(&mut self, open: Open) {
         if let Some((_, made)) = may_make(open.request) {
-            self.doubts.entry(made).or_default().push(open);
-            self.doubtful += 1;
+            self.indeterminate.entry(made).or_default().push(open);
+            self.indeterminate_count += 1;
         }
     }
 
@@ -193,18 +193,18 @@ impl Order {
     fn make(&mut self, value: ValueId, revision: i64) -> Result<(), Stop> {
         let mut wanted = value;
         loop {
-            let doubts = self.doubts.get_mut(&wanted).ok_or(Stop::GivenUp)?;
-            let fitting = (0..doubts.len()).filter(|&index| doubts[index].bound < revision);
+            let indeterminate = self.indeterminate.get_mut(&wanted).ok_or(Stop::GivenUp)?;
+            let fitting = (0..indeterminate.len()).filter(|&index| indeterminate[index].bound < revision);
             // Prefer an operation without an expected value, then one that expects the current value.
-            let index = fitting.min_by_key(|&index| match may_make(doubts[index].request) {
-                Some((Some(from), _)) => (1 + u8::from(from != self.held), doubts[index].call),
-                _ => (0, doubts[index].call),
+            let index = fitting.min_by_key(|&index| match may_make(indeterminate[index].request) {
+                Some((Some(from), _)) => (1 + u8::from(from != self.held), indeterminate[index].call),
+                _ => (0, indeterminate[index].call),
             });
-            let open = doubts.remove(index.ok_or(Stop::GivenUp)?);
-            if doubts.is_empty() {
-                self.doubts.remove(&wanted);
+            let open = indeterminate.remove(index.ok_or(Stop::GivenUp)?);
+            if indeterminate.is_empty() {
+                self.indeterminate.remove(&wanted);
             }
-            self.doubtful -= 1;
+            self.indeterminate_count -= 1;
             match may_make(open.request) {
                 Some((Some(from), _)) if from != self.held => wanted = from,
                 _ => return Ok(()),
@@ -219,17 +219,17 @@ impl Order {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
         };
-        let fitting = self.doubts.values().flatten().filter(|open| {
+        let fitting = self.indeterminate.values().flatten().filter(|open| {
             let is_possible = after(open).is_some_and(|held| effect.after(held).is_some());
             open.bound < revision && is_possible
         });
         let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(Stop::GivenUp)?;
         let (_, made) = may_make(request).ok_or(Stop::GivenUp)?;
-        self.doubts.retain(|_, doubts| {
-            doubts.retain(|open| open.call != call);
-            !doubts.is_empty()
+        self.indeterminate.retain(|_, indeterminate| {
+            indeterminate.retain(|open| open.call != call);
+            !indeterminate.is_empty()
         });
-        self.doubtful -= 1;
+        self.indeterminate_count -= 1;
         Ok(made)
     }
 }

@@ -258,7 +258,7 @@ impl<S: Words> Zones<S> {
             (Some(order), End::Ok(Some(effect), revision)) => order.answered(call, effect, revision),
             (Some(_), End::Ok(None, _)) => Err(Stop::GivenUp),
             (Some(order), End::Fail) => order.failed(call),
-            (Some(order), End::Info) => order.doubted(call),
+            (Some(order), End::Info) => order.ended_indeterminate(call),
         };
         let after = object.remembered();
         self.followed.remembered = self.followed.remembered + after - before;
@@ -324,7 +324,7 @@ fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64
         (End::Ok(..), _) => Err(Stop::GivenUp),
         (End::Fail, Some(made)) => zones.withdrawn(call, made),
         (End::Info, Some(made)) => {
-            zones.doubted(call, made);
+            zones.ended_indeterminate(call, made);
             Ok(())
         }
         (End::Fail | End::Info, None) => Ok(()),

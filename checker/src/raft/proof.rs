@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_answers_before_the_commit_is_told() {
+    fn a_leader_that_answers_before_the_commit_is_reported() {
         let mut incarnations = Incarnations::begun();
         incarnations.persist(1, 1);
         incarnations.persist(2, 1);

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use itertools::Itertools;
 use tribunal_history::Value;
 
-use super::parse::Asked;
+use super::parse::Call;
 use crate::explain::if_any;
 use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
 
@@ -13,11 +13,11 @@ use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Sele
 const SHOWN_MAX: usize = 4;
 
 /// Formats a request with its answer: `txn(put k1 = 17; get k3 at revision 99)`.
-pub(super) fn label(function: &str, asked: &Asked) -> String {
-    let (txn, ret) = match asked {
-        Asked::Keys(txn, ret) => (txn, ret.as_ref().and_then(|ret| ret.txn.as_ref())),
-        Asked::Compact(revision) => return format!("compact revision {revision}"),
-        Asked::Defragment => return "defragment".to_owned(),
+pub(super) fn label(function: &str, call: &Call) -> String {
+    let (txn, ret) = match call {
+        Call::Keys(txn, ret) => (txn, ret.as_ref().and_then(|ret| ret.txn.as_ref())),
+        Call::Compact(revision) => return format!("compact revision {revision}"),
+        Call::Defragment => return "defragment".to_owned(),
     };
     let text = match function {
         "txn" => txn.to_string(),

@@ -31,7 +31,7 @@ use crate::linearizability::{Entry, Partition};
 use crate::running::Greatest;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
 use compactions::{Compaction, Compactions};
-use parse::{Asked, parse};
+use parse::{Call, parse};
 
 /// The name of the specification.
 pub const SPECIFICATION: &str = "etcd-requests";
@@ -44,8 +44,8 @@ const STEPS: u64 = 3_000_000;
 
 /// Describes a request with its answer in one line, for people; none if it is not of this specification.
 pub fn describe(operation: &Operation) -> Option<String> {
-    let asked = parse(operation).ok()?;
-    Some(label::label(&operation.function, &asked))
+    let call = parse(operation).ok()?;
+    Some(label::label(&operation.function, &call))
 }
 
 /// Judges a history of such requests.
@@ -123,14 +123,14 @@ impl<'a> History<'a> {
             let refusal = operation.cause.as_ref().and_then(Refusal::of);
             let is_refused = operation.ending == Ending::Fail;
             match parse(operation)? {
-                Asked::Keys(txn, _) if is_refused => history.refused.push(RefusedTxn {
+                Call::Keys(txn, _) if is_refused => history.refused.push(RefusedTxn {
                     id,
                     txn,
                     reason: refusal,
                     call,
                     end: end.unwrap_or(u64::MAX),
                 }),
-                Asked::Keys(txn, ret) => {
+                Call::Keys(txn, ret) => {
                     let revision = ret.as_ref().and_then(|ret| ret.revision);
                     newest.extend(end.zip(revision));
                     history.entries.push(Entry {
@@ -142,15 +142,15 @@ impl<'a> History<'a> {
                     });
                 }
                 // A compaction that was refused for a reason other than its revision says nothing.
-                Asked::Compact(_) if is_refused && refusal.is_none() => {}
-                Asked::Compact(revision) => history.compactions.push(Compaction {
+                Call::Compact(_) if is_refused && refusal.is_none() => {}
+                Call::Compact(revision) => history.compactions.push(Compaction {
                     id,
                     revision,
                     call,
                     end,
                     refusal: refusal.filter(|_| is_refused),
                 }),
-                Asked::Defragment => {}
+                Call::Defragment => {}
             }
         }
         history.newest = Greatest::new(newest);

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 16;
     clippy::large_enum_variant,
     reason = "nearly all are of the large variant, and each is taken apart at once"
 )]
-pub(crate) enum Asked {
+pub(crate) enum Call {
     /// A request on keys, with its answer if it ended ok. A plain request is a transaction without comparisons.
     Keys(Txn, Option<Ret>),
     /// A compaction up to a revision.
@@ -28,15 +28,15 @@ pub(crate) enum Asked {
 }
 
 /// Parses an operation.
-pub(super) fn parse(operation: &Operation) -> Result<Asked, ParseOperation> {
+pub(super) fn parse(operation: &Operation) -> Result<Call, ParseOperation> {
     let fields = Fields::named(SPECIFICATION, operation);
-    let asked = read(&operation.function, &operation.input)
+    let call = read(&operation.function, &operation.input)
         .ok_or_else(|| fields.wrong_input("a request as the workload `requests` records it"))?;
-    let Asked::Keys(txn, _) = asked else {
-        return Ok(asked);
+    let Call::Keys(txn, _) = call else {
+        return Ok(call);
     };
     if operation.ending != Ending::Ok {
-        return Ok(Asked::Keys(txn, None));
+        return Ok(Call::Keys(txn, None));
     }
     let answered = match operation.function.as_str() {
         "txn" => txn_answer(&txn, &operation.input, &operation.output),
@@ -45,17 +45,17 @@ pub(super) fn parse(operation: &Operation) -> Result<Asked, ParseOperation> {
     let answered = answered.ok_or_else(|| fields.wrong_output("an answer as the workload `requests` records it"))?;
     let revision = operation.revision.and_then(|revision| u64::try_from(revision.0).ok());
     let txn_ret = Some(answered);
-    Ok(Asked::Keys(txn, Some(Ret { revision, txn: txn_ret })))
+    Ok(Call::Keys(txn, Some(Ret { revision, txn: txn_ret })))
 }
 
 /// Parses a request without its answer.
-pub(crate) fn read(function: &str, input: &Value) -> Option<Asked> {
+pub(crate) fn read(function: &str, input: &Value) -> Option<Call> {
     let Value::Map(_) = input else { return None };
     Some(match function {
-        "txn" => Asked::Keys(txn(input, DEPTH_MAX)?, None),
-        "compact" => Asked::Compact(number(input, "revision")?),
-        "defragment" => Asked::Defragment,
-        _ => Asked::Keys(Txn::one(request(function, input, 0)?), None),
+        "txn" => Call::Keys(txn(input, DEPTH_MAX)?, None),
+        "compact" => Call::Compact(number(input, "revision")?),
+        "defragment" => Call::Defragment,
+        _ => Call::Keys(Txn::one(request(function, input, 0)?), None),
     })
 }
 

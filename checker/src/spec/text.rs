@@ -1,4 +1,7 @@
 //! A string type for searches, which compare, copy and extend strings all the time.
+//!
+//! A step on a string is little more than that, so a short string is handled as three machine words. The small strings
+//! of libraries are compared and extended as slices of bytes.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -101,7 +104,7 @@ impl Text {
     /// Returns the string as a `&str`.
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Repr::Inline(text) => str::from_utf8(text.bytes()).expect("it is made of whole texts"),
+            Repr::Inline(text) => str::from_utf8(text.bytes()).expect("it is made of whole strings"),
             Repr::Shared(text) => text,
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the shortest cycle of each kind in a dependency graph.
 //!
-//! Whether there is a cycle is decided exactly, in linear time, by the strongly connected components of the graph
+//! The existence of a cycle is decided exactly, in linear time, by the strongly connected components of the graph
 //! ([`super::graph::components`]). The shortest cycle of a component is found by a breadth-first search from each of
 //! its transactions, no deeper than the best result so far. If that costs too much, any cycle will do.
 //!
@@ -124,7 +124,7 @@ pub(super) fn allows(graph: &Graph, model: Consistency) -> bool {
 }
 
 /// A finding that is known already: its class, and its transactions.
-pub(super) type Known = (AnomalyClass, Vec<u32>);
+pub(super) type Reported = (AnomalyClass, Vec<u32>);
 
 /// Returns at most `max` cycles that the model forbids, and the number of further components that have one. Components
 /// explained by a `known` finding or by an earlier cycle are skipped.
@@ -132,7 +132,7 @@ pub(super) fn find(
     graph: &Graph,
     times: &Times,
     model: Consistency,
-    mut known: Vec<Known>,
+    mut known: Vec<Reported>,
     max: usize,
     steps: u64,
 ) -> (Vec<Cycle>, usize) {

@@ -34,7 +34,7 @@ mod registers;
 mod versions;
 mod words;
 
-use cycles::{Cycle, Known};
+use cycles::{Cycle, Reported};
 use direct::{Direct, Directs, describe};
 use graph::{Builder, Graph, NO_KEY, kind};
 use lists::Lists;
@@ -230,7 +230,7 @@ impl<'a> Case<'a, '_> {
             None => (graph, Vec::new()),
         };
         is_acyclic = is_acyclic && cycles::allows(&graph, self.model);
-        let known: Vec<Known> = directs
+        let known: Vec<Reported> = directs
             .found
             .iter()
             .filter(|direct| direct.class == AnomalyClass::LostUpdate)
@@ -409,7 +409,7 @@ impl<'a> Case<'a, '_> {
             let (a, b) = (names[at].as_str(), names[(at + 1) % count].as_str());
             let words = match records.reason(from, to, step.kind, step.key, [a, b]) {
                 Some(reason) => {
-                    indexes.extend(reason.witness);
+                    indexes.extend(reason.shown_by);
                     reason.words
                 }
                 None => {

@@ -91,7 +91,7 @@ enum Step {
     /// This state was passed.
     State(u32),
     /// The key held this version before.
-    Held(u32, u32),
+    Version(u32, u32),
     /// The key was being written by this transaction before.
     Open(u32, u32),
 }
@@ -254,7 +254,7 @@ impl<'a> Search<'a> {
                 let version = self.version((key, node));
                 let before = std::mem::replace(&mut self.held[key as usize], version);
                 self.fingerprint ^= mixed(1, before) ^ mixed(1, version);
-                self.trail.push(Step::Held(key, before));
+                self.trail.push(Step::Version(key, before));
             }
             if self.view.is_split {
                 let open = if self.begins(state) { node } else { NOBODY };
@@ -272,7 +272,7 @@ impl<'a> Search<'a> {
             && let Some(step) = self.trail.pop()
         {
             match step {
-                Step::Held(key, before) => {
+                Step::Version(key, before) => {
                     let version = std::mem::replace(&mut self.held[key as usize], before);
                     self.fingerprint ^= mixed(1, before) ^ mixed(1, version);
                 }

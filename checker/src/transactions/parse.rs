@@ -126,11 +126,11 @@ pub(super) struct Parsed<'a> {
     steps: Vec<Step<'a>>,
     /// The index of the first step of each operation, and the number of all steps.
     begins: Vec<u32>,
-    writers: HashMap<(u32, &'a Value), Known>,
+    writers: HashMap<(u32, &'a Value), Origin>,
 }
 
 /// The writer and the position of a value.
-struct Known {
+struct Origin {
     writer: Writer,
     /// The position of the value in the reads of its key; [`NOWHERE`] if it was not seen.
     position: Cell<u32>,
@@ -176,7 +176,7 @@ impl<'a> Parsed<'a> {
                     return Err(reader.wrong(true, "the steps that were asked for", values.output));
                 }
                 if request.writes {
-                    let known = Known {
+                    let known = Origin {
                         writer: Writer {
                             operation: index as u32,
                             is_final: true,

@@ -95,7 +95,7 @@ pub(super) struct Versions {
     /// ended.
     latest: Vec<u64>,
     /// Number of edges that follow from single observations.
-    told: usize,
+    direct_edges: usize,
     inferred: Vec<Inferred>,
 }
 
@@ -113,7 +113,7 @@ impl Versions {
         Self {
             accesses,
             latest,
-            told: builder.len(),
+            direct_edges: builder.len(),
             inferred: Vec::new(),
         }
     }
@@ -147,7 +147,7 @@ impl Versions {
     /// Does the same for each model that `model` implies, the weakest first, so that each edge is marked with the
     /// weakest assumption that it needs. Also returns the models that have no legal order, although there is no cycle.
     pub(super) fn complete_by_model(&mut self, builder: &mut Builder, model: Consistency) -> (Graph, Vec<Consistency>) {
-        builder.truncate(self.told);
+        builder.truncate(self.direct_edges);
         self.inferred.clear();
         let mut broken = Vec::new();
         for weaker in Consistency::OF_TRANSACTIONS {
@@ -206,7 +206,7 @@ fn readers(accesses: &Accesses) -> Vec<(u32, u32, u32)> {
 
 /// The position of a transaction in the chains.
 #[derive(Clone, Copy)]
-struct Place {
+struct Link {
     chain: u32,
     /// The position in the chain, from 1; 0 before it has one.
     position: u32,
@@ -226,7 +226,7 @@ struct Round<'a> {
     view: View,
     /// The number of states per transaction: two if it begins and commits at different moments.
     halves: u32,
-    places: Vec<Place>,
+    links: Vec<Link>,
     /// The length of each chain.
     chains: Vec<u32>,
     writers: Vec<Vec<Writers>>,
@@ -247,7 +247,7 @@ impl<'a> Round<'a> {
             graph,
             view,
             halves,
-            places: vec![Place { chain: 0, position: 0 }; accesses.len()],
+            links: vec![Link { chain: 0, position: 0 }; accesses.len()],
             chains: Vec::new(),
             writers: (0..keys.map_or(0, |last| last + 1)).map(|_| Vec::new()).collect(),
             marks: vec![Vec::new(); graph.nodes() * halves as usize],
@@ -293,18 +293,18 @@ impl<'a> Round<'a> {
         self.marks[state as usize].get(column as usize).copied().unwrap_or(0)
     }
 
-    fn set_mark(&mut self, state: u32, place: Place, is_begin: bool) {
-        let column = (place.chain * self.halves + if is_begin { self.halves - 1 } else { 0 }) as usize;
+    fn set_mark(&mut self, state: u32, link: Link, is_begin: bool) {
+        let column = (link.chain * self.halves + if is_begin { self.halves - 1 } else { 0 }) as usize;
         let marks = &mut self.marks[state as usize];
         if marks.len() <= column {
             marks.resize(column + 1, 0);
         }
-        marks[column] = place.position;
+        marks[column] = link.position;
     }
 
     /// Returns whether `node` had committed, or begun, before a state.
     fn is_before(&self, node: u32, state: u32, is_begin: bool) -> bool {
-        let Place { chain, position } = self.places[node as usize];
+        let Link { chain, position } = self.links[node as usize];
         position > 0 && self.mark(state, chain, is_begin) >= position
     }
 
@@ -327,28 +327,28 @@ impl<'a> Round<'a> {
             self.chains.len() - 1
         });
         self.chains[chain] += 1;
-        let place = Place {
+        let link = Link {
             chain: chain as u32,
             position: self.chains[chain],
         };
-        self.places[node as usize] = place;
+        self.links[node as usize] = link;
         for key in self.accesses.writes(node) {
             let of_key = &mut self.writers[*key as usize];
-            match of_key.iter_mut().find(|writers| writers.chain == place.chain) {
-                Some(writers) => writers.all.push((place.position, node)),
+            match of_key.iter_mut().find(|writers| writers.chain == link.chain) {
+                Some(writers) => writers.all.push((link.position, node)),
                 None => of_key.push(Writers {
-                    chain: place.chain,
-                    all: vec![(place.position, node)],
+                    chain: link.chain,
+                    all: vec![(link.position, node)],
                 }),
             }
         }
         if self.view.is_split {
-            self.set_mark(state, place, true);
+            self.set_mark(state, link, true);
         }
     }
 
     fn commits(&mut self, node: u32, state: u32) {
-        let place = self.places[node as usize];
+        let link = self.links[node as usize];
         for &key in self.accesses.writes(node) {
             for other in self.last_writers(key, state, true, [node, node]) {
                 // Under snapshot isolation, one of two transactions that write a key commits before the other begins.
@@ -364,7 +364,7 @@ impl<'a> Round<'a> {
                 }
             }
         }
-        self.set_mark(state, place, false);
+        self.set_mark(state, link, false);
     }
 
     /// Returns the last writers of a key that had committed, or begun, before a state: those that no other of them

@@ -21,12 +21,12 @@ pub(super) struct Reason {
     /// The explanation for people.
     pub words: String,
     /// Index of another transaction among the operations.
-    pub witness: Option<u32>,
+    pub shown_by: Option<u32>,
 }
 
 impl Reason {
     fn new(words: String) -> Self {
-        Self { words, witness: None }
+        Self { words, shown_by: None }
     }
 }
 
@@ -146,7 +146,7 @@ impl<'a> Records<'a, '_> {
                         "{a} appended {} to {name} and then {b} appended {}, since it was read as {cut}{more}",
                         read[before], read[after]
                     ),
-                    witness: Some(index),
+                    shown_by: Some(index),
                 });
             }
         }
@@ -160,7 +160,7 @@ impl<'a> Records<'a, '_> {
                 "the longest read of {name}, {}, has the {shown_of_a} of {a} and not yet the {missing} of {b}",
                 shown(&Value::List(longest.to_vec()))
             ),
-            witness: Some(index),
+            shown_by: Some(index),
         })
     }
 
@@ -223,7 +223,7 @@ impl<'a> Records<'a, '_> {
             words: format!(
                 "{missed}the {new} of {b} came after the {old} in {name}, since client {client} {knew} {old} and then read {new}"
             ),
-            witness: Some(second),
+            shown_by: Some(second),
         })
     }
 
@@ -250,7 +250,7 @@ impl<'a> Records<'a, '_> {
                  ended at {} before {b} began",
                 crate::explain::seconds(end)
             ),
-            witness: Some(writer),
+            shown_by: Some(writer),
         })
     }
 
@@ -268,7 +268,7 @@ impl<'a> Records<'a, '_> {
             words: format!(
                 "{b} overwrote the {old} of {a} in {name} with {new}, since {new} was read after {a} had ended"
             ),
-            witness: Some(reader),
+            shown_by: Some(reader),
         })
     }
 }

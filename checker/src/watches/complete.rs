@@ -1,12 +1,12 @@
-//! Reliable: between two events that a watch receives, it receives all others that it asked for.
+//! Reliable: between two events that a watch receives, it receives all others that it requested.
 //!
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Reliable". Evidence: any write, read or
 //! other watch that shows a change in between. Changes that nothing else shows are not checked.
 
-use super::read::{Known, Watch};
+use super::read::{Changes, Watch};
 use super::{Broken, change, missed};
 
-pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     let first = watch.events().next()?.revision;
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision > first)?;
     let after = watch.events().find(|event| event.revision > revision)?.revision;

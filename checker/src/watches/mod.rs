@@ -30,7 +30,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Value};
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::judge::{JudgeError, Judgement, Options, only};
-use read::{Fact, Heard, Known, Watch};
+use read::{Changes, Fact, Response, Watch};
 
 /// The name of the specification and of the property.
 pub const SPECIFICATION: &str = "watch";
@@ -42,7 +42,7 @@ pub const SUMMARY: &str = "watches of etcd hear of every change, once, in order,
 pub const TITLE: &str = "Watches hear of every change, once, in order, and whole";
 
 /// The check of a guarantee of a single watch.
-type Check = fn(&Watch, &Known) -> Option<Broken>;
+type Check = fn(&Watch, &Changes) -> Option<Broken>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
 const GUARANTEES: [(AnomalyClass, Check); 9] = [
@@ -86,7 +86,7 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     only(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let (known, watches) = read::read(&operations)?;
-    let heard: usize = watches.iter().map(|watch| watch.events().count()).sum();
+    let received: usize = watches.iter().map(|watch| watch.events().count()).sum();
     // The violations by class: the first one is shown, the others are counted.
     let mut found: BTreeMap<AnomalyClass, Vec<(usize, Broken)>> = BTreeMap::new();
     for (index, watch) in watches.iter().enumerate() {
@@ -110,28 +110,28 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         format!("; {n} lists are what an earlier list and the events since then make")
     });
     let passed = format!(
-        "{} watches were told of {heard} events: each once, in order, whole, and none was missed that anybody else saw{views}",
+        "{} watches were told of {received} events: each once, in order, whole, and none was missed that anybody else saw{views}",
         watches.len()
     );
     let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut judgement = counted.found("revisions", heard, findings, passed);
+    let mut judgement = counted.found("revisions", received, findings, passed);
     judgement.partitions = watches.len();
     judgement.findings.truncate(options.findings_max);
     Ok(judgement)
 }
 
-/// Returns the changes that a watch asked for and did not receive, up to the last revision that it received.
-fn missed<'a>(watch: &'a Watch, known: &'a Known) -> impl Iterator<Item = (i64, &'a str, &'a Fact)> {
-    let told: BTreeSet<(i64, &str)> = watch
+/// Returns the changes that a watch requested and did not receive, up to the last revision that it received.
+fn missed<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Item = (i64, &'a str, &'a Fact)> {
+    let received: BTreeSet<(i64, &str)> = watch
         .events()
         .map(|event| (event.revision, event.key.as_str()))
         .collect();
-    let last = told.last().map_or(0, |(revision, _)| *revision);
+    let last = received.last().map_or(0, |(revision, _)| *revision);
     // The missing fragments of a response may hold more events of its last revision.
     let last = if watch.is_cut { last - 1 } else { last };
     known
         .changes(&watch.range, watch.first, last)
-        .filter(move |(revision, key, fact)| watch.wants(fact.value.as_ref()) && !told.contains(&(*revision, *key)))
+        .filter(move |(revision, key, fact)| watch.wants(fact.value.as_ref()) && !received.contains(&(*revision, *key)))
 }
 
 /// Describes a change for people: `k1 = 17`, or `k1 deleted`.
@@ -192,10 +192,10 @@ fn label(index: usize, operation: &Operation, watches: &[Watch]) -> String {
     let of_stream = watches.iter().filter(|watch| watch.operation == index);
     let each = of_stream.take(NAMED_MAX).map(|watch| {
         let events = watch.events().count();
-        let last = watch.heard.iter().rev().find_map(|heard| match heard {
-            Heard::Events(events) => events.last().map(|event| event.revision),
-            Heard::Progress(revision) => Some(*revision),
-            Heard::Compacted(_) => None,
+        let last = watch.responses.iter().rev().find_map(|response| match response {
+            Response::Events(events) => events.last().map(|event| event.revision),
+            Response::Progress(revision) => Some(*revision),
+            Response::Compacted(_) => None,
         });
         let last = last.map_or_else(String::new, |last| format!(", up to revision {last}"));
         format!("{} from revision {} → {events} events{last}", name(watch), watch.first)

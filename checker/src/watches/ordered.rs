@@ -6,9 +6,9 @@
 use itertools::Itertools;
 
 use super::Broken;
-use super::read::{Known, Watch};
+use super::read::{Changes, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let mut pairs = watch.events().tuple_windows();
     let (before, event) = pairs.find(|(before, event)| before.revision > event.revision)?;
     let what = format!("was told of {event} after revision {}", before.revision);

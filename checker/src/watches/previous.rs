@@ -6,10 +6,10 @@
 //! Source: `Event.prev_kv` in etcd's `api/mvccpb/kv.proto`. Evidence: any write, read or other watch that shows a
 //! change of the key.
 
-use super::read::{Known, Watch};
+use super::read::{Changes, Watch};
 use super::{Broken, change};
 
-pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
         let (key, revision) = (event.key.as_str(), event.revision);

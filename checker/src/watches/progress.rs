@@ -5,24 +5,24 @@
 
 use std::collections::BTreeSet;
 
-use super::read::{Heard, Known, Told, Watch};
+use super::read::{Changes, Response, Watch, WatchEvent};
 use super::{Broken, change};
 
-pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
-    let mut told: BTreeSet<(i64, &str)> = BTreeSet::new();
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+    let mut received: BTreeSet<(i64, &str)> = BTreeSet::new();
     let mut reached = 0;
-    for heard in &watch.heard {
-        match heard {
-            Heard::Events(events) => {
+    for response in &watch.responses {
+        match response {
+            Response::Events(events) => {
                 if let Some(late) = events.iter().find(|event| event.revision <= reached) {
                     return Some(Broken::new(ahead(reached, late)));
                 }
-                told.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
+                received.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
             }
-            Heard::Progress(revision) if *revision > reached => {
+            Response::Progress(revision) if *revision > reached => {
                 let mut changes = known.changes(&watch.range, watch.first.max(reached + 1), *revision);
                 let missing = changes.find(|(revision, key, fact)| {
-                    watch.wants(fact.value.as_ref()) && !told.contains(&(*revision, *key))
+                    watch.wants(fact.value.as_ref()) && !received.contains(&(*revision, *key))
                 });
                 if let Some((missed, key, fact)) = missing {
                     let what = change(key, fact.value.as_ref());
@@ -45,6 +45,6 @@ pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
     None
 }
 
-fn ahead(reached: i64, late: &Told) -> String {
+fn ahead(reached: i64, late: &WatchEvent) -> String {
     format!("was told that it is up to date with revision {reached}, and then of {late}")
 }

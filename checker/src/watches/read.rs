@@ -43,7 +43,7 @@ pub struct Fact {
 
 /// All known changes of keys.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct Changes {
     /// The changes, by key and by revision.
     keys: BTreeMap<String, BTreeMap<i64, Fact>>,
     /// Revisions of which every change is known, with the operation that made them and the keys that it changed.
@@ -85,7 +85,7 @@ impl Range {
     }
 }
 
-impl Known {
+impl Changes {
     /// Returns the change of a key at a revision.
     pub fn at(&self, key: &str, revision: i64) -> Option<&Fact> {
         self.keys.get(key)?.get(&revision)
@@ -154,7 +154,7 @@ pub struct Kv {
 
 /// An event that a watch received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct WatchEvent {
     /// The revision.
     pub revision: i64,
     /// The key.
@@ -167,7 +167,7 @@ pub struct Told {
     pub before: Option<Kv>,
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for WatchEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = change(&self.key, self.value.as_ref());
         write!(f, "revision {} ({what})", self.revision)
@@ -176,9 +176,9 @@ impl fmt::Display for Told {
 
 /// A response to a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Response {
     /// The events of one response, or of all its fragments.
-    Events(Vec<Told>),
+    Events(Vec<WatchEvent>),
     /// A progress notification: there are no other events up to this revision.
     Progress(i64),
     /// The watch was cancelled, because it needs revisions before this one, which is compacted.
@@ -197,7 +197,7 @@ pub struct Watch {
     /// True if puts are filtered out, and true if deletes are.
     pub without: [bool; 2],
     /// The responses.
-    pub heard: Vec<Heard>,
+    pub responses: Vec<Response>,
     /// True if the last events are from a response whose other fragments did not arrive.
     pub is_cut: bool,
     /// True if the watch was cancelled, so that progress notifications do not concern it.
@@ -206,9 +206,9 @@ pub struct Watch {
 
 impl Watch {
     /// Returns the events in order.
-    pub fn events(&self) -> impl DoubleEndedIterator<Item = &Told> {
-        self.heard.iter().flat_map(|heard| match heard {
-            Heard::Events(events) => events.as_slice(),
+    pub fn events(&self) -> impl DoubleEndedIterator<Item = &WatchEvent> {
+        self.responses.iter().flat_map(|response| match response {
+            Response::Events(events) => events.as_slice(),
             _ => &[],
         })
     }
@@ -223,8 +223,8 @@ impl Watch {
 ///
 /// # Errors
 /// Returns an error if an operation is not of this specification.
-pub fn read(operations: &[Operation]) -> Result<(Known, Vec<Watch>), ParseOperation> {
-    let (mut known, mut watches) = (Known::default(), Vec::new());
+pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOperation> {
+    let (mut known, mut watches) = (Changes::default(), Vec::new());
     for (index, operation) in operations.iter().enumerate() {
         let fields = Fields::named(SPECIFICATION, operation);
         let is_answered = operation.ending == Ending::Ok;
@@ -273,7 +273,7 @@ struct Answered {
 }
 
 impl Answered {
-    fn changes(&mut self, known: &mut Known, key: &str, value: Option<Value>) {
+    fn changes(&mut self, known: &mut Changes, key: &str, value: Option<Value>) {
         known.add(key, self.revision, value, self.operation);
         if let Some(changed) = &mut self.changed {
             changed.push(key.to_owned());
@@ -284,7 +284,7 @@ impl Answered {
 /// Records the changes in the answer to a request, or to a part of a transaction. None if it is not in the recorded
 /// format.
 fn answer(
-    known: &mut Known,
+    known: &mut Changes,
     answered: &mut Answered,
     (function, input): (&str, &Value),
     output: &Value,
@@ -326,7 +326,7 @@ fn answer(
             // the revision of a serializable range.
             let at = match number(input, "revision") {
                 0 => answered.revision,
-                asked => asked,
+                requested => requested,
             };
             if at > 0 && depth == DEPTH_MAX && PARTS.iter().all(|name| input.get(name).is_none()) {
                 known.lists.push(List {
@@ -354,17 +354,17 @@ fn answer(
 
 /// Returns the watches of a stream with their responses. Watches that were never created are left out.
 fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
-    let asked = list(operation.input.get("watches")?)?;
-    let mut watches: Vec<Option<Watch>> = vec![None; asked.len()];
+    let requested = list(operation.input.get("watches")?)?;
+    let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
     for response in list(operation.output.get("responses")?)? {
         let (id, revision) = (number(response, "watch"), number(response, "revision"));
         if id == ALL && response.get("created").is_none() && response.get("canceled").is_none() {
             let open = watches.iter_mut().flatten().filter(|watch| !watch.is_over);
-            open.for_each(|watch| watch.heard.push(Heard::Progress(revision)));
+            open.for_each(|watch| watch.responses.push(Response::Progress(revision)));
             continue;
         }
         let number_of = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
-        let Some((number_of, input)) = number_of.and_then(|index| Some((index, asked.get(index)?))) else {
+        let Some((number_of, input)) = number_of.and_then(|index| Some((index, requested.get(index)?))) else {
             continue;
         };
         let compacted = number(response, "compacted");
@@ -376,16 +376,16 @@ fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
         };
         watch.is_over |= response.get("canceled").is_some() || compacted > 0;
         if compacted > 0 {
-            watch.heard.push(Heard::Compacted(compacted));
+            watch.responses.push(Response::Compacted(compacted));
         } else if let Some(events) = response.get("events") {
-            let mut events: Vec<Told> = list(events)?.iter().map(told).collect::<Option<_>>()?;
-            match watch.heard.last_mut() {
-                Some(Heard::Events(before)) if watch.is_cut => before.append(&mut events),
-                _ => watch.heard.push(Heard::Events(events)),
+            let mut events: Vec<WatchEvent> = list(events)?.iter().map(event).collect::<Option<_>>()?;
+            match watch.responses.last_mut() {
+                Some(Response::Events(before)) if watch.is_cut => before.append(&mut events),
+                _ => watch.responses.push(Response::Events(events)),
             }
             watch.is_cut = response.get("fragment").is_some();
         } else if !watch.is_over && response.get("created").is_none() {
-            watch.heard.push(Heard::Progress(revision));
+            watch.responses.push(Response::Progress(revision));
         }
     }
     Some(watches.into_iter().flatten().collect())
@@ -404,17 +404,17 @@ fn created(input: &Value, operation: usize, revision: i64) -> Option<Watch> {
             first => first,
         },
         without: [is_without("put"), is_without("delete")],
-        heard: Vec::new(),
+        responses: Vec::new(),
         is_cut: false,
         is_over: false,
     })
 }
 
-fn told(event: &Value) -> Option<Told> {
+fn event(event: &Value) -> Option<WatchEvent> {
     let before = event.get("prev").map_or(Some(None), |before| kv(before).map(Some))?;
     if let Some(put) = event.get("put") {
         let kv = kv(put)?;
-        return Some(Told {
+        return Some(WatchEvent {
             revision: kv.modified,
             creates: kv.version == 1,
             key: kv.key,
@@ -425,7 +425,7 @@ fn told(event: &Value) -> Option<Told> {
     let [key, revision] = list(event.get("delete")?)? else {
         return None;
     };
-    Some(Told {
+    Some(WatchEvent {
         revision: revision.as_int()?,
         key: key.as_text()?.to_owned(),
         value: None,

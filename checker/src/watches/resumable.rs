@@ -6,12 +6,12 @@
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Resumable". Evidence: any write, read or
 //! other watch that shows a change before the first event.
 
-use super::read::{Heard, Known, Watch};
+use super::read::{Changes, Response, Watch};
 use super::{Broken, change, missed};
 
-pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
-    let refused = watch.heard.iter().find_map(|heard| match heard {
-        Heard::Compacted(compacted) if *compacted <= watch.first => Some(compacted),
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+    let refused = watch.responses.iter().find_map(|response| match response {
+        Response::Compacted(compacted) if *compacted <= watch.first => Some(compacted),
         _ => None,
     });
     if let Some(compacted) = refused {

@@ -7,16 +7,16 @@
 //! watch.
 
 use super::Broken;
-use super::read::{Heard, Known, Watch};
+use super::read::{Changes, Response, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let first = watch.first;
-    let what = watch.heard.iter().find_map(|heard| match heard {
-        Heard::Events(events) => {
+    let what = watch.responses.iter().find_map(|response| match response {
+        Response::Events(events) => {
             let early = events.iter().find(|event| event.revision < first)?;
             Some(format!("was told of {early}"))
         }
-        Heard::Progress(revision) if *revision < first - 1 => {
+        Response::Progress(revision) if *revision < first - 1 => {
             Some(format!("was told that it is up to date with revision {revision}"))
         }
         _ => None,

@@ -178,7 +178,7 @@ fn keys_as_they_were_before() {
 }
 
 #[test]
-fn an_event_is_true_and_asked_for() {
+fn an_event_is_true_and_requested() {
     let is_wrong = Some(AnomalyClass::WrongAnswer);
     assert_eq!(
         class(6, &[events(&[&E6.replace("\"6\"", "\"9\"")])]),

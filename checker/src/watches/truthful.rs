@@ -1,29 +1,32 @@
-//! An event shows the change that was made, and is one that the watch asked for.
+//! An event shows the change that was made, and is one that the watch requested.
 //!
 //! Source: `WatchCreateRequest` in etcd's `api/etcdserverpb/rpc.proto`, which holds the keys and the filters of a
 //! watch. Evidence: any write, read or other watch that shows the change, and all changes by the request that made the
 //! revision.
 
-use super::read::{Known, Watch};
+use super::read::{Changes, Watch};
 use super::{Broken, change};
 
-pub(super) fn check(watch: &Watch, known: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     for event in watch.events() {
         let (key, revision) = (event.key.as_str(), event.revision);
-        let told = format!("was told of {event}");
+        let received = format!("was told of {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
-            return Some(Broken::new(format!("{told}, which it did not ask for")));
+            return Some(Broken::new(format!("{received}, which it did not ask for")));
         }
         if let Some((operation, changed)) = known.whole.get(&revision)
             && !changed.iter().any(|changed| changed == key)
         {
-            let what = format!("{told}, though that revision changed {}", changed.join(", "));
+            let what = format!("{received}, though that revision changed {}", changed.join(", "));
             return Some(Broken::shown_by(*operation, what));
         }
         let fact = known.at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
             let what = change(key, fact.value.as_ref());
-            return Some(Broken::shown_by(fact.shown_by, format!("{told}, though it was {what}")));
+            return Some(Broken::shown_by(
+                fact.shown_by,
+                format!("{received}, though it was {what}"),
+            ));
         }
     }
     None

@@ -6,9 +6,9 @@
 use itertools::Itertools;
 
 use super::Broken;
-use super::read::{Known, Watch};
+use super::read::{Changes, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Known) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let mut again = watch.events().duplicates_by(|event| (event.revision, &event.key));
     Some(Broken::new(format!("was told twice of {}", again.next()?)))
 }

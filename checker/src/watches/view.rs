@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use tribunal_history::Value;
 
 use super::Broken;
-use super::read::{Known, List, Watch};
+use super::read::{Changes, List, Watch};
 
 /// The values by key.
 type View = BTreeMap<String, Value>;
 
 /// Returns the first list that differs from the view of each watch, with the index of the watch, and the number of
 /// lists compared.
-pub(super) fn check(watches: &[Watch], known: &Known) -> (Vec<(usize, Broken)>, usize) {
+pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Broken)>, usize) {
     let mut order: Vec<usize> = (0..watches.len()).collect();
     order.sort_by_key(|index| watches[*index].first);
     let mut lists: Vec<&List> = known.lists.iter().collect();

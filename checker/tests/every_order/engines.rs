@@ -172,7 +172,7 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
     for round in 0..rounds() / 20 {
         let odds = Odds {
             lies: [5, 20][draw.below(2) as usize],
-            doubts: [10, 30][draw.below(2) as usize],
+            indeterminate: [10, 30][draw.below(2) as usize],
             erased: 0,
         };
         let entries = small_of::<S>(&mut draw, 12, clients, odds, &mut op);
@@ -204,7 +204,7 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
 }
 
 #[test]
-fn registers_with_much_in_doubt() {
+fn registers_with_many_indeterminate() {
     against_all_sets::<CasRegister>(21, 3, |draw, _| {
         let mut value = || Value::Int(draw.below(3) as i64);
         let (expect, to) = (value(), value());
@@ -218,7 +218,7 @@ fn registers_with_much_in_doubt() {
 }
 
 #[test]
-fn texts_with_much_in_doubt() {
+fn strings_with_many_indeterminate() {
     against_all_sets::<Kv>(22, 3, |draw, _| {
         let text = |draw: &mut Draw| ["a", "b", "ab", "ba"][draw.below(4) as usize].into();
         let action = match draw.below(20) {
@@ -302,7 +302,7 @@ fn registers_as_jepsen_records_them() {
 }
 
 #[test]
-fn texts_that_are_appended_to() {
+fn strings_that_are_appended_to() {
     let tally = against_every_order::<Kv>(4, |draw, _| {
         let text = || ["a", "b", "ab"][draw.clone().below(3) as usize].into();
         let action = match draw.clone().below(7) {

@@ -169,9 +169,9 @@ fn long_histories_are_followed_in_little_memory() {
             "seed {seed}, {wrong:?}: {found:?}"
         );
         assert_eq!(seen.given_up, 0);
-        let in_doubt = operations.iter().filter(|one| one.ending == Ending::Info).count();
+        let indeterminate = operations.iter().filter(|one| one.ending == Ending::Info).count();
         assert!(
-            seen.remembered_max < 200 + in_doubt,
+            seen.remembered_max < 200 + indeterminate,
             "{} values of {} operations",
             seen.remembered_max,
             seen.operations

@@ -105,7 +105,7 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
             operations: 3 + draw.below(5) as usize,
             clients: 1 + draw.below(4) as usize,
             names: names[draw.below(names.len() as u64) as usize],
-            doubts: [0, 100, 300][draw.below(3) as usize],
+            indeterminate: [0, 100, 300][draw.below(3) as usize],
             lies: [0, 300, 600][draw.below(3) as usize],
             seed,
         };
@@ -130,7 +130,7 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
                 continue;
             }
             let [(index, _)] = reported[..] else {
-                assert!(reported.is_empty(), "{run:?}: told more than once: {reported:?}");
+                assert!(reported.is_empty(), "{run:?}: reported more than once: {reported:?}");
                 assert!(
                     followed.given_up > 0,
                     "{run:?}: {key:?} is violated: {}",
@@ -142,7 +142,7 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
             let certain = certain.expect("the whole history is one of them");
             assert!(
                 certain <= *index,
-                "{run:?}: told at {index}, certain at {certain}: {}",
+                "{run:?}: reported at {index}, certain at {certain}: {}",
                 shown(&events)
             );
             let mut due = settled(&events, certain);
@@ -154,7 +154,7 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
             let latest = due + of_others(key);
             assert!(
                 *index <= latest,
-                "{run:?}: told at {index}, due at {latest}: {}",
+                "{run:?}: reported at {index}, due at {latest}: {}",
                 shown(&events)
             );
         }
@@ -182,7 +182,7 @@ impl Tally {
 }
 
 #[test]
-fn texts() {
+fn strings() {
     against_every_order::<Kv>(&[1, 2]).given_up_less_than(0);
 }
 
@@ -230,7 +230,7 @@ const LONGER: Run = Run {
     operations: 0,
     clients: 20,
     names: 0,
-    doubts: 10,
+    indeterminate: 10,
     lies: 0,
     seed: 3,
 };
@@ -311,21 +311,24 @@ fn long_histories_are_followed_to_their_end_in_little_memory() {
             ..LONGER
         };
         let mut follow = follow(kind).expect("every kind is followed");
-        let mut in_doubt = 0;
+        let mut indeterminate = 0;
         run.events(|event| {
-            in_doubt += usize::from(matches!(event, Event::Info(_)));
+            indeterminate += usize::from(matches!(event, Event::Info(_)));
             assert_eq!(follow.event(&event), Ok(None), "{run:?}");
         });
         assert_eq!(follow.finish(), []);
         let followed = follow.followed();
         assert!(followed.given_up <= given_up_max, "{run:?}: {followed:?}");
-        assert!(followed.remembered_max < 10_000 + in_doubt, "{run:?}: {followed:?}");
+        assert!(
+            followed.remembered_max < 10_000 + indeterminate,
+            "{run:?}: {followed:?}"
+        );
     }
 }
 
 #[test]
 fn who_never_ends_does_not_hold_up_the_others_for_ever() {
-    let mut follow = follow("kv").expect("texts are followed");
+    let mut follow = follow("kv").expect("strings are followed");
     let mut seq = 0;
     let mut invoke = |process, function: &str, key: &str| {
         seq += 1;
@@ -352,8 +355,8 @@ fn who_never_ends_does_not_hold_up_the_others_for_ever() {
     let mut reported = Vec::new();
     for _ in 0..100_000 {
         let get = invoke(2, "get", "late");
-        reported.extend(follow.event(&get).expect("texts"));
-        reported.extend(follow.event(&ok(&get, 2, "")).expect("texts"));
+        reported.extend(follow.event(&get).expect("strings"));
+        reported.extend(follow.event(&ok(&get, 2, "")).expect("strings"));
     }
     assert_eq!(reported.len(), 1, "{reported:?}");
     assert_eq!((reported[0].seq, reported[0].key.as_deref()), (Seq(5), Some("k")));
@@ -397,7 +400,7 @@ fn mistakes_are_named_as<S: Recorded>() {
             operations: 6,
             clients: 3,
             names: 2,
-            doubts: 200,
+            indeterminate: 200,
             lies: 0,
             seed,
         };

@@ -135,7 +135,7 @@ fn runs_that_delete_are_followed_to_their_end() {
             operations: 10_000,
             clients: 10,
             keys: 10,
-            doubts: 10,
+            indeterminate: 10,
             seed,
         };
         let mut zones = Zones::<Register>::default();
@@ -156,19 +156,19 @@ fn a_long_run_that_deletes_is_followed_in_little_memory() {
         operations: if cfg!(debug_assertions) { 50_000 } else { 500_000 },
         clients: 20,
         keys: 10,
-        doubts: 2,
+        indeterminate: 2,
         seed: 1,
     };
     let mut zones = Zones::<Register>::default();
-    let mut in_doubt = 0;
+    let mut indeterminate = 0;
     run.events(|event| {
-        in_doubt += usize::from(matches!(event, Event::Info(_)));
+        indeterminate += usize::from(matches!(event, Event::Info(_)));
         assert_eq!(zones.event(&event), Ok(None));
     });
     let followed = zones.followed();
     assert_eq!(followed.given_up, 0);
     assert!(
-        followed.remembered_max < 500 + in_doubt,
+        followed.remembered_max < 500 + indeterminate,
         "{} of {} operations",
         followed.remembered_max,
         followed.operations
@@ -181,7 +181,7 @@ fn deletes_without_revisions_are_left_to_others() {
         operations: 100,
         clients: 3,
         keys: 1,
-        doubts: 0,
+        indeterminate: 0,
         seed: 1,
     };
     let mut zones = Zones::<Register>::default();
@@ -197,7 +197,7 @@ fn deletes_without_revisions_are_left_to_others() {
 /// An operation that never ends is indeterminate at the end of the history, and the operations that waited for it are
 /// settled.
 #[test]
-fn what_stays_open_is_in_doubt_at_the_end() {
+fn what_stays_open_is_indeterminate_at_the_end() {
     let delete = Op {
         key: "k".into(),
         action: Action::Delete,

@@ -102,7 +102,7 @@ pub struct Run {
     pub clients: usize,
     pub keys: u64,
     /// Indeterminate operations per thousand.
-    pub doubts: u64,
+    pub indeterminate: u64,
     pub seed: u64,
 }
 
@@ -112,7 +112,7 @@ struct Busy {
     key: usize,
     op: Op,
     ret: Option<(Ret, i64)>,
-    in_doubt: bool,
+    is_indeterminate: bool,
 }
 
 impl Run {
@@ -140,24 +140,24 @@ impl Run {
                     (begun, busy) = (begun + 1, busy + 1);
                     let process = ProcessId(processes[client]);
                     let event = invocation(seq, process, &op);
-                    let in_doubt = op.action != Action::Read && draw.below(1_000) < self.doubts;
+                    let is_indeterminate = op.action != Action::Read && draw.below(1_000) < self.indeterminate;
                     clients[client] = Some(Busy {
                         process,
                         key,
                         op,
                         ret: None,
-                        in_doubt,
+                        is_indeterminate,
                     });
                     event
                 }
-                Some(mut one) if one.ret.is_none() && !(one.in_doubt && draw.percent(50)) => {
+                Some(mut one) if one.ret.is_none() && !(one.is_indeterminate && draw.percent(50)) => {
                     let ret = store[one.key].invoke(&one.op);
                     revision += i64::from(changes(&ret));
                     one.ret = Some((ret, revision));
                     clients[client] = Some(one);
                     continue;
                 }
-                Some(one) if one.in_doubt => {
+                Some(one) if one.is_indeterminate => {
                     // The operation becomes indeterminate only after some others have ended.
                     if !draw.percent(10) {
                         clients[client] = Some(one);

@@ -11,7 +11,7 @@ pub struct Odds {
     /// Results of another object: an earlier state, or one with other operations.
     pub lies: u32,
     /// Operations that stay indeterminate.
-    pub doubts: u32,
+    pub indeterminate: u32,
     /// Results that are erased: the operation took effect, but its result is not known.
     pub erased: u32,
 }
@@ -20,7 +20,7 @@ impl Odds {
     pub fn any(draw: &mut Draw) -> Self {
         Self {
             lies: [0, 10, 30][draw.below(3) as usize],
-            doubts: [0, 20, 50][draw.below(3) as usize],
+            indeterminate: [0, 20, 50][draw.below(3) as usize],
             erased: [0, 0, 0, 10][draw.below(4) as usize],
         }
     }
@@ -76,7 +76,7 @@ pub fn small_of<S: Spec>(
                 let lie = draw.percent(odds.lies).then(|| other.invoke(&entries[id].op));
                 open[client] = Some((id, Some(lie.unwrap_or(response))));
             }
-            Some((id, ret)) if !draw.percent(odds.doubts) => {
+            Some((id, ret)) if !draw.percent(odds.indeterminate) => {
                 entries[id].ret = ret.filter(|_| !draw.percent(odds.erased));
                 entries[id].end = Some(now);
             }

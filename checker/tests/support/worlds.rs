@@ -16,7 +16,7 @@ pub struct Run {
     /// Number of keys, or of different values; 0 for unique values.
     pub names: u64,
     /// Indeterminate operations per thousand.
-    pub doubts: u64,
+    pub indeterminate: u64,
     /// Operations per thousand whose result is taken from an earlier state.
     pub lies: u64,
     pub seed: u64,
@@ -25,7 +25,7 @@ pub struct Run {
 /// Objects of all kinds; a run uses one of them.
 #[derive(Clone, Debug, Default)]
 struct World {
-    texts: BTreeMap<String, String>,
+    strings: BTreeMap<String, String>,
     numbers: BTreeMap<String, i64>,
     queue: VecDeque<i64>,
     sum: i64,
@@ -41,7 +41,7 @@ struct Busy {
     input: Value,
     /// The response; none if the request was refused.
     response: Option<Option<(Value, Option<i64>)>>,
-    in_doubt: bool,
+    is_indeterminate: bool,
 }
 
 impl Run {
@@ -74,7 +74,7 @@ impl Run {
                         function,
                         input: input.clone(),
                         response: None,
-                        in_doubt: draw.below(1_000) < self.doubts,
+                        is_indeterminate: draw.below(1_000) < self.indeterminate,
                     });
                     Event::Invoke(Invocation {
                         seq: Seq(seq),
@@ -85,7 +85,7 @@ impl Run {
                         input,
                     })
                 }
-                Some(mut one) if one.response.is_none() && !(one.in_doubt && draw.percent(50)) => {
+                Some(mut one) if one.response.is_none() && !(one.is_indeterminate && draw.percent(50)) => {
                     let response = world.act(self, &mut draw, one.function, &one.input);
                     let lie = draw.below(1_000) < self.lies;
                     one.response = Some(match lie {
@@ -98,7 +98,7 @@ impl Run {
                 Some(one) => {
                     busy -= 1;
                     let empty = Completion::new(Seq(seq), seq * 1_000, ProcessId(one.process));
-                    if one.in_doubt {
+                    if one.is_indeterminate {
                         processes[client] += self.clients as u32;
                         if one.response.is_none() && draw.percent(50) {
                             late.push((one.function, one.input));
@@ -195,10 +195,10 @@ impl World {
         let value = input.get("value").cloned().unwrap_or_default();
         let number = value.as_int().unwrap_or_default();
         let output = match (run.kind, function) {
-            ("kv", "get") => self.texts.get(&key).cloned().unwrap_or_default().into(),
-            ("kv", "delete") => self.texts.remove(&key).map_or(Value::Null, |_| Value::Null),
+            ("kv", "get") => self.strings.get(&key).cloned().unwrap_or_default().into(),
+            ("kv", "delete") => self.strings.remove(&key).map_or(Value::Null, |_| Value::Null),
             ("kv", _) => {
-                let text = self.texts.entry(key).or_default();
+                let text = self.strings.entry(key).or_default();
                 if function == "put" {
                     text.clear();
                 }

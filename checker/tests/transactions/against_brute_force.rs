@@ -191,10 +191,10 @@ fn has_order(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
         objects: Objects,
         model: Consistency,
         txns: &[Small],
-        placed: &mut Vec<usize>,
+        linearized: &mut Vec<usize>,
         state: &BTreeMap<char, Vec<u8>>,
     ) -> bool {
-        let left = |at: &usize| !placed.contains(at) && txns[*at].ending != Ending::Fail;
+        let left = |at: &usize| !linearized.contains(at) && txns[*at].ending != Ending::Fail;
         let waiting: Vec<usize> = (0..txns.len()).filter(left).collect();
         if waiting.iter().all(|at| txns[*at].ending == Ending::Info) {
             return true;
@@ -208,9 +208,9 @@ fn has_order(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
             if !is_allowed || !does(objects, &txns[at], &mut state) {
                 return false;
             }
-            placed.push(at);
-            let found = has_order(objects, model, txns, placed, &state);
-            placed.pop();
+            linearized.push(at);
+            let found = has_order(objects, model, txns, linearized, &state);
+            linearized.pop();
             found
         })
     }

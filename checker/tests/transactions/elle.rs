@@ -52,7 +52,7 @@ fn no_order_in_real_time_is_claimed_that_was_not_given() {
 }
 
 #[test]
-fn what_failed_or_is_in_doubt_stays_so() {
+fn what_failed_or_is_indeterminate_stays_so() {
     let rows = "[{:type :fail, :value [[:append :x 1]]} {:type :info, :value [[:append :x 2]]}
         {:type :ok, :f :txn, :value [[:r :x [2]]]}]";
     let events = imported("endings", rows);

@@ -31,15 +31,15 @@ fn of(process: u32, began: u64, ended: u64, text: &str) -> Txn {
 }
 
 /// Builds concurrent transactions, each by its own client.
-pub fn at_once(texts: &[&str]) -> Vec<Txn> {
-    let count = texts.len() as u64;
-    let all = (0..).zip(texts);
+pub fn at_once(strings: &[&str]) -> Vec<Txn> {
+    let count = strings.len() as u64;
+    let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, at, count + at, text)).collect()
 }
 
 /// Builds sequential transactions, each by its own client.
-pub fn in_turn(texts: &[&str]) -> Vec<Txn> {
-    let all = (0..).zip(texts);
+pub fn in_turn(strings: &[&str]) -> Vec<Txn> {
+    let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, 2 * at, 2 * at + 1, text)).collect()
 }
 
@@ -47,8 +47,8 @@ pub fn in_turn(texts: &[&str]) -> Vec<Txn> {
 pub fn by_clients(clients: &[&[&str]]) -> Vec<Txn> {
     let mut txns = Vec::new();
     let count = clients.len() as u64;
-    for (process, texts) in (0..).zip(clients) {
-        for (at, text) in (0..).zip(texts.iter()) {
+    for (process, strings) in (0..).zip(clients) {
+        for (at, text) in (0..).zip(strings.iter()) {
             // Clients take turns: the second transaction of one begins before the first one of the next has ended.
             let begin = at * 4 * count + u64::from(process);
             let end = begin + 4 * count - 1 + (count - 1 - u64::from(process)) / (count + 1);

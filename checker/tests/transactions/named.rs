@@ -397,7 +397,7 @@ fn what_cannot_be_read_is_named() {
 
 #[test]
 fn transactions_are_recognised_by_their_steps() {
-    let recognised = |texts: &[&str]| tribunal_checker::transactions::recognise(&events(&at_once(texts)));
+    let recognised = |strings: &[&str]| tribunal_checker::transactions::recognise(&events(&at_once(strings)));
     assert_eq!(recognised(&["ax=1", "rx=1"]), Some("list-append"));
     assert_eq!(recognised(&["wx=1", "rx=1"]), Some("rw-register"));
     assert_eq!(recognised(&["rx="]), None, "reads alone do not tell");

@@ -16,7 +16,7 @@ use crate::linearizability::QuickMap;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
 
 pub use makers::Reach;
-pub use needed::{Ask, Due, Misfit, Needed};
+pub use needed::{Aspect, Due, Misfit, Needed};
 
 /// The state of a key at a revision, as an answer shows it.
 #[derive(Clone, Copy, Debug)]
@@ -24,12 +24,12 @@ pub struct Fact<'a> {
     pub revision: u64,
     /// Position in the forced order of the answer that shows it.
     pub at: u32,
-    pub what: What<'a>,
+    pub what: KeyState<'a>,
 }
 
 /// The state of a key in a [`Fact`].
 #[derive(Clone, Copy, Debug)]
-pub enum What<'a> {
+pub enum KeyState<'a> {
     /// It was changed to this value, or deleted.
     Changed(Option<&'a Value>),
     /// It was changed, and kept its value.
@@ -44,7 +44,7 @@ impl<'a> Fact<'a> {
     /// Returns the value that the key was read with.
     pub fn value(&self) -> Option<&'a Value> {
         match self.what {
-            What::Here(value, _) => value,
+            KeyState::Here(value, _) => value,
             _ => None,
         }
     }
@@ -52,7 +52,7 @@ impl<'a> Fact<'a> {
     /// Returns the mod revision that the key was read with.
     pub fn modified(&self) -> Option<u64> {
         match self.what {
-            What::Here(_, kv) => kv?.modified,
+            KeyState::Here(_, kv) => kv?.modified,
             _ => None,
         }
     }
@@ -206,7 +206,7 @@ impl<'a> Facts<'a> {
         self.numbers.get(key).copied()
     }
 
-    fn add(&mut self, key: &'a Key, revision: u64, what: What<'a>) {
+    fn add(&mut self, key: &'a Key, revision: u64, what: KeyState<'a>) {
         let number = self.number(key);
         let at = self.at;
         self.of[number as usize].push(Fact { revision, at, what });
@@ -221,9 +221,9 @@ impl<'a> Facts<'a> {
                 continue;
             }
             match compare.target {
-                Target::Value => self.add(&compare.key, before, What::Here(Some(&compare.value), None)),
+                Target::Value => self.add(&compare.key, before, KeyState::Here(Some(&compare.value), None)),
                 Target::Lease => {}
-                _ if compare.value == Value::Int(0) => self.add(&compare.key, before, What::Absent),
+                _ if compare.value == Value::Int(0) => self.add(&compare.key, before, KeyState::Absent),
                 _ => {}
             }
         }
@@ -249,17 +249,21 @@ impl<'a> Facts<'a> {
                     if let Answer::Put { prev: Some(prev) } = answer {
                         match prev {
                             Some(kv) => self.read_before(key, kv, revision),
-                            None if is_single => self.add(key, before, What::Absent),
+                            None if is_single => self.add(key, before, KeyState::Absent),
                             None => {}
                         }
                     }
                     let value = request.put().and_then(|(_, value)| value);
-                    self.add(key, revision, value.map_or(What::Kept, |_| What::Changed(value)));
+                    self.add(
+                        key,
+                        revision,
+                        value.map_or(KeyState::Kept, |_| KeyState::Changed(value)),
+                    );
                 }
                 (Request::Delete { .. }, Answer::Delete { prev: Some(prev), .. }) => {
                     for kv in prev {
                         self.read_before(&kv.key, kv, revision);
-                        self.add(&kv.key, revision, What::Changed(None));
+                        self.add(&kv.key, revision, KeyState::Changed(None));
                     }
                 }
                 (Request::Delete { key, end }, Answer::Delete { deleted, .. }) => {
@@ -268,7 +272,7 @@ impl<'a> Facts<'a> {
                     }
                     match end {
                         _ if *deleted == 0 => {}
-                        None => self.add(key, revision, What::Changed(None)),
+                        None => self.add(key, revision, KeyState::Changed(None)),
                         Some(_) => self.hidden.push(revision),
                     }
                 }
@@ -304,13 +308,13 @@ impl<'a> Facts<'a> {
     /// Notes the state of a key, and its creation if nobody acknowledged that.
     fn show(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
         self.has_numbers |= kv.version.is_some();
-        self.add(key, revision, What::Here(kv.value.as_ref(), Some(kv)));
+        self.add(key, revision, KeyState::Here(kv.value.as_ref(), Some(kv)));
         let created = kv.created.filter(|created| self.gaps.binary_search(created).is_ok());
         if let Some(created) = created.filter(|_| !self.may_renew)
             && self.begun.insert((key, created))
         {
-            self.add(key, created - 1, What::Absent);
-            self.add(key, created, What::Here(None, None));
+            self.add(key, created - 1, KeyState::Absent);
+            self.add(key, created, KeyState::Here(None, None));
         }
     }
 
@@ -326,7 +330,7 @@ impl<'a> Facts<'a> {
         if shows_all && (range.end.is_none() || self.keys.len() <= FEW_KEYS) {
             for key in self.within(&range.key, range.end.as_ref()) {
                 if kvs.iter().all(|kv| kv.key != *key) {
-                    self.add(key, revision, What::Absent);
+                    self.add(key, revision, KeyState::Absent);
                 }
             }
         } else if let Some(count) = answer.count() {
@@ -341,8 +345,8 @@ impl<'a> Facts<'a> {
         }
         let keys = self.within(first, end);
         let what = match count {
-            0 => What::Absent,
-            all if all == keys.len() as u64 => What::Here(None, None),
+            0 => KeyState::Absent,
+            all if all == keys.len() as u64 => KeyState::Here(None, None),
             _ => return,
         };
         keys.into_iter().for_each(|key| self.add(key, revision, what));
@@ -376,10 +380,10 @@ impl<'a> Facts<'a> {
                 && (!has_numbers || kv.created.is_some() && kv.version.is_some() && kv.lease.is_some())
         };
         let is_whole = |fact: &&Fact<'_>| match fact.what {
-            What::Absent | What::Changed(None) => true,
-            What::Changed(Some(_)) => !has_numbers || !self.has_numbers,
-            What::Kept => false,
-            What::Here(value, kv) => value.is_some() && (!self.has_numbers || kv.is_some_and(has_all)),
+            KeyState::Absent | KeyState::Changed(None) => true,
+            KeyState::Changed(Some(_)) => !has_numbers || !self.has_numbers,
+            KeyState::Kept => false,
+            KeyState::Here(value, kv) => value.is_some() && (!self.has_numbers || kv.is_some_and(has_all)),
         };
         let mut said = of[..until].iter().filter(|fact| (fact.at as usize) < position);
         said.rfind(is_whole).map_or(1, |fact| fact.revision)

@@ -244,7 +244,7 @@ pub(crate) fn decide_with(
         Ok(frame) => frame,
         Err(verdict) => return (verdict, None),
     };
-    frame.place(refused);
+    frame.bound_refusals(refused);
     frame.explain(refused, is_exclusive, steps_max)
 }
 
@@ -422,7 +422,7 @@ impl Frame<'_> {
     }
 
     /// Determines between which revisions each refused request was evaluated, and sorts the requests by the last one.
-    fn place(&self, refused: &mut [Refused<'_>]) {
+    fn bound_refusals(&self, refused: &mut [Refused<'_>]) {
         if refused.is_empty() {
             return;
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::Frame;
-use super::facts::{Facts, What};
+use super::facts::{Facts, KeyState};
 use crate::linearizability::QuickMap;
 use crate::spec::etcd_kv::Request;
 
@@ -58,13 +58,13 @@ fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Demand> {
         let (mut value, mut since, mut seen_with) = (None, 0, None);
         for fact in of {
             let now = match fact.what {
-                What::Changed(now) => {
+                KeyState::Changed(now) => {
                     (value, since) = (now, fact.revision);
                     continue;
                 }
-                What::Kept | What::Here(None, _) => continue,
-                What::Here(now, _) => now,
-                What::Absent => None,
+                KeyState::Kept | KeyState::Here(None, _) => continue,
+                KeyState::Here(now, _) => now,
+                KeyState::Absent => None,
             };
             let gap = fact.modified().and_then(|modified| frame.gap(modified));
             let is_new = gap.is_some() && seen_with != fact.modified();

@@ -11,7 +11,7 @@ use std::mem;
 use std::ops::Range;
 
 use super::facts::Facts;
-use super::segment::{End, Trial};
+use super::segment::{Attempt, End};
 use super::{Frame, Refused};
 use crate::spec::etcd_kv::{EtcdKv, Op};
 
@@ -138,7 +138,7 @@ impl<'a> Search<'a> {
 
     /// Searches every segment, then again those that lost a request, and those that concern a refusal without a reason.
     pub fn run(mut self) -> Outcome {
-        let mut start = Trial::new(&mut self, Segment::default(), EtcdKv::default());
+        let mut start = Attempt::new(&mut self, Segment::default(), EtcdKv::default());
         if start.replay(0).is_err() {
             return Outcome::Nothing(start.failure);
         }
@@ -208,12 +208,12 @@ impl<'a> Search<'a> {
             false => self.state.clone(),
         };
         state.revert(begin - 1);
-        let mut trial = Trial::new(self, segment, state);
-        let mut ended = trial.run(false, ALONE);
+        let mut attempt = Attempt::new(self, segment, state);
+        let mut ended = attempt.run(false, ALONE);
         if ended != End::Found {
-            ended = trial.run(true, u64::MAX / 2);
+            ended = attempt.run(true, u64::MAX / 2);
         }
-        let (state, fills, wanted, failure) = (trial.state, trial.fills, trial.wanted, trial.failure);
+        let (state, fills, wanted, failure) = (attempt.state, attempt.fills, attempt.wanted, attempt.failure);
         match ended {
             End::Found => {
                 match is_next {
@@ -241,14 +241,14 @@ impl<'a> Search<'a> {
             gap: gaps.start,
             requests: wanted.into_iter().collect(),
         });
-        let mut asked = BTreeSet::new();
-        if !self.keep(self.needs.len() - 1, &mut asked) {
-            let segments: BTreeSet<usize> = asked
+        let mut visited = BTreeSet::new();
+        if !self.keep(self.needs.len() - 1, &mut visited) {
+            let segments: BTreeSet<usize> = visited
                 .iter()
                 .map(|need| self.segment_of(self.needs[*need].gap))
                 .collect();
             // Two needs of one segment may ask for the same single request.
-            return Err(match segments.len() == asked.len() {
+            return Err(match segments.len() == visited.len() {
                 true => Outcome::Nothing(failure),
                 false => self.too_hard(gaps.start),
             });
@@ -307,11 +307,11 @@ impl<'a> Search<'a> {
     }
 
     /// Keeps one of its requests for a need, if need be by giving another need a new one.
-    fn keep(&mut self, need: usize, asked: &mut BTreeSet<usize>) -> bool {
-        asked.insert(need);
+    fn keep(&mut self, need: usize, visited: &mut BTreeSet<usize>) -> bool {
+        visited.insert(need);
         for at in 0..self.needs[need].requests.len() {
             let request = self.needs[need].requests[at] as usize;
-            if self.kept[request].is_none_or(|other| !asked.contains(&other) && self.keep(other, asked)) {
+            if self.kept[request].is_none_or(|other| !visited.contains(&other) && self.keep(other, visited)) {
                 self.kept[request] = Some(need);
                 return true;
             }

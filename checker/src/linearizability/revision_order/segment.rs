@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::Frame;
-use super::facts::{self, Ask, Due, FEW_KEYS, Facts, Needed, Reach};
+use super::facts::{self, Aspect, Due, FEW_KEYS, Facts, Needed, Reach};
 use super::search::{Failure, Misfit, Search, Segment};
 use crate::generate::Draw;
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Op, Request, Txn, TxnRet};
 
-/// The result of a trial.
+/// The result of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Every gap is filled.
@@ -75,15 +75,15 @@ impl Remedy {
     }
 
     /// Creates a remedy of everything that changes one of these keys so that it could fit.
-    fn changing(keys: impl Iterator<Item = (u32, Ask)>, facts: &Facts<'_>) -> Self {
+    fn changing(keys: impl Iterator<Item = (u32, Aspect)>, facts: &Facts<'_>) -> Self {
         let mut remedy = Self {
             any: facts.keys.len() > FEW_KEYS,
             ..Self::default()
         };
-        for (key, ask) in keys {
+        for (key, aspect) in keys {
             let bit = 1u64.wrapping_shl(key);
-            remedy.puts |= if ask == Ask::Gone { 0 } else { bit };
-            remedy.deletes |= if ask == Ask::There { 0 } else { bit };
+            remedy.puts |= if aspect == Aspect::Gone { 0 } else { bit };
+            remedy.deletes |= if aspect == Aspect::There { 0 } else { bit };
         }
         remedy
     }
@@ -156,7 +156,7 @@ impl Level<'_> {
     }
 }
 
-pub struct Trial<'s, 'a> {
+pub struct Attempt<'s, 'a> {
     pub search: &'s mut Search<'a>,
     segment: Segment,
     pub state: EtcdKv,
@@ -172,8 +172,8 @@ pub struct Trial<'s, 'a> {
     restarts: Restarts,
 }
 
-impl<'s, 'a> Trial<'s, 'a> {
-    /// Creates a trial; `state` is the one before the first gap.
+impl<'s, 'a> Attempt<'s, 'a> {
+    /// Creates an attempt; `state` is the one before the first gap.
     pub fn new(search: &'s mut Search<'a>, segment: Segment, state: EtcdKv) -> Self {
         let restarts = Restarts {
             count: 0,
@@ -316,7 +316,7 @@ impl<'s, 'a> Trial<'s, 'a> {
         let fillers = facts.makers[gap].as_ref().unwrap_or(&frame.fillers);
         let begun = begun_by(frame, fillers, frame.gaps[gap].call_before);
         let level = &self.path[gap - self.segment.gaps.start];
-        let from = level.from.unwrap_or_else(|| self.place(gap, fillers));
+        let from = level.from.unwrap_or_else(|| self.first_offset(gap, fillers));
         let fits = |filler: &u32| {
             !level.tried.contains(filler)
                 && facts.reach[*filler as usize].iter().any(|reach| {
@@ -346,7 +346,7 @@ impl<'s, 'a> Trial<'s, 'a> {
 
     /// Returns the offset at which a gap begins among its fillers: after the request that filled the gap before it,
     /// since a leader mostly proposes requests in the order in which they were sent.
-    fn place(&self, gap: usize, fillers: &[u32]) -> usize {
+    fn first_offset(&self, gap: usize, fillers: &[u32]) -> usize {
         let frame = self.search.frame;
         let before = gap.checked_sub(1).and_then(|before| self.search.preferred[before]);
         let after = before.map_or(0, |before| frame.entries[before as usize].call + 1);
@@ -506,19 +506,22 @@ impl<'s, 'a> Trial<'s, 'a> {
 
     /// Returns the keys that a transaction concerns, and the oldest revision that it reads, if it finds a state of this
     /// revision. Without a transaction it is the end of a lease, which may concern every key.
-    fn concern(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, Ask)>, u64) {
+    fn concern(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, Aspect)>, u64) {
         let facts = self.search.facts;
         let Some(txn) = txn else {
-            return ((0..facts.keys.len() as u32).map(|key| (key, Ask::Numbers)).collect(), 1);
+            return (
+                (0..facts.keys.len() as u32).map(|key| (key, Aspect::Numbers)).collect(),
+                1,
+            );
         };
-        let keys = facts.concerned(txn).into_iter().map(|key| (key, Ask::Numbers));
+        let keys = facts.concerned(txn).into_iter().map(|key| (key, Aspect::Numbers));
         (keys.collect(), txn.oldest().unwrap_or(revision).min(revision))
     }
 
     /// Returns the gaps before `next` that are responsible for what is wrong with a key at a revision.
     fn blame_for(&mut self, key: u32, misfit: facts::Misfit, next: usize, revision: u64, position: usize) -> Blame {
         let (created, is_low) = match misfit {
-            facts::Misfit::Key(ask) => return self.blame(&[(key, ask)], next, revision, position),
+            facts::Misfit::Key(aspect) => return self.blame(&[(key, aspect)], next, revision, position),
             facts::Misfit::Source(due) => return self.blame_for_missing(key, due, next, revision, position),
             facts::Misfit::Count { created, is_low } => (created, is_low),
         };
@@ -530,7 +533,7 @@ impl<'s, 'a> Trial<'s, 'a> {
             revision > created && search.facts.may_change(key, *gap) && self.state.has_changed(name, revision) != is_low
         };
         let remedy = match is_low {
-            true => Remedy::changing([(key, Ask::There)].into_iter(), search.facts),
+            true => Remedy::changing([(key, Aspect::There)].into_iter(), search.facts),
             false => Remedy::ANY,
         };
         let gaps: Vec<usize> = (start..next).filter(is_to_blame).collect();
@@ -567,7 +570,7 @@ impl<'s, 'a> Trial<'s, 'a> {
             });
         let mut blame = Blame::any(used);
         if was_there || !blame.0.is_empty() {
-            blame.extend(self.blame(&[(key, Ask::Value)], next, revision, position));
+            blame.extend(self.blame(&[(key, Aspect::Value)], next, revision, position));
             return blame;
         }
         for &(writer, last) in &due.writers {
@@ -579,34 +582,38 @@ impl<'s, 'a> Trial<'s, 'a> {
 
     /// Returns the keys that decide what a transaction does at a revision. Without a transaction it is the end of a
     /// lease, which may concern every key. If nothing was changed, they include those that could have been deleted.
-    fn decisive(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, Ask)> {
+    fn decisive(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, Aspect)> {
         let facts = self.search.facts;
         let Some(txn) = txn else {
-            return (0..facts.keys.len() as u32).map(|key| (key, Ask::Numbers)).collect();
+            return (0..facts.keys.len() as u32).map(|key| (key, Aspect::Numbers)).collect();
         };
         let mut keys = Vec::new();
         self.state
             .decide(txn, revision, has_deletes, &mut |first, end, is_counted| {
-                let ask = if is_counted { Ask::Numbers } else { Ask::Value };
-                keys.extend(facts.among(vec![(first, end)]).into_iter().map(|key| (key, ask)));
+                let aspect = if is_counted { Aspect::Numbers } else { Aspect::Value };
+                keys.extend(facts.among(vec![(first, end)]).into_iter().map(|key| (key, aspect)));
             });
         keys
     }
 
     /// Returns the gaps of this segment before `next` that affect these keys at a revision, as far as answers before a
     /// position do not determine them. With each key comes the part of its state that matters.
-    fn blame(&mut self, keys: &[(u32, Ask)], next: usize, revision: u64, position: usize) -> Blame {
+    fn blame(&mut self, keys: &[(u32, Aspect)], next: usize, revision: u64, position: usize) -> Blame {
         let (frame, facts, start) = (self.search.frame, self.search.facts, self.segment.gaps.start);
         // By key: the last revision at which answers determine it, the one at which it matters, and what of it matters.
-        let mut open: BTreeMap<u32, (u64, u64, Ask)> = BTreeMap::new();
-        let ask = |open: &mut BTreeMap<u32, (u64, u64, Ask)>, keys: &[(u32, Ask)], revision, position| {
-            for &(key, ask) in keys {
-                let settled = facts.settled(key, revision, position, ask == Ask::Numbers);
-                let asked = open.entry(key).or_insert((settled, revision, ask));
-                *asked = (asked.0.min(settled), asked.1.min(revision), asked.2.max(ask));
+        let mut open: BTreeMap<u32, (u64, u64, Aspect)> = BTreeMap::new();
+        let require = |open: &mut BTreeMap<u32, (u64, u64, Aspect)>, keys: &[(u32, Aspect)], revision, position| {
+            for &(key, aspect) in keys {
+                let settled = facts.settled(key, revision, position, aspect == Aspect::Numbers);
+                let required = open.entry(key).or_insert((settled, revision, aspect));
+                *required = (
+                    required.0.min(settled),
+                    required.1.min(revision),
+                    required.2.max(aspect),
+                );
             }
         };
-        ask(&mut open, keys, revision, position);
+        require(&mut open, keys, revision, position);
         let mut blame = Blame::default();
         for at in (start..next).rev() {
             let gap = &frame.gaps[at];
@@ -625,20 +632,20 @@ impl<'s, 'a> Trial<'s, 'a> {
             let mut changed = txn.map(|txn| facts.changed_by(txn)).into_iter().flatten();
             let has_changed = txn.is_none() || changed.any(|key| open.contains_key(&key));
             if !has_changed {
-                let keys = open.iter().map(|(key, (.., ask))| (*key, *ask));
+                let keys = open.iter().map(|(key, (.., aspect))| (*key, *aspect));
                 blame.add(at, Remedy::changing(keys, facts));
                 continue;
             }
             blame.add(at, Remedy::ANY);
             match txn.filter(|txn| txn.is_unconditional()) {
                 // A key that it deletes is gone, and one that it puts exists, whatever was there.
-                Some(txn) => open.retain(|key, (_, asked, ask)| {
+                Some(txn) => open.retain(|key, (_, required, aspect)| {
                     let puts = txn.puts(facts.keys[*key as usize]);
-                    gap.revision > *asked || puts.is_none_or(|puts| puts && *ask == Ask::Numbers)
+                    gap.revision > *required || puts.is_none_or(|puts| puts && *aspect == Aspect::Numbers)
                 }),
                 None => {
                     let keys = self.decisive(txn, gap.revision - 1, false);
-                    ask(&mut open, &keys, gap.revision - 1, gap.at);
+                    require(&mut open, &keys, gap.revision - 1, gap.at);
                 }
             }
         }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_on_the_way_is_not_asked_for_before() {
+    fn what_was_taken_on_the_way_is_not_requested_before() {
         let mut before = lack(&[(1, 1)]);
         before.note_after(&[0, 0, 1], &[(0, 2), (1, 3), (2, 1)]);
         assert_eq!(before.as_slice(), &[(1, 2), (2, 1)]);

@@ -110,7 +110,7 @@ enum Tried {
     /// Required operations below this one: first those that make the awaited value, then the others.
     Directly { leading: bool, below: u32 },
     /// Required operations below this one, after the indeterminate ones that lead to the `node`-th node of the closure.
-    InDoubt { node: usize, below: u32 },
+    Indeterminate { node: usize, below: u32 },
     /// All of them, or none since the configuration is known to fail.
     All { is_known: bool },
 }
@@ -223,16 +223,16 @@ impl<'a, S: Spec> Wgl<'a, S> {
                     below: 0,
                 };
             }
-            Tried::Directly { .. } | Tried::InDoubt { .. } => {}
+            Tried::Directly { .. } | Tried::Indeterminate { .. } => {}
         }
         if let Tried::Directly { leading, below } = self.path[top].tried {
             if self.go_on_directly(leading, below) {
                 return true;
             }
             // Node 0 of the closure is the configuration itself.
-            self.path[top].tried = Tried::InDoubt { node: 1, below: 0 };
+            self.path[top].tried = Tried::Indeterminate { node: 1, below: 0 };
         }
-        if let Tried::InDoubt { node, below } = self.path[top].tried
+        if let Tried::Indeterminate { node, below } = self.path[top].tried
             && !self.prepared.unknown.is_empty()
         {
             let deadline = self.look_around();
@@ -290,7 +290,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                     continue;
                 }
                 if let Some((state, value)) = self.try_next(&from.state, from.value, &from.classes, r) {
-                    self.path[top].tried = Tried::InDoubt {
+                    self.path[top].tried = Tried::Indeterminate {
                         node: index,
                         below: r + 1,
                     };

@@ -25,7 +25,7 @@ pub(crate) struct TotalQueue;
 
 /// The operations on one value.
 #[derive(Default)]
-struct Known<'a> {
+struct Passages<'a> {
     /// The enqueues of the value.
     ins: Vec<&'a Operation>,
     /// The operations that returned it.
@@ -37,7 +37,7 @@ impl Invariant for TotalQueue {
     const SUMMARY: &'static str = "a queue that loses nothing, in any order: enqueue, dequeue, drain";
 
     fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
-        let mut values: BTreeMap<&'a Value, Known<'a>> = BTreeMap::new();
+        let mut values: BTreeMap<&'a Value, Passages<'a>> = BTreeMap::new();
         // The drains that ended ok, and the indeterminate operations that may have removed values.
         let mut drains: Vec<&'a Operation> = Vec::new();
         let mut dequeues: Vec<Seq> = Vec::new();
@@ -77,7 +77,7 @@ impl Invariant for TotalQueue {
         let mut lost: Vec<(&Value, &'a Operation, &'a Operation)> = Vec::new();
         let mut again = 0;
         for (value, known) in values {
-            let Known { ins, outs } = &known;
+            let Passages { ins, outs } = &known;
             if let Some(out) = outs
                 .first()
                 .filter(|_| ins.iter().all(|one| one.ending == Ending::Fail))

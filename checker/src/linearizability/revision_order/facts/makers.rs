@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::Value;
 
-use super::{FEW_KEYS, Fact, Facts, What};
+use super::{FEW_KEYS, Fact, Facts, KeyState};
 use crate::linearizability::QuickMap;
 use crate::linearizability::revision_order::Frame;
 use crate::spec::etcd_kv::{Request, Txn};
@@ -36,16 +36,16 @@ impl<'a> Facts<'a> {
             let mut acknowledged: BTreeSet<u64> = BTreeSet::new();
             for fact in of {
                 match fact.what {
-                    What::Changed(_) | What::Kept => {
+                    KeyState::Changed(_) | KeyState::Kept => {
                         acknowledged.insert(fact.revision);
                     }
-                    What::Here(_, Some(kv)) => {
+                    KeyState::Here(_, Some(kv)) => {
                         if let (Some(created), Some(modified), Some(version)) = (kv.created, kv.modified, kv.version) {
                             let state = seen.entry(modified).or_insert((created, version, modified));
                             state.2 = state.2.max(fact.revision);
                         }
                     }
-                    What::Here(..) | What::Absent => {}
+                    KeyState::Here(..) | KeyState::Absent => {}
                 }
             }
             let among = |from: u64, to: u64| -> Vec<usize> {
@@ -90,7 +90,7 @@ impl<'a> Facts<'a> {
         let changed = Fact {
             revision: 0,
             at: 0,
-            what: What::Here(None, None),
+            what: KeyState::Here(None, None),
         };
         for (gap, key) in pins {
             if !self.is_pinned(key, gap) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use super::{FEW_KEYS, Fact, Facts, Reach, What};
+use super::{FEW_KEYS, Fact, Facts, KeyState, Reach};
 use crate::linearizability::revision_order::Frame;
 use crate::spec::etcd_kv::{EtcdKv, Kv};
 
@@ -27,12 +27,12 @@ pub enum Misfit<'f> {
     /// It was changed too few or too many times since it was created.
     Count { created: u64, is_low: bool },
     /// This part of its state is wrong.
-    Key(Ask),
+    Key(Aspect),
 }
 
 /// The part of a key's state that matters, from the least to all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ask {
+pub enum Aspect {
     /// It exists, and must not.
     Gone,
     /// It does not exist, and must.
@@ -88,13 +88,13 @@ impl<'a> Facts<'a> {
             let mut next: Option<(&Value, u64)> = None;
             for (at, fact) in of.iter().enumerate().rev() {
                 next = match fact.what {
-                    What::Changed(_) | What::Absent => None,
+                    KeyState::Changed(_) | KeyState::Absent => None,
                     // An operation in between may have put it.
-                    What::Kept => next
+                    KeyState::Kept => next
                         .filter(|(_, last)| behind(*last) <= behind(fact.revision))
                         .map(|(value, last)| (value, last.min(fact.revision - 1))),
-                    What::Here(Some(value), _) => Some((value, fact.modified().unwrap_or(fact.revision))),
-                    What::Here(None, _) => next,
+                    KeyState::Here(Some(value), _) => Some((value, fact.modified().unwrap_or(fact.revision))),
+                    KeyState::Here(None, _) => next,
                 };
                 let after = at.checked_sub(1).map_or(0, |before| of[before].revision);
                 let Some((value, last)) = next.filter(|_| behind(after) < behind(fact.revision)) else {
@@ -164,17 +164,17 @@ impl<'a> Facts<'a> {
             let Some(fact) = self.next(key, revision).filter(|fact| self.is_last(key, gap, fact)) else {
                 continue;
             };
-            let (field, ask) = match fact.what {
-                What::Absent if now.is_some() => (&mut needed.deletes, Ask::Gone),
-                What::Here(..) | What::Kept
+            let (field, aspect) = match fact.what {
+                KeyState::Absent if now.is_some() => (&mut needed.deletes, Aspect::Gone),
+                KeyState::Here(..) | KeyState::Kept
                     if now.is_none() && fact.modified().is_none_or(|modified| modified == revision) =>
                 {
-                    (&mut needed.puts, Ask::There)
+                    (&mut needed.puts, Aspect::There)
                 }
                 _ => continue,
             };
             *field |= 1 << key;
-            needed.keys.push((key, Misfit::Key(ask)));
+            needed.keys.push((key, Misfit::Key(aspect)));
         }
         needed
     }
@@ -200,25 +200,25 @@ impl<'a> Facts<'a> {
         if miscount.is_some() {
             return miscount;
         }
-        let ask = match (fact.what, &now) {
-            (What::Absent, _) => Ask::Gone,
-            (_, None) => Ask::There,
-            _ => Ask::Value,
+        let aspect = match (fact.what, &now) {
+            (KeyState::Absent, _) => Aspect::Gone,
+            (_, None) => Aspect::There,
+            _ => Aspect::Value,
         };
         let is_last = self.is_last(key, gap, fact);
         let agrees = match fact.what {
-            What::Changed(_) => true,
-            What::Kept => now.is_some() || !is_last,
-            What::Absent => now.is_none() || !is_last,
-            What::Here(value, kv) => match kv.and_then(|kv| Some((kv, kv.modified?))) {
+            KeyState::Changed(_) => true,
+            KeyState::Kept => now.is_some() || !is_last,
+            KeyState::Absent => now.is_none() || !is_last,
+            KeyState::Here(value, kv) => match kv.and_then(|kv| Some((kv, kv.modified?))) {
                 Some((kv, modified)) if modified <= revision => {
-                    return (!now.is_some_and(|now| now.shows(kv))).then_some(Misfit::Key(Ask::Numbers));
+                    return (!now.is_some_and(|now| now.shows(kv))).then_some(Misfit::Key(Aspect::Numbers));
                 }
                 Some(_) => true,
                 None => !is_last || now.is_some_and(|now| value.is_none() || now.value.as_ref() == value),
             },
         };
-        (!agrees).then_some(Misfit::Key(ask))
+        (!agrees).then_some(Misfit::Key(aspect))
     }
 
     /// Returns a misfit if too few or too many revisions are left for the version that a key is read with next.
@@ -226,7 +226,7 @@ impl<'a> Facts<'a> {
         let count = self.tally(key, revision)?;
         let created = count.created;
         let Some(now) = now.filter(|now| now.created == Some(created)) else {
-            return Some(Misfit::Key(Ask::Numbers));
+            return Some(Misfit::Key(Aspect::Numbers));
         };
         let least = now.version.unwrap_or(count.version) + count.certain;
         let is_low = least + (count.possible.len() as u64) < count.version;
@@ -240,9 +240,9 @@ impl<'a> Facts<'a> {
         let mut known = 0;
         for fact in &of[of.partition_point(|fact| fact.revision <= revision)..] {
             match fact.what {
-                What::Changed(None) | What::Absent => return None,
-                What::Changed(Some(_)) | What::Kept => known += 1,
-                What::Here(_, kv) => {
+                KeyState::Changed(None) | KeyState::Absent => return None,
+                KeyState::Changed(Some(_)) | KeyState::Kept => known += 1,
+                KeyState::Here(_, kv) => {
                     let numbers = kv.and_then(|kv| Some((kv.created?, kv.modified?, kv.version?)));
                     let Some((created, modified, version)) = numbers else {
                         continue;

@@ -16,18 +16,18 @@ use tribunal_history::Value;
 use super::{Prover, without_some};
 use crate::spec::Class;
 use crate::spec::erased::Entry;
-use crate::tokens::{Tokens, is_of_text};
+use crate::tokens::{Tokens, is_of_string};
 
 /// Returns the entries with few of their reads, and without most operations whose tokens are not in these. Returns all
 /// of them if any operation is neither a read nor a change of a string.
 pub fn drop_unseen(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    if !entries.iter().all(|entry| is_of_text(&entry.class())) {
+    if !entries.iter().all(|entry| is_of_string(&entry.class())) {
         return entries;
     }
     let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
     let entries = prover.smallest(reads, |kept| seen_by(&entries, kept));
-    let texts: Vec<String> = entries.iter().filter_map(read).collect();
-    let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unseen(entry, &texts);
+    let strings: Vec<String> = entries.iter().filter_map(read).collect();
+    let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unseen(entry, &strings);
     let unseen = entries.iter().positions(can_go).collect();
     without_some(prover, entries, unseen)
 }
@@ -55,12 +55,12 @@ fn read(entry: &Entry) -> Option<String> {
     entry.class().string_read()
 }
 
-/// Returns whether the operation wrote or appended something that is in none of the texts. An empty write is always
+/// Returns whether the operation wrote or appended something that is in none of the strings. An empty write is always
 /// visible.
-fn is_unseen(entry: &Entry, texts: &[String]) -> bool {
+fn is_unseen(entry: &Entry, strings: &[String]) -> bool {
     match entry.class() {
         Class::Write(Value::Text(made)) | Class::Grow(Value::Text(made)) => {
-            !texts.iter().any(|text| text.contains(made.as_str()))
+            !strings.iter().any(|text| text.contains(made.as_str()))
         }
         _ => false,
     }
@@ -68,11 +68,11 @@ fn is_unseen(entry: &Entry, texts: &[String]) -> bool {
 
 /// Returns the entries with only these reads, and without indeterminate operations whose token is in none of them.
 fn seen_by(entries: &[Entry], reads: &[usize]) -> Vec<Entry> {
-    let texts: Vec<String> = reads.iter().filter_map(|&index| read(&entries[index])).collect();
+    let strings: Vec<String> = reads.iter().filter_map(|&index| read(&entries[index])).collect();
     let reads: BTreeSet<usize> = reads.iter().copied().collect();
     let stays = |(index, entry): &(usize, &Entry)| match entry.class() {
         Class::Read(_) => reads.contains(index),
-        _ => entry.is_required() || !is_unseen(entry, &texts),
+        _ => entry.is_required() || !is_unseen(entry, &strings),
     };
     let left = entries.iter().enumerate().filter(stays);
     left.map(|(_, entry)| entry.clone()).collect()

@@ -26,7 +26,7 @@ fn history(steps: &[(&str, u32, &str)]) -> History {
 
 /// Returns the only finding.
 fn finding(steps: &[(&str, u32, &str)]) -> Finding {
-    let judgement = judge("kv", &history(steps).events, &Options::default()).expect("texts under keys");
+    let judgement = judge("kv", &history(steps).events, &Options::default()).expect("strings under keys");
     let [finding] = judgement.findings.as_slice() else {
         panic!("one finding, not {:#?}", judgement.findings);
     };

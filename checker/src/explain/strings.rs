@@ -55,8 +55,8 @@ fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
         let mut writes = entries.iter().filter(|other| matches!(other.class(), Class::Write(_)));
         writes.any(|other| !other.precedes(entry) && other.class().token().is_none_or(|token| text.starts_with(&token)))
     };
-    let witnesses = entries.iter().filter(|entry| entry.precedes(observer));
-    let witnesses = witnesses.filter_map(|entry| match (entry.class().token(), read(entry)) {
+    let earlier = entries.iter().filter(|entry| entry.precedes(observer));
+    let earlier = earlier.filter_map(|entry| match (entry.class().token(), read(entry)) {
         (Some(token), _) if is_missing(&token) => {
             (added.contains(&token) || !is_replaced(entry)).then_some((entry, true, token))
         }
@@ -69,10 +69,10 @@ fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
         _ => None,
     });
     // A write says more than a read, and the one that ended last is the closest.
-    let (witness, _, token) = witnesses.max_by_key(|(entry, is_put, _)| (*is_put, entry.end))?;
+    let (shown_by, _, token) = earlier.max_by_key(|(entry, is_put, _)| (*is_put, entry.end))?;
     Some(Story::Missing {
         observer: observer.id,
-        witness: witness.id,
+        shown_by: shown_by.id,
         is_lost: is_lost(case, observer, &token),
         token,
     })
