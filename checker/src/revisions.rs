@@ -265,7 +265,7 @@ impl Case<'_> {
             Conflict::Unmade { revision, shown_by } => (
                 vec![shown_by],
                 format!(
-                    "Nothing that was asked of the store can have made revision {revision}, and {} was answered with \
+                    "No request can have made revision {revision}, and {} was answered with \
                      revision {}.",
                     self.describe(shown_by),
                     self.revision(shown_by)

@@ -121,7 +121,7 @@ fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
     assert_eq!(
         finding.sentence,
         "Client 0 (on n1) read k2 → 1844 at 0.004 s, but k2 = 1131 had been acknowledged to client 4 (on n2) at 0.003 s, \
-         1.000 ms before the read began. No order of these 3 operations explains both: a stale read."
+         1.000 ms before the read began. These 3 operations cannot all be correct: a stale read."
     );
     assert_eq!(
         finding.context,
@@ -200,7 +200,7 @@ fn what_a_value_was_made_from_is_named() {
     history.invoke(1, "read", Value::Null).ok(1, "10".into());
     let judgement = judge("cas-register", &history.events, &Options::default()).expect("operations of a register");
     let sentence = &judgement.findings[0].sentence;
-    let said = "which can only have been made from \"1\", but nobody ever asked to write \"1\"";
+    let said = "which can only have been made from \"1\", but nobody ever tried to write \"1\"";
     assert!(sentence.contains(said), "{sentence}");
 }
 
@@ -302,7 +302,7 @@ fn what_is_no_operation_of_a_register_is_named_with_what_was_expected() {
     );
     assert_eq!(
         message("read", Value::Null, Value::Null),
-        "event 0: \"read\" of specification register: expected an input with \"key\", a text, found nil"
+        "event 0: \"read\" of specification register: expected an input with \"key\", a string, found nil"
     );
     assert_eq!(
         message("read", read("a"), Value::Bool(true)),

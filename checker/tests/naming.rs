@@ -289,8 +289,8 @@ fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
     assert_eq!(
         finding.sentence,
         "k7 = 2166 had been acknowledged to client 1 (on n2) at 0.005 s, but 5.000 ms later client 2 (on n3) compared k7 \
-         and found 2401 at 0.010 s, which was made from 2365, the value before 2166, and 2166 was not seen again. No order \
-         of these 4 operations explains both: a lost write."
+         and found 2401 at 0.010 s, which was made from 2365, the value before 2166, and 2166 was not seen again. These 4 \
+         operations cannot all be correct: a lost write."
     );
     assert_eq!(
         finding.context,

@@ -77,7 +77,7 @@ fn a_stale_state_is_one_that_there_was() {
     assert_eq!(
         inputs.filter(|input| **input == request(true)).count(),
         1,
-        "shown as it was asked"
+        "shown as it was requested"
     );
     // Without a requested model, the reads determine it.
     assert_eq!(judged(&history, None).consistency, SerializableReads);

@@ -46,8 +46,8 @@ fn a_text_without_what_had_been_added_is_a_stale_read() {
     assert_eq!(finding.class, AnomalyClass::StaleRead);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k at 0.006 s without \"b\", which client 0 (on n1) had added 3.000 ms before. No order of \
-         these 2 operations explains both: a stale read."
+        "Client 1 (on n2) read k at 0.006 s without \"b\", which client 0 (on n1) had added 3.000 ms before. These 2 \
+         operations cannot all be correct: a stale read."
     );
     assert_eq!(finding.blocked[0].why, "\"b\" is missing");
 }
@@ -65,8 +65,8 @@ fn what_a_text_goes_on_without_is_a_lost_write() {
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k at 0.004 s without \"b\", which client 0 (on n1) had added 1.000 ms before. No order of \
-         these 3 operations explains both, and the text went on without it: a lost write."
+        "Client 1 (on n2) read k at 0.004 s without \"b\", which client 0 (on n1) had added 1.000 ms before. These 3 \
+         operations cannot all be correct, and the string went on without it: a lost write."
     );
 }
 
@@ -82,7 +82,7 @@ fn only_what_nobody_put_into_a_text_is_a_phantom() {
     assert_eq!(finding.class, AnomalyClass::PhantomValue);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k → abx at 0.004 s, with \"x\" in it, but nobody had asked to write x by then; client 0 (on \
+        "Client 1 (on n2) read k → abx at 0.004 s, with \"x\" in it, but nobody had tried to write x by then; client 0 (on \
          n1) first did at 0.006 s: a value out of nowhere."
     );
 }

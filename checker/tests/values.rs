@@ -84,13 +84,13 @@ fn a_finding_says_of_which_type_a_value_is() {
             "cas-register",
             [("write", "7", "7"), ("read", "nil", "\"7\"")],
             AnomalyClass::PhantomValue,
-            "but only the number 7 was written, never the text \"7\"",
+            "but only the number 7 was written, never the string \"7\"",
         ),
         (
             "fifo-queue",
             [("enqueue", ":a", ":a"), ("dequeue", "nil", "\":a\"")],
             AnomalyClass::PhantomValue,
-            "but only the keyword :a was written, never the text \":a\"",
+            "but only the keyword :a was written, never the string \":a\"",
         ),
     ] {
         let judgement = judged(specification, &rows(&operations));

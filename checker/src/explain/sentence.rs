@@ -36,7 +36,7 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             format!("{value} was put in {} and came out {}.", times(*ins), times(*outs))
         }
         Story::ExecutedTwice { operation, value } => format!(
-            "{}, which is what this very operation was to make of {key}, and nobody else had asked for {value} by then: it \
+            "{}, which is what this very operation was to make of {key}, and nobody else had tried to write {value} by then: it \
              took effect, was done once more, and failed against its own value.",
             capital(&did(case, *operation)),
         ),
@@ -62,8 +62,8 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                         _ => String::new(),
                     };
                     format!(
-                        "{}, but {gap} later {}{made_from}, and {new} was not seen again. No order of these {count} \
-                         operations explains both: {what}{back}.",
+                        "{}, but {gap} later {}{made_from}, and {new} was not seen again. These {count} \
+                         operations cannot all be correct: {what}{back}.",
                         match case.partition.key {
                             Some(_) => had_been,
                             None => capital(&had_been),
@@ -72,7 +72,7 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                     )
                 }
                 Fate::Overwritten | Fate::Hidden => format!(
-                    "{}{made_from}, but {had_been}, {gap} before {}. No order of these {count} operations explains both: {}.",
+                    "{}{made_from}, but {had_been}, {gap} before {}. These {count} operations cannot all be correct: {}.",
                     capital(&did(case, *observer)),
                     began(class_of(case, *observer)),
                     match fate {
@@ -114,12 +114,12 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                 _ => "seen there",
             };
             let what = match is_lost {
-                true => ", and the text went on without it: a lost write",
+                true => ", and the string went on without it: a lost write",
                 false => ": a stale read",
             };
             format!(
-                "{} read {key} at {} without {token:?}, which {} had {how} {} before. No order of these {} operations \
-                 explains both{what}.",
+                "{} read {key} at {} without {token:?}, which {} had {how} {} before. These {} \
+                 operations cannot all be correct{what}.",
                 capital(&client(late)),
                 seconds(late.invoked_ns),
                 client(early),
@@ -166,11 +166,11 @@ fn had_failed(case: &Facts<'_>, id: usize) -> String {
 fn unmade(case: &Facts<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let (who, when) = (client(later), seconds(later.invoked_ns));
-        return format!("nobody had asked to write {value} by then; {who} first did at {when}");
+        return format!("nobody had tried to write {value} by then; {who} first did at {when}");
     }
     match twin(case, value) {
         Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
-        None => format!("nobody ever asked to write {value}"),
+        None => format!("nobody ever tried to write {value}"),
     }
 }
 
@@ -274,7 +274,7 @@ fn twin(case: &Facts<'_>, value: &Value) -> Option<Value> {
 fn with_kind(value: &Value) -> String {
     match value {
         Value::Int(_) => format!("the number {value}"),
-        Value::Text(_) => format!("the text {value}"),
+        Value::Text(_) => format!("the string {value}"),
         Value::Literal(text) if text.starts_with(':') => format!("the keyword {value}"),
         _ => value.to_string(),
     }
@@ -319,11 +319,11 @@ fn did(case: &Facts<'_>, id: usize) -> String {
         }
         Ok((_, Class::Read(Some(value)))) => format!("{who} read {key} → {value} at {when}"),
         Ok((_, Class::Update { from, to })) if is_open => {
-            format!("{who} asked to change {key} from {from} to {to} at {when}, which took effect")
+            format!("{who} tried to change {key} from {from} to {to} at {when}, which took effect")
         }
         Ok((_, Class::Update { from, to })) => format!("{who} changed {key} from {from} to {to} at {when}"),
         Ok((_, Class::Write(value))) if is_open => {
-            format!("{who} asked to write {key} = {value} at {when}, which took effect")
+            format!("{who} tried to write {key} = {value} at {when}, which took effect")
         }
         Ok((_, Class::Write(value))) => format!("{who} wrote {key} = {value} at {when}"),
         _ => format!("{who} did {} at {when}", case.reader.label(operation)),

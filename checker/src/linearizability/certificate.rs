@@ -22,13 +22,13 @@ pub enum CertificateError {
     #[error("the order names entry {0}, which does not exist")]
     NoSuchEntry(u32),
     /// An entry occurs twice.
-    #[error("the order places entry {0} twice")]
+    #[error("the order has entry {0} twice")]
     Twice(u32),
     /// An entry that ended ok is missing.
     #[error("the order leaves out entry {0}, which ended ok")]
     Missing(usize),
     /// Two entries contradict real time.
-    #[error("the order places entry {first} before entry {second}, which had ended before the other began")]
+    #[error("the order has entry {first} before entry {second}, which had ended before the other began")]
     RealTime {
         /// The entry that comes first in the order, but began later.
         first: u32,
@@ -36,7 +36,7 @@ pub enum CertificateError {
         second: u32,
     },
     /// A result does not fit the state.
-    #[error("the specification refuses entry {0} at its place")]
+    #[error("the specification refuses entry {0} at its position")]
     Illegal(u32),
 }
 

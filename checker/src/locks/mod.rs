@@ -86,7 +86,7 @@ fn change(operation: &Operation) -> Result<Option<(&str, &Value, bool)>, ParseOp
     }
     let key = operation.input.get("key").and_then(Value::as_text);
     let Some((key, expected)) = key.zip(operation.input.get("expect")) else {
-        return Err(fields.wrong_input("an input with \"key\", a text, and \"expect\""));
+        return Err(fields.wrong_input("an input with \"key\", a string, and \"expect\""));
     };
     if operation.ending != Ending::Ok {
         return Ok(None);

@@ -156,11 +156,11 @@ impl Reason {
     /// Returns a sentence to append to the operation.
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::NotCurrent => "the value was never asked for, or was overwritten before the operation began",
-            Self::Overlap => "the value was current at a time when another one must have been",
+            Self::NotCurrent => "the value was never written, or was overwritten before the operation began",
+            Self::Overlap => "the value had already been replaced by another one",
             Self::Replaced => "two operations replaced the same value, and both took effect",
             Self::DidNotHappen => "it definitely did not happen, but its value had been seen",
-            Self::Contradiction => "the answer contradicts the question",
+            Self::Contradiction => "the response contradicts the request",
             Self::Older => "the revision is older than one that was shown before the operation began",
             Self::NoOrder => "no order of the operations explains this answer and those before it",
         }

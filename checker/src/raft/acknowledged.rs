@@ -65,7 +65,7 @@ impl Invariant for AcknowledgedOnQuorum {
         });
         let entry = (*index, *term, chain);
         let broken = |why: String| {
-            let what = format!("{node} told a client ok for operation {operation} (entry {index} of term {term})");
+            let what = format!("{node} acknowledged operation {operation} (entry {index} of term {term})");
             Some(Broken::at(*index, chain, what + &why).under(in_force))
         };
         if let Some(other) = committed.term(*index).filter(|other| other != term) {

@@ -133,7 +133,7 @@ impl ReadsConfirmed {
             Some(Broken::at(index, None, sentence))
         };
         if member.leads != Some(term) {
-            return broken("but was not elected to that in this life".to_owned());
+            return broken("but was not elected to that in this incarnation".to_owned());
         }
         // A read that waits for an entry of the leader's own term also waits for its commit.
         let has_committed = member.commit.is_some_and(|(_, committed)| committed == term);

@@ -242,7 +242,7 @@ impl Words for CasRegister {
     ) -> Result<(Option<&'a str>, Request<V>), Wrong> {
         let key = match input.get("key") {
             Some(ValueView::Text(key)) => Some(key),
-            Some(_) => return Err(Wrong::Input("an input with \"key\", a text")),
+            Some(_) => return Err(Wrong::Input("an input with \"key\", a string")),
             None => None,
         };
         let request = match function {

@@ -39,7 +39,7 @@ impl<'a> Fields<'a> {
             .input
             .get("key")
             .and_then(Value::as_text)
-            .ok_or_else(|| self.wrong_input("an input with \"key\", a text"))
+            .ok_or_else(|| self.wrong_input("an input with \"key\", a string"))
     }
 
     /// Returns the required value, which must not be nil.

@@ -124,7 +124,7 @@ impl Spec for Kv {
 
 impl Recorded for Kv {
     const NAME: &'static str = "kv";
-    const SUMMARY: &'static str = "a text under each key: get, put, append, delete";
+    const SUMMARY: &'static str = "a string under each key: get, put, append, delete";
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
@@ -133,7 +133,7 @@ impl Recorded for Kv {
             Some(_) => fields.key()?.into(),
         };
         let given = || {
-            let wrong = || fields.wrong_input("an input with \"value\", a text or a whole number");
+            let wrong = || fields.wrong_input("an input with \"value\", a string or a whole number");
             text(fields.value()?).ok_or_else(wrong)
         };
         let action = match operation.function.as_str() {
@@ -146,7 +146,7 @@ impl Recorded for Kv {
         let ret = match (&action, fields.is_done()) {
             (_, false) => None,
             (Action::Get, true) => {
-                let wrong = || fields.wrong_output("a text, a whole number or null as output");
+                let wrong = || fields.wrong_output("a string, a whole number or null as output");
                 Some(Ret::Text(text(&operation.output).ok_or_else(wrong)?))
             }
             (_, true) => {

@@ -270,7 +270,7 @@ impl Words for Register {
         of: impl Fn(ValueView<'a>) -> V,
     ) -> Result<(Option<&'a str>, Request<V>), Wrong> {
         let key = input.get("key").and_then(ValueView::as_text);
-        let key = key.ok_or(Wrong::Input("an input with \"key\", a text"))?;
+        let key = key.ok_or(Wrong::Input("an input with \"key\", a string"))?;
         let request = match function {
             "read" => Request::Read,
             "write" => Request::Write(of(new_value(input)?)),
@@ -318,7 +318,7 @@ impl Words for Register {
 fn new_value(input: ValueView<'_>) -> Result<ValueView<'_>, Wrong> {
     match input.get("value") {
         Some(value @ (ValueView::Int(_) | ValueView::Text(_) | ValueView::Literal(_))) => Ok(value),
-        _ => Err(Wrong::Input("an input with \"value\", a whole number or a text")),
+        _ => Err(Wrong::Input("an input with \"value\", a whole number or a string")),
     }
 }
 

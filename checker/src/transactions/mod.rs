@@ -422,7 +422,7 @@ impl<'a> Case<'a, '_> {
         let introduce = |(index, name)| format!("{name} is {}", describe(self.parsed, index));
         let sentence = self.stale_read(cycle, nodes).unwrap_or_else(|| {
             format!(
-                "{}. {} So each of them would have to come before itself: {}.",
+                "{}. {} That is a cycle, so no order is valid: {}.",
                 named.clone().map(introduce).join(", "),
                 sentences.join(" "),
                 with_article(cycle.class.title())

@@ -158,7 +158,7 @@ impl<'a> Parsed<'a> {
             let answered = (operation.ending == Ending::Ok).then(|| reader.steps(values.output, true));
             let answered = answered.transpose()?;
             if answered.is_some_and(|answered| answered.len() != request.len()) {
-                return Err(reader.wrong(true, "as many steps as were asked for", values.output));
+                return Err(reader.wrong(true, "as many steps as were requested", values.output));
             }
             for (number, step) in request.iter().enumerate() {
                 let request = reader.step(step, false)?;
@@ -173,7 +173,7 @@ impl<'a> Parsed<'a> {
                         && (!request.writes || answered.value == request.value)
                 });
                 if !is_same {
-                    return Err(reader.wrong(true, "the steps that were asked for", values.output));
+                    return Err(reader.wrong(true, "the steps that were requested", values.output));
                 }
                 if request.writes {
                     let known = Origin {

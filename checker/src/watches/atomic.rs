@@ -12,7 +12,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let Response::Events(events) = response else { continue };
         let first = events.first().map(|event| event.revision);
         if let Some(revision) = first.filter(|_| first == last) {
-            return Some(Broken::new(format!("was told of revision {revision} in two responses")));
+            return Some(Broken::new(format!("received revision {revision} in two responses")));
         }
         last = events.last().map(|event| event.revision);
     }
@@ -21,7 +21,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let other = received(revision)?;
         let one = change(&other.key, other.value.as_ref());
         let another = change(key, fact.value.as_ref());
-        let what = format!("was told of one part of revision {revision} ({one}) and not of another ({another})");
+        let what = format!("received one part of revision {revision} ({one}) and not another ({another})");
         Some(Broken::shown_by(fact.shown_by, what))
     })
 }

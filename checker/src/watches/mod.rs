@@ -110,7 +110,7 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         format!("; {n} lists are what an earlier list and the events since then make")
     });
     let passed = format!(
-        "{} watches were told of {received} events: each once, in order, whole, and none was missed that anybody else saw{views}",
+        "{} watches received {received} events: each once, in order, whole, and none was missed that anybody else saw{views}",
         watches.len()
     );
     let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);

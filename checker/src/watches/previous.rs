@@ -14,7 +14,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let Some(before) = &event.before else { continue };
         let (key, revision) = (event.key.as_str(), event.revision);
         let previous = change(&before.key, before.value.as_ref());
-        let shown = format!("was told of {event} that it was {previous} before");
+        let shown = format!("received {event} with the previous state {previous}");
         if before.key != key || event.creates {
             return Some(Broken::new(format!("{shown}, though there was no such key")));
         }

@@ -32,7 +32,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
                     {
                         Some(late) => ahead(*revision, late),
                         None => format!(
-                            "was told that it is up to date with revision {revision}, and never of revision {missed} ({what})"
+                            "received a progress notification for revision {revision}, and never revision {missed} ({what})"
                         ),
                     };
                     return Some(Broken::shown_by(fact.shown_by, sentence));
@@ -46,5 +46,5 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
 }
 
 fn ahead(reached: i64, late: &WatchEvent) -> String {
-    format!("was told that it is up to date with revision {reached}, and then of {late}")
+    format!("received a progress notification for revision {reached}, and then {late}")
 }

@@ -22,7 +22,6 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     let first = watch.events().next()?.revision;
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first)?;
     let what = change(key, fact.value.as_ref());
-    let what =
-        format!("was never told of revision {revision} ({what}); the first that it was told of was revision {first}");
+    let what = format!("never received revision {revision} ({what}); the first that it received was revision {first}");
     Some(Broken::shown_by(fact.shown_by, what))
 }

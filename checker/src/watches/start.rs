@@ -14,10 +14,10 @@ pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let what = watch.responses.iter().find_map(|response| match response {
         Response::Events(events) => {
             let early = events.iter().find(|event| event.revision < first)?;
-            Some(format!("was told of {early}"))
+            Some(format!("received {early}"))
         }
         Response::Progress(revision) if *revision < first - 1 => {
-            Some(format!("was told that it is up to date with revision {revision}"))
+            Some(format!("received a progress notification for revision {revision}"))
         }
         _ => None,
     })?;

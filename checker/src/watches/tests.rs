@@ -93,7 +93,7 @@ fn ordered() {
     assert_eq!(class, AnomalyClass::WatchOutOfOrder);
     assert_eq!(
         sentence,
-        "A watch of k0 up to l from revision 5 on, opened through n1 at 0.006 s, was told of revision 5 (k1 deleted) after revision 6."
+        "A watch of k0 up to l from revision 5 on, opened through n1 at 0.006 s, received revision 5 (k1 deleted) after revision 6."
     );
 }
 
@@ -125,7 +125,7 @@ fn complete() {
     let (class, sentence) = found(3, &[events(&[E3, E4]), events(&[E6])]).expect("missed");
     assert_eq!(class, AnomalyClass::WatchMissedEvent);
     assert!(
-        sentence.ends_with("was never told of revision 5 (k1 deleted), and was told of revision 6."),
+        sentence.ends_with("never received revision 5 (k1 deleted), and received revision 6."),
         "{sentence}"
     );
 }

@@ -10,7 +10,7 @@ use super::{Broken, change};
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     for event in watch.events() {
         let (key, revision) = (event.key.as_str(), event.revision);
-        let received = format!("was told of {event}");
+        let received = format!("received {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
             return Some(Broken::new(format!("{received}, which it did not ask for")));
         }

@@ -10,5 +10,5 @@ use super::read::{Changes, Watch};
 
 pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let mut again = watch.events().duplicates_by(|event| (event.revision, &event.key));
-    Some(Broken::new(format!("was told twice of {}", again.next()?)))
+    Some(Broken::new(format!("received {} twice", again.next()?)))
 }

@@ -241,7 +241,7 @@ pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), String> {
     for &index in order {
         let done = values.done.get(index).ok_or("the order names what does not exist")?;
         if std::mem::replace(&mut linearized[index], true) {
-            return Err(format!("the order places operation {index} twice"));
+            return Err(format!("the order has operation {index} twice"));
         }
         if let Some(before) = before[index].filter(|before| !linearized[*before]) {
             return Err(format!(

@@ -90,7 +90,7 @@ fn look<'a>(
             _ => found.violated(
                 AnomalyClass::PhantomValue,
                 &[read],
-                format!("{who} read {value} at {when}, and nobody had asked to write it by then."),
+                format!("{who} read {value} at {when}, and nobody had tried to write it by then."),
             ),
         }
     }
@@ -115,7 +115,7 @@ fn look<'a>(
             AnomalyClass::GSingleRealtime,
             &[write, last, read],
             format!(
-                "{} read {value} at {} without {missing}, though {missing} had been acknowledged to {} at {} before {} asked to \
+                "{} read {value} at {} without {missing}, though {missing} had been acknowledged to {} at {} before {} tried to \
                  write {value} at {}.",
                 capital(&client(read)),
                 seconds(read.invoked_ns),
