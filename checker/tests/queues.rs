@@ -7,7 +7,7 @@ use tribunal_checker::spec::fifo_queue::{Op, Ret};
 use tribunal_checker::spec::{FifoQueue, Spec};
 
 /// Generates operations of a few clients on a queue, with unique values. `lies` percent of the dequeues return a wrong
-/// value, and `indeterminate` percent of the operations are indeterminate.
+/// value, and `indeterminate` percent of the operations get no answer.
 fn entries(
     rng: &mut ChaCha8Rng,
     [operations, clients]: [usize; 2],

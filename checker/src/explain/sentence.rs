@@ -36,8 +36,8 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             format!("{value} was put in {} and came out {}.", times(*ins), times(*outs))
         }
         Story::ExecutedTwice { operation, value } => format!(
-            "{}, which is what this very operation was to make of {key}, and nobody else had tried to write {value} by then: it \
-             took effect, was done once more, and failed against its own value.",
+            "{}, which is what this very operation was to make of {key}, and nobody else had tried to write {value} \
+             by then: it took effect, was done once more, and failed against its own value.",
             capital(&did(case, *operation)),
         ),
         Story::Replaced {

@@ -529,7 +529,7 @@ fn nothing_that_was_applied_is_cut_off() {
     assert_eq!(cluster.broken(), ["committed-kept"]);
 }
 
-/// A logs for which every disk is empty.
+/// A log reader for which every disk is empty.
 struct Empty(DurableLog);
 
 impl LogReader for Empty {

@@ -110,7 +110,8 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         format!("; {n} lists are what an earlier list and the events since then make")
     });
     let passed = format!(
-        "{} watches received {received} events: each once, in order, whole, and none was missed that anybody else saw{views}",
+        "{} watches received {received} events: each once, in order, whole, and none was missed that anybody \
+         else saw{views}",
         watches.len()
     );
     let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);

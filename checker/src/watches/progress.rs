@@ -32,7 +32,8 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
                     {
                         Some(late) => ahead(*revision, late),
                         None => format!(
-                            "received a progress notification for revision {revision}, and never revision {missed} ({what})"
+                            "received a progress notification for revision {revision}, and never revision \
+                             {missed} ({what})"
                         ),
                     };
                     return Some(Broken::shown_by(fact.shown_by, sentence));

@@ -115,8 +115,8 @@ fn look<'a>(
             AnomalyClass::GSingleRealtime,
             &[write, last, read],
             format!(
-                "{} read {value} at {} without {missing}, though {missing} had been acknowledged to {} at {} before {} tried to \
-                 write {value} at {}.",
+                "{} read {value} at {} without {missing}, though {missing} had been acknowledged to {} at {} \
+                 before {} tried to write {value} at {}.",
                 capital(&client(read)),
                 seconds(read.invoked_ns),
                 client(write),
