@@ -16,6 +16,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Record as _, Report, Seq, Value, file};
 use tribunal_workload::Workload;
 
+use super::exit::{Exit, Fatal, usage};
 use super::export::{ExportArgs, ExportFormat};
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
@@ -79,16 +80,25 @@ pub struct CheckArgs {
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
-pub fn run(args: CheckArgs) -> u8 {
+pub fn run(args: CheckArgs) -> Exit {
     if let Some(format) = args.export.format() {
-        return export(&args, format);
+        let (history, _) = only(&args, "--export").map_err(usage)?;
+        args.export.write(format, &history).map_err(usage)?;
+        return Ok(0);
     }
     let policy = ExitPolicy {
         expect_fail: args.expect_fail,
         ..ExitPolicy::default()
     };
     if args.follow {
-        return follow(&args, &policy);
+        let (history, manifest) = only(&args, "--follow").map_err(usage)?;
+        let specification = args.spec.clone().or_else(|| of_run(manifest.as_ref()?));
+        let follow = Follow {
+            specification: specification.as_deref(),
+            json: args.json,
+            policy: &policy,
+        };
+        return follow.run(&history).map_err(usage);
     }
     let (judged, mut worst) = args.after.unwrap_or_default();
     for (index, file) in args.files.iter().enumerate().skip(judged) {
@@ -97,20 +107,14 @@ pub fn run(args: CheckArgs) -> u8 {
             judged: index + 1,
             left: args.files.len() - index - 1,
         };
-        let (rank, code) = match check(&args, file, &policy, turn) {
+        let (rank, code) = match check(&args, file, &policy, turn).map_err(Fatal::report) {
             Ok((outcome, code)) => (rank(outcome), code),
-            Err(Failed::Input(error)) => {
-                complain(&error);
-                (5, EXIT_USAGE)
-            }
-            Err(Failed::Harness(error)) => {
-                complain(&error);
-                (4, EXIT_HARNESS)
-            }
+            Err(EXIT_USAGE) => (5, EXIT_USAGE),
+            Err(code) => (4, code),
         };
         worst = worse(worst, (rank, code));
     }
-    worst.1
+    Ok(worst.1)
 }
 
 /// Returns the worse of two results, each of which is a rank and an exit code.
@@ -133,41 +137,12 @@ struct Turn {
     left: usize,
 }
 
-/// Writes the given history in another format.
-fn export(args: &CheckArgs, format: ExportFormat) -> u8 {
-    let written = match args.files.as_slice() {
-        [file] => locate(file).and_then(|(history, _)| args.export.write(format, &history)),
-        _ => Err(anyhow!("--export takes one history")),
-    };
-    match written {
-        Ok(()) => 0,
-        Err(error) => {
-            complain(&error);
-            EXIT_USAGE
-        }
+/// Locates the history for a flag that takes only one.
+fn only(args: &CheckArgs, flag: &str) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
+    match args.files.as_slice() {
+        [file] => locate(file),
+        _ => bail!("{flag} takes one history"),
     }
-}
-
-/// Judges the given history while it is being written.
-fn follow(args: &CheckArgs, policy: &ExitPolicy) -> u8 {
-    let follow = |file: &Path| {
-        let (history, manifest) = locate(file)?;
-        let specification = args.spec.clone().or_else(|| of_run(manifest.as_ref()?));
-        let follow = Follow {
-            specification: specification.as_deref(),
-            json: args.json,
-            policy,
-        };
-        follow.run(&history)
-    };
-    let followed = match args.files.as_slice() {
-        [file] => follow(file),
-        _ => Err(anyhow!("--follow takes one history")),
-    };
-    followed.unwrap_or_else(|error| {
-        complain(&error);
-        EXIT_USAGE
-    })
 }
 
 /// Opens the history at `path`: a file, standard input, or a directory with reports of etcd's robustness tests.
@@ -193,17 +168,12 @@ fn rank(outcome: RunOutcome) -> u8 {
     }
 }
 
-enum Failed {
-    Input(anyhow::Error),
-    Harness(anyhow::Error),
-}
-
-fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Failed> {
-    let (history, manifest) = locate(given).map_err(Failed::Input)?;
-    run_dir::writable(&args.runs_dir, "check").map_err(|error| Failed::Harness(error.into()))?;
+fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Fatal> {
+    let (history, manifest) = locate(given).map_err(usage)?;
+    run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
     let watch = |hint| watch(limits, &history, hint, policy, turn);
-    let (read, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(Failed::Input)?;
+    let (read, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(usage)?;
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
     let (events, counted, judgement, specification, is_held) = match read {
@@ -227,7 +197,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 initial = before_finding(&history);
             }
             let grown = match &initial {
-                Some(value) => put_first(&mut events, &specification, value).map_err(Failed::Input)?,
+                Some(value) => put_first(&mut events, &specification, value).map_err(usage)?,
                 None => 0,
             };
             let options = tribunal_checker::Options {
@@ -241,7 +211,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 let seq = error.event().and_then(|seq| seq.0.checked_sub(grown));
                 let position = seq.and_then(|seq| import::position(&history, Seq(seq)));
                 let position = position.map_or_else(String::new, |position| format!(":{position}"));
-                Failed::Input(anyhow!(error).context(format!("{}{position}: cannot be judged", history.display())))
+                usage(anyhow!(error).context(format!("{}{position}: cannot be judged", history.display())))
             })?;
             let counted = match of {
                 None => Counted::of(&events),
@@ -271,8 +241,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         stamp: &stamp,
     };
     let judged = std::iter::once(judgement).chain(beside).collect();
-    let written = again::write(&args.runs_dir, &source, (&events, counted), judged, policy);
-    let (report, dir) = written.map_err(Failed::Harness)?;
+    let (report, dir) = again::write(&args.runs_dir, &source, (&events, counted), judged, policy)?;
     drop(watched);
     if args.json {
         output::record(&report);
@@ -297,12 +266,12 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
 
 /// Judges the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
 /// reports, or if a specification or a model is requested.
-fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<Judgement>, Failed> {
+fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<Judgement>, Fatal> {
     let has_watches = import::etcd::is_reports(history) || history.ends_with("watch.json");
     if !has_watches || args.spec.is_some() || args.consistency.is_some() {
         return Ok(None);
     }
-    let events = import::etcd::read_watches(history).map_err(|error| Failed::Input(error.into()))?;
+    let events = import::etcd::read_watches(history).map_err(usage)?;
     let options = tribunal_checker::Options {
         time: Some(limits.time_left()),
         ..Default::default()
@@ -310,7 +279,7 @@ fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
     let judged = tribunal_checker::judge(watches::SPECIFICATION, &events, &options);
     judged
         .map(Some)
-        .map_err(|error| Failed::Input(anyhow!(error).context(format!("{}: cannot be judged", history.display()))))
+        .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be judged", history.display()))))
 }
 
 /// A history that was read.

@@ -1,7 +1,5 @@
 //! `tribunal cluster`: runs a store until Ctrl-C, with faults for the applications that must tolerate them.
 
-#![expect(clippy::disallowed_methods, reason = "a cluster of real processes, in real time")]
-
 mod control;
 
 use std::collections::BTreeSet;
@@ -17,9 +15,10 @@ use tribunal_nemesis::{NemesisRecorder, parse_kinds};
 use tribunal_store::defect::Defect;
 
 use self::control::Act;
+use super::exit::{Exit, usage};
 use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
-use super::{EXIT_HARNESS, complain};
+use super::{EXIT_HARNESS, complain, interrupt};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::run_dir::RunDir;
 use crate::world::NoRecorder;
@@ -72,24 +71,14 @@ pub struct ClusterArgs {
 }
 
 /// Runs `tribunal cluster`.
-pub fn run(args: ClusterArgs) -> u8 {
+pub fn run(args: ClusterArgs) -> Exit {
     if let Some(act) = &args.act {
-        return control::ask(act);
+        control::send(act).map_err(usage)?;
+        return Ok(0);
     }
-    let (system, kinds) = match chosen(&args) {
-        Ok(chosen) => chosen,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
-    };
-    match keep(args, system, kinds) {
-        Ok(()) => 0,
-        Err(error) => {
-            complain(&error);
-            EXIT_HARNESS
-        }
-    }
+    let (system, kinds) = chosen(&args).map_err(usage)?;
+    keep(args, system, kinds)?;
+    Ok(0)
 }
 
 /// Returns the system, and the faults to inject.
@@ -122,11 +111,6 @@ fn needs_disk(kind: &FaultKind) -> bool {
 fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow::Result<()> {
     let stamp = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
     let dir = RunDir::create(&args.runs_dir, "cluster", &stamp, u64::from(std::process::id()))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("the runtime does not start")?;
     let config = ClusterConfig {
         heartbeat: args.heartbeat_interval,
         election: args.election_timeout,
@@ -140,7 +124,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
         Some(seed) => seed,
         None => draw_seed()?,
     };
-    let ended = runtime.block_on(async {
+    interrupt::block_on(async {
         let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
         let endpoints: Vec<String> = cluster.endpoints().iter().map(|(_, at)| at.to_string()).collect();
         answer!("endpoints: {}", endpoints.join(","));
@@ -169,9 +153,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
         };
         tokio::join!(faults, ends);
         cluster.shutdown().await
-    });
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    ended.map_err(Into::into)
+    })
 }
 
 /// Injects faults until `stop` is set.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::exit::{Exit, usage};
 use super::run::{RunArgs, execute};
 use super::{EXIT_HARNESS, complain};
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
@@ -20,18 +21,12 @@ pub struct DemoArgs {
 }
 
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
-pub fn run(args: DemoArgs) -> u8 {
+pub fn run(args: DemoArgs) -> Exit {
     // The seed is fixed, so that everybody gets the same faults. A client of a leader that is cut off hangs at its
     // first read; with many clients, some write before that, which shows a lost write.
     let mut run = RunArgs::from_words(&["--name=demo", "--time-limit=15s", "--seed=1", "--concurrency=6n"]);
     run.plant(&args.defect, args.runs_dir);
-    let plan = match run.plan() {
-        Ok(plan) => plan,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
-    };
+    let plan = run.plan().map_err(usage)?;
     say!(
         "The bundled store runs with the planted bug `{}`. A correct checker must object.",
         args.defect
@@ -40,18 +35,11 @@ pub fn run(args: DemoArgs) -> u8 {
         expect_fail: true,
         ..ExitPolicy::default()
     };
-    match execute(&plan, &policy, false, None) {
-        Ok(report) => {
-            if report.verdict.exit_code == 0 {
-                say!("The planted bug was caught; the report shows how.");
-            } else {
-                say!("The planted bug was not caught this time; another seed may have the faults that it takes.");
-            }
-            report.verdict.exit_code
-        }
-        Err(error) => {
-            complain(&error);
-            EXIT_HARNESS
-        }
+    let code = execute(&plan, &policy, false, None)?.verdict.exit_code;
+    if code == 0 {
+        say!("The planted bug was caught; the report shows how.");
+    } else {
+        say!("The planted bug was not caught this time; another seed may have the faults that it takes.");
     }
+    Ok(code)
 }

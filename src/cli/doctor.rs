@@ -4,8 +4,6 @@
 //! Each step needs the ones before it, so the steps that a failure prevents are left out. Every write has a key or an
 //! element of its own, so a value that is read later identifies its write.
 
-#![expect(clippy::disallowed_methods, reason = "a system of processes is tried in real time")]
-
 mod host;
 
 use std::collections::BTreeSet;
@@ -19,6 +17,8 @@ use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
 
+use super::exit::{Exit, usage};
+use super::interrupt::until_interrupted;
 use super::{EXIT_HARNESS, complain};
 use crate::campaign::outcome::{EXIT_USAGE, exit_code};
 use crate::campaign::program::program;
@@ -54,53 +54,20 @@ const RECOVERS_WITHIN: Duration = Duration::from_secs(15);
 const GUIDE: &str = "docs/guide/your-own-store.md";
 
 /// Runs `tribunal doctor`.
-pub fn run(args: &DoctorArgs) -> u8 {
+pub fn run(args: &DoctorArgs) -> Exit {
     let Some(path) = &args.file else {
-        return host::run(&args.runs_dir);
+        return Ok(host::run(&args.runs_dir));
     };
-    let file = match SystemFile::load(path) {
-        Ok(file) => Arc::new(file),
-        Err(error) => {
-            complain(&error.into());
-            return EXIT_USAGE;
-        }
+    let file = Arc::new(SystemFile::load(path).map_err(usage)?);
+    let Some(wrong) = until_interrupted(examine(args, file))? else {
+        return Ok(exit_code(RunOutcome::Interrupted));
     };
-    let examined = runtime().and_then(|runtime| {
-        let wrong = runtime.block_on(async {
-            tokio::select! {
-                wrong = examine(args, file) => wrong.map(Some),
-                () = super::run::interrupted() => Ok(None),
-            }
-        });
-        runtime.shutdown_timeout(Duration::from_secs(2));
-        wrong
-    });
-    match examined {
-        Ok(Some(0)) => {
-            answer!("nothing is wrong; next: {} run --system {}", program(), path.display());
-            0
-        }
-        Ok(Some(wrong)) => {
-            let what = if wrong == 1 {
-                "1 thing is".to_owned()
-            } else {
-                format!("{wrong} things are")
-            };
-            answer!("{what} wrong; {GUIDE} says how it should be");
-            exit_code(RunOutcome::Violation)
-        }
-        Ok(None) => exit_code(RunOutcome::Interrupted),
-        Err(error) => {
-            complain(&error);
-            EXIT_HARNESS
-        }
+    match wrong {
+        0 => answer!("nothing is wrong; next: {} run --system {}", program(), path.display()),
+        1 => answer!("1 thing is wrong; {GUIDE} says how it should be"),
+        _ => answer!("{wrong} things are wrong; {GUIDE} says how it should be"),
     }
-}
-
-fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let built = builder.worker_threads(2).enable_all().build();
-    built.context("the runtime does not start")
+    Ok(u8::from(wrong > 0))
 }
 
 /// Starts the system and tests everything. Returns the number of problems.

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
 use super::complain;
+use super::exit::{Exit, usage};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
@@ -61,23 +62,16 @@ impl Language {
 }
 
 /// Runs `tribunal init`.
-pub fn run(args: &InitArgs) -> u8 {
-    match write(&args.name, args.lang) {
-        Ok(()) => {
-            let file = args.name.join("store.toml");
-            let file = shell_word(&file.display().to_string());
-            for (name, _) in args.lang.files() {
-                answer!("{}", args.name.join(name).display());
-            }
-            let program = program();
-            answer!("\nNext: {program} doctor {file}\n      {program} run --system {file}");
-            0
-        }
-        Err(error) => {
-            complain(&error);
-            EXIT_USAGE
-        }
+pub fn run(args: &InitArgs) -> Exit {
+    write(&args.name, args.lang).map_err(usage)?;
+    let file = args.name.join("store.toml");
+    let file = shell_word(&file.display().to_string());
+    for (name, _) in args.lang.files() {
+        answer!("{}", args.name.join(name).display());
     }
+    let program = program();
+    answer!("\nNext: {program} doctor {file}\n      {program} run --system {file}");
+    Ok(0)
 }
 
 fn write(folder: &Path, language: Language) -> anyhow::Result<()> {

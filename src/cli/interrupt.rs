@@ -1,19 +1,52 @@
-//! Ctrl-C for commands without a runtime: a flag that is set by a thread of its own.
+//! Ctrl-C, and the runtime of commands that wait for it.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use super::run::interrupted;
+use anyhow::Context as _;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Runs a future to its end, in a runtime of its own.
+pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .context("the runtime does not start")?;
+    let result = runtime.block_on(future);
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    result.map_err(Into::into)
+}
+
+/// Like [`block_on`], but drops the future and returns none on Ctrl-C.
+pub fn until_interrupted<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<Option<T>> {
+    block_on(async {
+        tokio::select! {
+            result = future => result.map(Some),
+            () = interrupted() => Ok(None),
+        }
+    })
+}
+
+/// Completes on Ctrl-C or a request to terminate.
+pub async fn interrupted() {
+    let received = |kind| async move {
+        match signal(kind) {
+            Ok(mut signal) => signal.recv().await,
+            Err(_) => std::future::pending().await,
+        }
+    };
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    futures_util::future::select_all(kinds.map(received).map(Box::pin)).await;
+}
 
 /// Returns a flag that is set by Ctrl-C or a request to terminate. The command has to check it regularly.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a signal is of this process and of no world; the thread does nothing but wait for it"
-)]
-pub fn flag() -> io::Result<Arc<AtomicBool>> {
+pub fn flag() -> anyhow::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("signals cannot be watched")?;
     std::thread::spawn({
         let flag = Arc::clone(&flag);
         move || {

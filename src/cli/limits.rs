@@ -4,10 +4,6 @@
 //! read, paired and split, and each of these steps holds all of it and takes time. So the whole process is watched
 //! until the history is judged. If the system allows less address space than the limit (`ulimit -v`), an allocation
 //! would fail and abort; that is detected in time, too.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the memory and the time are those of this process, and looked at while it works"
-)]
 
 use std::fs;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

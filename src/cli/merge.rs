@@ -7,8 +7,9 @@ use anyhow::bail;
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 
-use super::campaign::{FinishArgs, code_of};
+use super::campaign::FinishArgs;
 use super::complain;
+use super::exit::{Exit, usage};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaigns::folder::{self, Folder, difference, load_plan};
 
@@ -26,19 +27,10 @@ pub struct MergeArgs {
 type Part = (PathBuf, CampaignPlan);
 
 /// Runs `tribunal merge`.
-pub fn run(args: MergeArgs) -> u8 {
+pub fn run(args: MergeArgs) -> Exit {
     let mut problems = Vec::new();
-    let parts = match parts(&args.folders, &mut problems) {
-        Ok(parts) => parts,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
-    };
-    merge(&args, &parts, problems).unwrap_or_else(|error| {
-        complain(&error);
-        code_of(&error)
-    })
+    let parts = parts(&args.folders, &mut problems).map_err(usage)?;
+    merge(&args, &parts, problems)
 }
 
 /// Returns the shards of one campaign: the one to which most of the folders belong.
@@ -50,20 +42,9 @@ fn parts(folders: &[PathBuf], problems: &mut Vec<String>) -> anyhow::Result<Vec<
             Err(error) => problems.push(format!("{:#}", anyhow::Error::new(error))),
         }
     }
-    let fitting = |plan: &CampaignPlan| {
-        parts
-            .iter()
-            .filter(|(_, other)| difference(other, plan).is_none())
-            .count()
-    };
-    let mut common: Option<(usize, &CampaignPlan)> = None;
-    for (_, plan) in &parts {
-        let number = fitting(plan);
-        if common.is_none_or(|(most, _)| number > most) {
-            common = Some((number, plan));
-        }
-    }
-    let Some((_, common)) = common.map(|(number, plan)| (number, plan.clone())) else {
+    let plans = || parts.iter().map(|(_, plan)| plan);
+    let differing = |plan: &&CampaignPlan| plans().filter_map(|other| difference(other, plan)).count();
+    let Some(common) = plans().min_by_key(differing).cloned() else {
         bail!("there is nothing to merge: {}", problems.join("; "));
     };
     parts.retain(|(path, plan)| match difference(plan, &common) {
@@ -83,7 +64,7 @@ fn parts(folders: &[PathBuf], problems: &mut Vec<String>) -> anyhow::Result<Vec<
     Ok(parts)
 }
 
-fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> anyhow::Result<u8> {
+fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> Exit {
     let baseline = args.finish.baseline()?;
     let started = parts.iter().map(|(_, plan)| &plan.started).min();
     let mut whole = CampaignPlan {
@@ -91,12 +72,8 @@ fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> anyhow:
         started: started.cloned().unwrap_or_default(),
         ..parts[0].1.clone()
     };
-    let path = args.finish.folder(&whole)?;
-    let mut out = Folder::open(&path, &mut whole)?;
-    let mut done = BTreeSet::new();
-    folder::visit(&path, &whole, |run| {
-        done.insert((run.case, run.seed));
-    })?;
+    let (mut out, mut done) = args.finish.open(&mut whole)?;
+    let path = out.path().to_owned();
     for (from, plan) in parts {
         let mut failed = None;
         let mut unbrought = Vec::new();

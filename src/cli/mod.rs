@@ -4,6 +4,10 @@
 //! usage error is 64, not clap's 2, since 2 means *inconclusive*.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "commands wait and measure by the machine's clock; no code under simulation is here"
+)]
 
 #[macro_use]
 mod output;
@@ -16,6 +20,7 @@ mod child;
 mod cluster;
 mod demo;
 mod doctor;
+mod exit;
 mod explore;
 mod export;
 mod follow;
@@ -45,6 +50,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use self::exit::{Exit, Fatal, usage};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::program::program;
 use crate::campaign::run_dir::RunDirError;
@@ -120,20 +126,18 @@ enum Verb {
 
 /// Runs the command line and returns its exit code.
 pub fn main() -> ExitCode {
-    let words = match words() {
-        Ok(words) => words,
-        Err(message) => {
-            say!("error: {message}");
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
+    ExitCode::from(execute().unwrap_or_else(Fatal::report))
+}
+
+fn execute() -> Exit {
+    let words = words().map_err(usage)?;
     let cli = match Cli::try_parse_from(words) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are answers, everything else is a usage error.
             if !error.use_stderr() {
                 let _ = error.print();
-                return ExitCode::SUCCESS;
+                return Ok(0);
             }
             // Colours are for terminals only. Elsewhere a CI service
             // may obey commands in the text, so `say!` masks them.
@@ -142,42 +146,41 @@ pub fn main() -> ExitCode {
             } else {
                 say!("{}", error.render().to_string().trim_end());
             }
-            return ExitCode::from(EXIT_USAGE);
+            return Ok(EXIT_USAGE);
         }
     };
-    let code = match cli.verb {
-        None => {
-            answer!("{}", overview().trim_end());
-            0
-        }
-        Some(Verb::Run(args)) => run::run(*args),
-        Some(Verb::Campaign(args)) => campaign::run(*args),
-        Some(Verb::Merge(args)) => merge::run(args),
-        Some(Verb::Simulate(args)) => simulate::run(args),
-        Some(Verb::Replay(args)) => replay::run(args),
-        Some(Verb::Shrink(args)) => shrink::run(args),
-        Some(Verb::Explore(args)) => explore::run(args),
-        Some(Verb::Quorum(args)) => quorum::run(&args),
-        Some(Verb::Check(args)) => check::run(args),
-        Some(Verb::Report(args)) => report::run(args),
-        Some(Verb::Init(args)) => init::run(&args),
-        Some(Verb::Doctor(args)) => doctor::run(&args),
-        Some(Verb::Demo(args)) => demo::run(args),
-        Some(Verb::Maelstrom(args)) => maelstrom::run(&args),
-        Some(Verb::Rediscover(args)) => rediscover::run(&args),
-        Some(Verb::Cluster(args)) => cluster::run(args),
-        Some(Verb::Bench(args)) => bench::run(&args),
-        Some(Verb::Node(args)) => node::run(*args),
-        Some(Verb::Snapshot(verb)) => snapshot::run(verb),
-        Some(Verb::List(args)) => list::run(args),
-        Some(Verb::Seeds(args)) => simulate::run_worker(args),
-        Some(Verb::Child(args)) => child::run(args),
+    let Some(verb) = cli.verb else {
+        answer!("{}", overview().trim_end());
+        return Ok(0);
     };
-    ExitCode::from(code)
+    match verb {
+        Verb::Run(args) => run::run(*args),
+        Verb::Campaign(args) => campaign::run(*args),
+        Verb::Merge(args) => merge::run(args),
+        Verb::Simulate(args) => simulate::run(args),
+        Verb::Replay(args) => replay::run(args),
+        Verb::Shrink(args) => shrink::run(args),
+        Verb::Explore(args) => explore::run(args),
+        Verb::Quorum(args) => quorum::run(&args),
+        Verb::Check(args) => check::run(args),
+        Verb::Report(args) => report::run(args),
+        Verb::Init(args) => init::run(&args),
+        Verb::Doctor(args) => doctor::run(&args),
+        Verb::Demo(args) => demo::run(args),
+        Verb::Maelstrom(args) => maelstrom::run(&args),
+        Verb::Rediscover(args) => rediscover::run(&args),
+        Verb::Cluster(args) => cluster::run(args),
+        Verb::Bench(args) => Ok(bench::run(&args)),
+        Verb::Node(args) => node::run(*args),
+        Verb::Snapshot(verb) => snapshot::run(verb),
+        Verb::List(args) => Ok(list::run(args)),
+        Verb::Seeds(args) => simulate::run_worker(args),
+        Verb::Child(args) => Ok(child::run(args)),
+    }
 }
 
 /// Returns the words of the command line. Those of `tribunal node` may also be etcd's, and are translated.
-fn words() -> Result<Vec<OsString>, String> {
+fn words() -> anyhow::Result<Vec<OsString>> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let is_node = words.get(1).is_some_and(|verb| verb == "node");
     let texts: Option<Vec<String>> = words.iter().map(|word| word.to_str().map(str::to_owned)).collect();
@@ -187,7 +190,8 @@ fn words() -> Result<Vec<OsString>, String> {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let variables = variables.filter(|(name, _)| name.starts_with("ETCD_")).collect();
-    let node::etcd::Understood { words, notes } = node::etcd::understand(&texts[2..], &variables)?;
+    let node::etcd::Understood { words, notes } =
+        node::etcd::understand(&texts[2..], &variables).map_err(anyhow::Error::msg)?;
     for note in notes {
         say!("{note}");
     }
@@ -197,13 +201,10 @@ fn words() -> Result<Vec<OsString>, String> {
 
 /// Returns the output of `tribunal` without arguments: the commands to begin with, and where to find the rest.
 fn overview() -> String {
-    let about = |name: &str| {
-        let command = Cli::command();
-        let found = command
-            .get_subcommands()
-            .find(|verb| verb.get_name() == name)
-            .and_then(|verb| verb.get_about().map(ToString::to_string));
-        found.unwrap_or_else(|| panic!("the verb {name} exists"))
+    let command = Cli::command();
+    let about = |name| {
+        let verb = command.find_subcommand(name).expect("the verb exists");
+        verb.get_about().expect("each verb has help")
     };
     let program = program();
     let mut text = "Tribunal puts replicated key-value stores on trial.\n\n".to_owned();
@@ -229,14 +230,6 @@ fn complain(error: &anyhow::Error) {
         }
     }
     say!("error: {text}");
-}
-
-/// Returns the exit code for a command that failed: a folder that is not writable is no usage error.
-fn code_of(error: &anyhow::Error) -> u8 {
-    match error.is::<RunDirError>() {
-        true => EXIT_HARNESS,
-        false => EXIT_USAGE,
-    }
 }
 
 /// Prints a warning that something takes long, if this is a development build.

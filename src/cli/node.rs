@@ -7,13 +7,16 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context as _, bail};
 use clap::Args;
+use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
 use tribunal_store::defect::Defect;
 use tribunal_store::real::{DiskKind, NodeConfig, Retention, Upkeep};
 use tribunal_store::service::ETCD_VERSION;
 
 use super::EXIT_HARNESS;
+use super::exit::{Exit, usage};
 use super::run::interrupted;
 use crate::campaign::outcome::EXIT_USAGE;
 
@@ -116,44 +119,28 @@ pub struct NodeArgs {
 }
 
 /// Runs `tribunal node`.
-pub fn run(args: NodeArgs) -> u8 {
+pub fn run(args: NodeArgs) -> Exit {
     if args.version {
         answer!(
             "tribunal Version: {}\nAPI Version: etcd {ETCD_VERSION}",
             env!("CARGO_PKG_VERSION")
         );
-        return 0;
+        return Ok(0);
     }
     let threads = args.threads.get();
-    let checked = upkeep(&args).and_then(|upkeep| Ok((config(args)?, upkeep)));
-    let (config, upkeep) = match checked {
-        Ok(checked) => checked,
-        Err(message) => {
-            say!("error: {message}");
-            return EXIT_USAGE;
-        }
-    };
+    let upkeep = upkeep(&args).map_err(usage)?;
+    let config = config(args).map_err(usage)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    let runtime = match builder.worker_threads(threads).enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            say!("error: the runtime does not start: {error}");
-            return EXIT_HARNESS;
-        }
-    };
-    match runtime.block_on(tribunal_store::real::run_with(config, upkeep, interrupted())) {
-        Ok(()) => 0,
-        Err(error) => {
-            say!("error: {error}");
-            EXIT_HARNESS
-        }
-    }
+    let runtime = builder.worker_threads(threads).enable_all().build();
+    let runtime = runtime.context("the runtime does not start")?;
+    runtime.block_on(tribunal_store::real::run_with(config, upkeep, interrupted()))?;
+    Ok(0)
 }
 
-fn upkeep(args: &NodeArgs) -> Result<Upkeep, String> {
+fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {
     let [client_tls, peer_tls] = args.security.files();
     let (token_ttl, bcrypt_cost) = args.security.of_users();
     Ok(Upkeep {
@@ -168,7 +155,7 @@ fn upkeep(args: &NodeArgs) -> Result<Upkeep, String> {
 }
 
 /// Parses the history to keep. A plain number is a number of hours or of revisions.
-fn retention(mode: &str, length: &str) -> Result<Option<Retention>, String> {
+fn retention(mode: &str, length: &str) -> anyhow::Result<Option<Retention>> {
     let number = length.parse::<u32>().ok();
     if number == Some(0) {
         return Ok(None);
@@ -178,38 +165,30 @@ fn retention(mode: &str, length: &str) -> Result<Option<Retention>, String> {
         ("periodic", Some(hours)) => Retention::Time(Duration::from_secs(3600) * hours),
         ("periodic", None) => {
             let time = humantime::parse_duration(length);
-            Retention::Time(time.map_err(|error| format!("--auto-compaction-retention {length:?}: {error}"))?)
+            Retention::Time(time.with_context(|| format!("--auto-compaction-retention {length:?}"))?)
         }
-        _ => {
-            return Err(format!(
-                "--auto-compaction-retention {length:?} is no number of revisions"
-            ));
-        }
+        _ => bail!("--auto-compaction-retention {length:?} is no number of revisions"),
     };
     Ok(Some(retention))
 }
 
-fn config(args: NodeArgs) -> Result<NodeConfig, String> {
+fn config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
     let or = |given: Vec<String>, default: &[String]| if given.is_empty() { default.to_vec() } else { given };
     let advertise_client_urls = or(args.advertise_client_urls, &args.listen_client_urls);
     let advertise_peer_urls = or(args.initial_advertise_peer_urls, &args.listen_peer_urls);
     let initial_cluster = initial_cluster(&args.initial_cluster, &args.name, &advertise_peer_urls)?;
     if initial_cluster.iter().all(|(name, _)| *name != args.name) {
-        return Err(format!(
+        bail!(
             "--initial-cluster does not name this member, {:?}; etcd's rule is that it must",
             args.name
-        ));
+        );
     }
     let disk = match args.disk.as_str() {
         "real" => DiskKind::Real,
         "volatile" => DiskKind::Volatile,
-        other => return Err(format!("--disk {other:?} is neither real nor volatile")),
+        other => bail!("--disk {other:?} is neither real nor volatile"),
     };
-    let defects = args
-        .defect
-        .iter()
-        .map(|name| name.parse::<Defect>().map_err(|error| error.to_string()))
-        .collect::<Result<_, _>>()?;
+    let defects = args.defect.iter().map(|name| name.parse::<Defect>()).try_collect()?;
     let data_dir = args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into());
     let is_new = std::fs::read_dir(&data_dir).map_or(true, |mut files| files.next().is_none());
     if args.force_new_cluster && is_new {
@@ -250,12 +229,12 @@ pub(super) fn initial_cluster(
     members: &[String],
     own: &str,
     own_urls: &[String],
-) -> Result<Vec<(String, Vec<String>)>, String> {
+) -> anyhow::Result<Vec<(String, Vec<String>)>> {
     let mut cluster: Vec<(String, Vec<String>)> = Vec::new();
     for member in members {
         let (name, url) = member
             .split_once('=')
-            .ok_or_else(|| format!("--initial-cluster: {member:?} is not of the form NAME=URL"))?;
+            .with_context(|| format!("--initial-cluster: {member:?} is not of the form NAME=URL"))?;
         match cluster.iter_mut().find(|(known, _)| known == name) {
             Some((_, urls)) => urls.push(url.to_owned()),
             None => cluster.push((name.to_owned(), vec![url.to_owned()])),

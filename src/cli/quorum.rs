@@ -3,17 +3,13 @@
 //! Nodes are stopped one after the other. As long as a majority is left, a write must be acknowledged; without one, no
 //! new write may be. Earlier requests may still be answered, so every write uses a new client. With `--recall`, it
 //! tests that each majority alone has every acknowledged write (`recall.rs`).
-#![expect(
-    clippy::disallowed_methods,
-    reason = "how long a real cluster is waited for is measured by the clock of its machine"
-)]
 
 mod recall;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use tribunal_env::AsyncRuntime as _;
@@ -25,6 +21,8 @@ use tribunal_store::defect::Defect;
 use tribunal_workload::{Call, Client as _};
 
 use super::bare::{Bare, ReportArgs};
+use super::exit::{Exit, Fatal, usage};
+use super::interrupt::until_interrupted;
 use super::run::interrupted;
 use super::values::{Seeds, positive_duration, sizes};
 use super::{EXIT_HARNESS, complain};
@@ -71,58 +69,26 @@ const STOPS_WITHIN: Duration = Duration::from_secs(10);
 const WRITE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Runs `tribunal quorum`.
-pub fn run(args: &QuorumArgs) -> u8 {
-    let system = args
-        .defect
-        .iter()
-        .try_for_each(|name| name.parse::<Defect>().map(drop))
-        .map_err(anyhow::Error::from)
-        .and_then(|()| Ok(System::parse(&args.system, "volatile", &args.defect)?))
-        .and_then(|system| match args.nodes {
-            Seeds { first: 1.., last } if last <= NODES_MAX => Ok(system),
-            _ => bail!("--nodes must be from 1 to {NODES_MAX}"),
-        });
-    let system = match system {
-        Ok(system) => system,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
-    };
-    count_all(args, &system).unwrap_or_else(|error| {
-        complain(&error);
-        EXIT_HARNESS
-    })
-}
-
-fn count_all(args: &QuorumArgs, system: &System) -> anyhow::Result<u8> {
+pub fn run(args: &QuorumArgs) -> Exit {
+    for name in &args.defect {
+        name.parse::<Defect>().map_err(usage)?;
+    }
+    let system = System::parse(&args.system, "volatile", &args.defect).map_err(usage)?;
+    if args.nodes.first == 0 || args.nodes.last > NODES_MAX {
+        return Err(usage(anyhow!("--nodes must be from 1 to {NODES_MAX}")));
+    }
     args.report.writable("quorum")?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("the runtime does not start")?;
     let mut properties = Vec::new();
-    let mut is_interrupted = false;
-    for nodes in args.nodes.first..=args.nodes.last {
-        let nodes = u16::try_from(nodes)?;
-        let counted = runtime.block_on(async {
-            tokio::select! {
-                counted = count(args, system, nodes, &started) => Some(counted),
-                () = interrupted() => None,
-            }
-        });
-        let Some(counted) = counted else {
-            is_interrupted = true;
-            break;
-        };
-        let property = counted?;
-        say!("{}: {}", property.title, property.detail);
-        properties.push(property);
-    }
-    runtime.shutdown_timeout(Duration::from_secs(2));
+    let ended = until_interrupted(async {
+        for nodes in args.nodes.first..=args.nodes.last {
+            let property = count(args, &system, u16::try_from(nodes)?, &started).await?;
+            say!("{}: {}", property.title, property.detail);
+            properties.push(property);
+        }
+        Ok(())
+    })?;
     let planted = args
         .defect
         .iter()
@@ -161,10 +127,11 @@ fn count_all(args: &QuorumArgs, system: &System) -> anyhow::Result<u8> {
         properties,
         findings: Vec::new(),
         ways: Vec::new(),
-        is_interrupted,
+        is_interrupted: ended.is_none(),
         headline: &headline,
     }
     .finish()
+    .map_err(Fatal::from)
 }
 
 /// Counts how many nodes a write needs in a cluster of this size.

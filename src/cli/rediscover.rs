@@ -8,12 +8,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Args;
+use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Report};
 
-use super::run::{RunArgs, interrupted, on_processes};
+use super::exit::{Exit, usage};
+use super::run::{RunArgs, interrupted, on_processes, with_progress};
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, complain, progress};
 use crate::campaign::Defendant;
@@ -122,41 +124,26 @@ pub struct RediscoverArgs {
 }
 
 /// Runs `tribunal rediscover`. Returns 0 if each bug was found in the affected release only.
-pub fn run(args: &RediscoverArgs) -> u8 {
-    let known: Vec<String> = BUGS.iter().map(|bug| bug.issue.to_string()).collect();
-    if let Some(unknown) = args
-        .issues
-        .iter()
-        .find(|issue| BUGS.iter().all(|bug| bug.issue != **issue))
-    {
-        complain(&anyhow::anyhow!(
-            "{unknown} is not in the table; it has {}",
-            known.join(", ")
-        ));
-        return EXIT_USAGE;
+pub fn run(args: &RediscoverArgs) -> Exit {
+    let known = BUGS.map(|bug| bug.issue);
+    if let Some(unknown) = args.issues.iter().find(|issue| !known.contains(issue)) {
+        let known = known.iter().join(", ");
+        return Err(usage(anyhow!("{unknown} is not in the table; it has {known}")));
     }
     answer!("| issue | effect | found in | silent | flags |");
     answer!("|---|---|---|---|---|");
     let chosen = BUGS
         .iter()
         .filter(|bug| args.issues.is_empty() || args.issues.contains(&bug.issue));
-    let mut wrong = 0;
+    let mut outcome = RunOutcome::Pass;
     for bug in chosen {
-        let tried = look(args, bug);
-        match tried {
-            Ok(Some(is_right)) => wrong += u32::from(!is_right),
-            Ok(None) => return exit_code(RunOutcome::Interrupted),
-            Err(error) => {
-                complain(&error);
-                return EXIT_HARNESS;
-            }
+        match look(args, bug)? {
+            Some(true) => {}
+            Some(false) => outcome = RunOutcome::Violation,
+            None => return Ok(exit_code(RunOutcome::Interrupted)),
         }
     }
-    if wrong == 0 {
-        0
-    } else {
-        exit_code(RunOutcome::Violation)
-    }
+    Ok(exit_code(outcome))
 }
 
 /// Looks for a bug, prints its row, and returns whether it was found in the affected release only. None if interrupted.
@@ -214,14 +201,8 @@ fn run_on(args: &RediscoverArgs, bug: &Bug, version: &str, limit: Duration) -> a
     let mut run = RunArgs::parse_words(words)?;
     run.write_into(args.runs_dir.clone());
     let plan = run.plan()?;
-    let Defendant::Process(system) = &plan.defendant else {
-        bail!("an etcd runs on processes");
-    };
     say!("issue {} on etcd {version}: {} run {}", bug.issue, program(), bug.flags);
-    let shown = progress::Shown::new(plan.time_limit);
-    let ended = on_processes(&plan, system, &ExitPolicy::default(), &shown, interrupted());
-    shown.finish();
-    let (report, dir) = ended?;
+    let (report, dir) = with_progress(&plan, &ExitPolicy::default(), None)?;
     say!("{}: {}", report.verdict.headline, dir.display());
     Ok((report.verdict.outcome != RunOutcome::Interrupted).then_some(report))
 }

@@ -9,6 +9,7 @@ use clap::{ArgAction, Args};
 use tribunal_history::{Event, Record as _, TraceSummary, jsonl};
 
 use super::check::found;
+use super::exit::{Exit, usage};
 use super::run::RunArgs;
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, complain, interrupt, output, reseed};
@@ -40,21 +41,9 @@ pub struct ReplayArgs {
 }
 
 /// Runs `tribunal replay`.
-pub fn run(args: ReplayArgs) -> u8 {
-    let plan = match plan_of(&args.dir) {
-        Ok(plan) => plan,
-        Err(error) => {
-            complain(&error.context(format!("{} cannot be replayed", args.dir.display())));
-            return EXIT_USAGE;
-        }
-    };
-    match replay(&args, &plan) {
-        Ok(code) => code,
-        Err(error) => {
-            complain(&error);
-            EXIT_HARNESS
-        }
-    }
+pub fn run(args: ReplayArgs) -> Exit {
+    let plan = plan_of(&args.dir).with_context(|| format!("{} cannot be replayed", args.dir.display()));
+    Ok(replay(&args, &plan.map_err(usage)?)?)
 }
 
 /// Returns the plan of the simulated run in `dir`.
@@ -71,7 +60,7 @@ fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
         expect_fail: args.expect_fail,
         ..ExitPolicy::default()
     };
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     if args.reseed {
         return reseed::run(plan, args.budget, &interrupted, line);
     }

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use clap::Args;
 
 use super::complain;
+use super::exit::{Exit, usage};
 use crate::campaign::outcome::EXIT_USAGE;
 
 /// Flags of `tribunal report`.
@@ -16,19 +17,11 @@ pub struct ReportArgs {
 }
 
 /// Runs `tribunal report`.
-pub fn run(args: ReportArgs) -> u8 {
+pub fn run(args: ReportArgs) -> Exit {
     let written = tribunal_reports::rebuild(&args.dir)
         .with_context(|| format!("no report can be made of {}", args.dir.display()));
-    match written {
-        Ok(names) => {
-            for name in names {
-                answer!("{}", args.dir.join(name).display());
-            }
-            0
-        }
-        Err(error) => {
-            complain(&error);
-            EXIT_USAGE
-        }
+    for name in written.map_err(usage)? {
+        answer!("{}", args.dir.join(name).display());
     }
+    Ok(0)
 }

@@ -1,10 +1,5 @@
 //! `tribunal replay --reseed`: finds the time at which the failure of a simulated run became inevitable.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a person waits for the result, by the machine's clock; nothing under simulation is here"
-)]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -1,11 +1,6 @@
 //! `tribunal shrink`: shrinks a failing run until it is small enough
 //! to read. Runs on processes are shrunk in `shrink/processes.rs`.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a person waits for the result, by the machine's clock; nothing under simulation is here"
-)]
-
 mod processes;
 
 use std::path::PathBuf;
@@ -16,6 +11,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use tribunal_history::{SimulatedPlan, Step};
 
+use super::exit::{Exit, usage};
 use super::replay::plan_of;
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, complain, interrupt, say_if_slow};
@@ -50,28 +46,19 @@ const BUDGETS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(15 
 const FOLDER: &str = "shrink";
 
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
-pub fn run(args: ShrinkArgs) -> u8 {
-    let refused = |error: anyhow::Error| {
-        complain(&error.context(format!("{} cannot be shrunk", args.dir.display())));
-        EXIT_USAGE
-    };
+pub fn run(args: ShrinkArgs) -> Exit {
+    let refused = |error: anyhow::Error| usage(error.context(format!("{} cannot be shrunk", args.dir.display())));
     if processes::is_one(&args.dir) {
-        return processes::shrink(&args, args.budget.unwrap_or(BUDGETS[1])).unwrap_or_else(refused);
+        return processes::shrink(&args, args.budget.unwrap_or(BUDGETS[1])).map_err(refused);
     }
-    match plan_of(&args.dir) {
-        Ok(plan) => make_small(&args, plan).unwrap_or_else(|error| {
-            complain(&error);
-            EXIT_HARNESS
-        }),
-        Err(error) => refused(error),
-    }
+    Ok(make_small(&args, plan_of(&args.dir).map_err(refused)?)?)
 }
 
 fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
     run_dir::writable(&args.runs_dir, FOLDER)?;
     say_if_slow("shrinking");
     let policy = ExitPolicy::default();
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
     let tried = |looked: Looked| Tried {
         report: looked.report,

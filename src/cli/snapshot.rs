@@ -6,6 +6,8 @@ use clap::{Args, Subcommand};
 use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 
 use super::EXIT_HARNESS;
+use super::exit::{Exit, usage};
+use super::interrupt::block_on;
 use super::node::initial_cluster;
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
@@ -53,50 +55,30 @@ pub struct RestoreArgs {
 }
 
 /// Runs `tribunal snapshot`.
-pub fn run(verb: SnapshotVerb) -> u8 {
+pub fn run(verb: SnapshotVerb) -> Exit {
     let SnapshotVerb::Restore(args) = verb;
-    let cluster = match initial_cluster(&args.initial_cluster, &args.name, &args.initial_advertise_peer_urls) {
-        Ok(cluster) => cluster,
-        Err(message) => {
-            say!("error: {message}");
-            return EXIT_USAGE;
-        }
-    };
+    let cluster = initial_cluster(&args.initial_cluster, &args.name, &args.initial_advertise_peer_urls);
     let config = RestoreConfig {
         data_dir: args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into()),
         snapshot: args.snapshot,
         name: args.name,
         advertise_peer_urls: args.initial_advertise_peer_urls,
-        initial_cluster: cluster,
+        initial_cluster: cluster.map_err(usage)?,
         cluster_token: args.initial_cluster_token,
         skips_hash_check: args.skip_hash_check,
     };
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            say!("error: the runtime does not start: {error}");
-            return EXIT_HARNESS;
-        }
-    };
-    match runtime.block_on(restore(&config)) {
-        Ok(restored) => {
-            answer!(
-                "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
-                restored.keys,
-                restored.revision,
-                config.data_dir.display(),
-                program(),
-                shell_word(&config.name),
-                shell_word(&config.data_dir.to_string_lossy()),
-            );
-            0
-        }
-        Err(error) => {
-            say!("error: {error}");
-            match error {
-                RestoreError::Folder(_) | RestoreError::Write { .. } => EXIT_HARNESS,
-                _ => EXIT_USAGE,
-            }
-        }
-    }
+    let restored = block_on(restore(&config)).map_err(|error| match error.downcast_ref() {
+        None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
+        Some(_) => usage(error),
+    })?;
+    answer!(
+        "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
+        restored.keys,
+        restored.revision,
+        config.data_dir.display(),
+        program(),
+        shell_word(&config.name),
+        shell_word(&config.data_dir.to_string_lossy()),
+    );
+    Ok(0)
 }

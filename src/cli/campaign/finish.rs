@@ -1,5 +1,6 @@
 //! The end of a campaign or a merge: compares the failures with those of earlier campaigns, and reports them.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +12,10 @@ use tribunal_reports::campaign as pages;
 
 use crate::campaign::outcome::{ExitPolicy, FailOn};
 use crate::campaign::run_dir::RunDir;
-use crate::campaigns::folder;
+use crate::campaigns::cases::Planned;
+use crate::campaigns::folder::{self, Folder, FolderError};
 use crate::campaigns::summary::{Against, Tally};
+use crate::cli::exit::{Exit, Fatal, usage};
 use crate::cli::{output, terminal};
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
@@ -44,15 +47,24 @@ pub struct FinishArgs {
 }
 
 impl FinishArgs {
-    /// Returns the folder for the results of this campaign.
-    pub fn folder(&self, plan: &CampaignPlan) -> anyhow::Result<PathBuf> {
-        match &self.out {
-            Some(out) => Ok(out.clone()),
-            None => {
-                let dir = RunDir::create(&self.runs_dir, &plan.name, &plan.started, plan.block)?;
-                Ok(dir.path().to_owned())
-            }
-        }
+    /// Opens the folder for the results of this campaign, and returns it with the runs that it has already.
+    pub fn open(&self, plan: &mut CampaignPlan) -> Result<(Folder, BTreeSet<Planned>), Fatal> {
+        let path = match &self.out {
+            Some(out) => out.clone(),
+            None => RunDir::create(&self.runs_dir, &plan.name, &plan.started, plan.block)?
+                .path()
+                .to_owned(),
+        };
+        // A folder with other contents is a usage error, one that cannot be written is not.
+        let folder = Folder::open(&path, plan).map_err(|error| match error {
+            FolderError::System { .. } => error.into(),
+            _ => usage(error),
+        })?;
+        let mut done = BTreeSet::new();
+        folder::visit(&path, plan, |run| {
+            done.insert((run.case, run.seed));
+        })?;
+        Ok((folder, done))
     }
 
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
@@ -86,7 +98,7 @@ impl FinishArgs {
         baseline: Option<&CampaignSummary>,
         mut problems: Vec<String>,
         is_interrupted: bool,
-    ) -> anyhow::Result<u8> {
+    ) -> Exit {
         let mut tally = Tally::new(plan);
         problems.extend(folder::visit(path, plan, |run| tally.add(&run))?);
         let against = Against {

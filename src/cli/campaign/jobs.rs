@@ -1,10 +1,5 @@
 //! Executes the runs of a campaign, several at a time.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a campaign has a budget by the machine's clock; nothing under simulation is here"
-)]
-
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +18,7 @@ use crate::campaign::{Defendant, Plan, Quiet, simulated};
 use crate::campaigns::cases::Planned;
 use crate::campaigns::failure::failures;
 use crate::campaigns::folder::{Folder, FolderError, RUNS_DIR};
+use crate::cli::interrupt;
 use crate::cli::run::on_processes;
 
 /// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.
@@ -33,14 +29,6 @@ const SIMULATED_DIRS_MAX: usize = 50;
 
 /// Interval at which a run checks whether it is interrupted.
 const TICK: Duration = Duration::from_millis(100);
-
-/// Options for executing a campaign.
-pub struct Settings {
-    /// Number of concurrent runs.
-    pub jobs: usize,
-    /// Time limit; a run that would not end within it is not started.
-    pub budget: Option<Duration>,
-}
 
 /// A campaign under way.
 struct Campaign<'a> {
@@ -66,14 +54,16 @@ struct SoFar {
     around: Option<Duration>,
 }
 
-/// Executes the planned runs, and returns whether they were interrupted.
+/// Executes the planned runs, `jobs` at a time, and returns whether they were interrupted. A run that would not end
+/// within the budget is not started.
 pub fn run(
-    settings: &Settings,
     folder: Folder,
     cases: &[Case],
     planned: &[Planned],
-    interrupted: &Arc<AtomicBool>,
-) -> Result<bool, FolderError> {
+    jobs: usize,
+    budget: Option<Duration>,
+) -> anyhow::Result<bool> {
+    let interrupted = &interrupt::flag()?;
     let campaign = Campaign {
         cases,
         runs_dir: folder.path().join(RUNS_DIR),
@@ -81,10 +71,10 @@ pub fn run(
         shown: Shown::new(Some(planned.len() as u64), "runs"),
         interrupted,
         began: Instant::now(),
-        budget: settings.budget,
+        budget,
         so_far: Mutex::default(),
     };
-    let written = campaign.run(settings.jobs, planned);
+    let written = campaign.run(jobs, planned);
     campaign.shown.finish();
     let left_out = lock(&campaign.so_far).left_out;
     if left_out > 0 {
@@ -95,7 +85,8 @@ pub fn run(
     }
     // Succeeds only if the folder is empty.
     let _ = std::fs::remove_dir(&campaign.runs_dir);
-    written.map(|()| interrupted.load(Ordering::SeqCst))
+    written?;
+    Ok(interrupted.load(Ordering::SeqCst))
 }
 
 /// Removes the link to the newest run, which means nothing among seeds, and which copies of the folder would duplicate.

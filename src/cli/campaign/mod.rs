@@ -17,6 +17,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
 
+use super::exit::{Exit, usage};
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, complain, interrupt};
 use crate::campaign::judge::counted;
@@ -67,22 +68,51 @@ fn shard(text: &str) -> Result<Shard, String> {
 }
 
 /// Runs `tribunal campaign`.
-pub fn run(args: CampaignArgs) -> u8 {
-    let mut prepared = match prepare(&args) {
-        Ok(prepared) => prepared,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
+pub fn run(args: CampaignArgs) -> Exit {
+    // Everything is loaded and checked before a run starts.
+    let file = CampaignFile::load(&args.file).map_err(usage)?;
+    let combinations = combinations(&file).map_err(usage)?;
+    let named = cases(&file, &combinations).map_err(usage)?;
+    let cases = resolve::resolve(&file, &combinations, &named).map_err(usage)?;
+    let baseline = args.finish.baseline().map_err(usage)?;
+    let mut plan = CampaignPlan {
+        name: file.name.clone(),
+        block: args.block,
+        shard: args.shard.unwrap_or(Shard::WHOLE),
+        started: jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string(),
+        tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
+        cases: named,
+        accepted: file.accepted.clone(),
     };
     if args.list {
-        list(&prepared.plan);
-        return 0;
+        list(&plan);
+        return Ok(0);
     }
-    campaign(&args, &mut prepared).unwrap_or_else(|error| {
-        complain(&error);
-        code_of(&error)
-    })
+
+    let (folder, done) = args.finish.open(&mut plan)?;
+    let path = folder.path().to_owned();
+    let planned: Vec<_> = runs(&plan).filter(|run| !done.contains(run)).collect();
+    let resumed = match done.len() {
+        0 => String::new(),
+        done => format!(", {done} of them done before"),
+    };
+    say!(
+        "{} of {}{resumed}; seeds of block {}; results in {}",
+        counted(planned.len() + done.len(), "run"),
+        counted(plan.cases.len(), "case"),
+        plan.block,
+        path.display()
+    );
+    let jobs = args.jobs.or(file.jobs).map_or_else(cores, usize::from);
+    let is_interrupted = jobs::run(folder, &cases, &planned, jobs, args.budget.or(file.budget))?;
+    let code = args
+        .finish
+        .finish(&path, &plan, baseline.as_ref(), Vec::new(), is_interrupted)?;
+    if is_interrupted {
+        let words = in_folder(std::env::args().skip(1), &path.display().to_string());
+        say!("to go on: {} {}", program(), words.join(" "));
+    }
+    Ok(code)
 }
 
 /// Returns the number of cores that this process may use.
@@ -103,89 +133,9 @@ fn list(plan: &CampaignPlan) {
     }
 }
 
-/// Returns the exit code for an error: a folder with other
-/// contents is a usage error, one that cannot be written is not.
-pub(super) fn code_of(error: &anyhow::Error) -> u8 {
-    match error.downcast_ref::<FolderError>() {
-        None | Some(FolderError::System { .. }) => EXIT_HARNESS,
-        Some(_) => EXIT_USAGE,
-    }
-}
-
-/// A campaign that is ready to start.
-struct Prepared {
-    file: CampaignFile,
-    plan: CampaignPlan,
-    cases: Vec<resolve::Case>,
-    baseline: Option<CampaignSummary>,
-}
-
-/// Loads and checks everything, so that errors are found before a run starts.
-fn prepare(args: &CampaignArgs) -> anyhow::Result<Prepared> {
-    let file = CampaignFile::load(&args.file)?;
-    let combinations = combinations(&file)?;
-    let named = cases(&file, &combinations)?;
-    let cases = resolve::resolve(&file, &combinations, &named)?;
-    let baseline = args.finish.baseline()?;
-    let plan = CampaignPlan {
-        name: file.name.clone(),
-        block: args.block,
-        shard: args.shard.unwrap_or(Shard::WHOLE),
-        started: jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string(),
-        tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
-        cases: named,
-        accepted: file.accepted.clone(),
-    };
-    Ok(Prepared {
-        file,
-        plan,
-        cases,
-        baseline,
-    })
-}
-
-fn campaign(args: &CampaignArgs, prepared: &mut Prepared) -> anyhow::Result<u8> {
-    let plan = &mut prepared.plan;
-    let path = args.finish.folder(plan)?;
-    let folder = Folder::open(&path, plan)?;
-    let plan = &*plan;
-    let mut done = BTreeSet::new();
-    folder::visit(&path, plan, |run| {
-        done.insert((run.case, run.seed));
-    })?;
-    let planned: Vec<_> = runs(plan).filter(|run| !done.contains(run)).collect();
-    let went_on = if done.is_empty() {
-        String::new()
-    } else {
-        format!(", {} of them done before", done.len())
-    };
-    say!(
-        "{} of {}{went_on}; seeds of block {}; results in {}",
-        counted(planned.len() + done.len(), "run"),
-        counted(plan.cases.len(), "case"),
-        plan.block,
-        path.display()
-    );
-    let settings = jobs::Settings {
-        jobs: args.jobs.or(prepared.file.jobs).map_or_else(cores, usize::from),
-        budget: args.budget.or(prepared.file.budget),
-    };
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
-    let is_interrupted = jobs::run(&settings, folder, &prepared.cases, &planned, &interrupted)?;
-    let code = args
-        .finish
-        .finish(&path, plan, prepared.baseline.as_ref(), Vec::new(), is_interrupted)?;
-    if is_interrupted {
-        let words = in_folder(std::env::args().skip(1), &path.display().to_string());
-        say!("to go on: {} {}", program(), words.join(" "));
-    }
-    Ok(code)
-}
-
 /// Returns the words of this command line, quoted for a shell, with this folder for the results.
-fn in_folder(words: impl Iterator<Item = String>, folder: &str) -> Vec<String> {
+fn in_folder(mut words: impl Iterator<Item = String>, folder: &str) -> Vec<String> {
     let mut kept = Vec::new();
-    let mut words = words;
     while let Some(word) = words.next() {
         match word.as_str() {
             "--out" => drop(words.next()),

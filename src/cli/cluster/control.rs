@@ -79,28 +79,9 @@ impl Act {
     }
 }
 
-/// Sends a command to the cluster, and prints the answer. Returns 0 if the command succeeded.
-pub fn ask(act: &Act) -> u8 {
-    let (request, which) = act.request();
-    match answer_to(&request, &which.dir) {
-        Ok(answer) => match answer.strip_prefix("error ") {
-            Some(reason) => {
-                complain(&anyhow!("{reason}"));
-                EXIT_USAGE
-            }
-            None => {
-                answer!("{}", answer.strip_prefix("ok ").unwrap_or(&answer));
-                0
-            }
-        },
-        Err(error) => {
-            complain(&error);
-            EXIT_USAGE
-        }
-    }
-}
-
-fn answer_to(request: &str, dir: &Path) -> anyhow::Result<String> {
+/// Sends a command to the cluster, and prints the answer.
+pub fn send(act: &Act) -> anyhow::Result<()> {
+    let (request, Which { dir }) = act.request();
     let none = || {
         format!(
             "no cluster runs in {}; start one with `tribunal cluster --nemesis none`",
@@ -113,10 +94,12 @@ fn answer_to(request: &str, dir: &Path) -> anyhow::Result<String> {
     writeln!(stream, "{request}")?;
     let mut answer = String::new();
     BufReader::new(stream.take(REQUEST_MAX)).read_line(&mut answer)?;
-    match answer.trim_end() {
-        "" => bail!("the cluster ended while it was asked"),
-        answer => Ok(answer.to_owned()),
+    match answer.trim_end().split_once(' ') {
+        Some(("ok", result)) => answer!("{result}"),
+        Some((_, reason)) => bail!("{reason}"),
+        None => bail!("the cluster ended before it answered"),
     }
+    Ok(())
 }
 
 /// Returns the path of the socket in an open folder. Going through `/proc`

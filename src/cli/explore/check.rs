@@ -107,7 +107,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         memory >> 20
     );
     let started = jiff::Timestamp::now();
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     let mut parts = Vec::new();
     for (name, settings) in plan {
         say!("{name}: {settings}");

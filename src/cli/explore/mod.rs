@@ -12,7 +12,8 @@ use clap::{Args, Subcommand};
 use tribunal_exploration::{Defect, Layer, Settings};
 
 use super::bare::ReportArgs;
-use super::{code_of, complain, say_if_slow};
+use super::exit::{Exit, usage_unless_unwritable};
+use super::{complain, say_if_slow};
 
 /// Flags of `tribunal explore`.
 #[derive(Clone, Debug, Args)]
@@ -106,7 +107,7 @@ impl Bounds {
 }
 
 /// Runs `tribunal explore`.
-pub fn run(args: ExploreArgs) -> u8 {
+pub fn run(args: ExploreArgs) -> Exit {
     let begin = |report: &ReportArgs| {
         report.writable("explore")?;
         say_if_slow("exploring");
@@ -119,10 +120,7 @@ pub fn run(args: ExploreArgs) -> u8 {
         How::Validate(args) => begin(&args.report).and_then(|()| validate::run(&args)),
         How::Serve(args) => serve::run(&args),
     };
-    ended.unwrap_or_else(|error| {
-        complain(&error);
-        code_of(&error)
-    })
+    ended.map_err(usage_unless_unwritable)
 }
 
 #[cfg(test)]

@@ -1,8 +1,4 @@
 //! `tribunal explore replay`: replays traces of the model on the store.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the run is dated by the clock of the machine that explores"
-)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -77,7 +73,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         ways = (0..wanted).map(|index| ways[index * all / wanted].clone()).collect();
     }
     let defects: Defects = args.defect.into_iter().collect();
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
     let next = AtomicUsize::new(0);

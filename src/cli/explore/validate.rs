@@ -1,10 +1,5 @@
 //! `tribunal explore validate`: checks that steps of the model explain the evidence of nodes.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the run is dated by the clock of the machine that explores"
-)]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -53,7 +48,7 @@ const TOLD_MAX: usize = 20;
 
 /// Runs `tribunal explore validate`.
 pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
     let (looked, command) = match args.seeds {

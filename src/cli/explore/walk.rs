@@ -1,8 +1,4 @@
 //! `tribunal explore walk`: follows random traces of the model.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "how long it walks is measured by the clock of the machine that explores"
-)]
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -62,7 +58,7 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
         args.steps
     );
     say!("{command}\n{settings}");
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
     let walked = walk(&settings, seed, args.steps, |_| {

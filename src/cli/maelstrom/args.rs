@@ -89,7 +89,7 @@ pub struct TestArgs {
     log_net_recv: bool,
     /// Number of tests; stops at the first that does not pass
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
-    test_count: u32,
+    pub test_count: u32,
     /// Time from the end of the faults to the final reads, in seconds, for eventually consistent workloads
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     recovery_time: Duration,
@@ -101,7 +101,7 @@ pub struct TestArgs {
     runs_dir: PathBuf,
     /// Print the report as one JSON object instead of text
     #[arg(long)]
-    json: bool,
+    pub json: bool,
     /// Arguments for the program
     #[arg(last = true, value_name = "ARGUMENTS")]
     arguments: Vec<OsString>,
@@ -164,16 +164,6 @@ impl Plan {
 }
 
 impl TestArgs {
-    /// Returns the number of tests to run.
-    pub fn test_count(&self) -> u32 {
-        self.test_count
-    }
-
-    /// Returns true if the report is printed as JSON.
-    pub fn is_json(&self) -> bool {
-        self.json
-    }
-
     /// Returns the plan of the next test.
     ///
     /// # Errors

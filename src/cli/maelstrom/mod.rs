@@ -6,11 +6,6 @@
 //!
 //! Source: <https://github.com/jepsen-io/maelstrom>, from which the command line, workloads and services are taken.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "nodes are processes of this machine, so time here is the machine's own; no code under simulation is here"
-)]
-
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,8 +17,9 @@ use tribunal_history::{Event, Phase, Report, jsonl};
 
 use self::args::{Plan, TestArgs};
 use self::node::NodeArgs;
+use super::exit::{Exit, usage};
 use super::run::interrupted;
-use super::{EXIT_HARNESS, complain, output, terminal};
+use super::{EXIT_HARNESS, complain, interrupt, output, terminal};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::recorder::{Closed, Recorder};
 use crate::campaign::run_dir::RunDir;
@@ -60,34 +56,22 @@ enum Verb {
 }
 
 /// Runs `tribunal maelstrom`.
-pub fn run(args: &MaelstromArgs) -> u8 {
+pub fn run(args: &MaelstromArgs) -> Exit {
     let args = match &args.verb {
         Verb::Test(args) => args,
-        Verb::Node(args) => return node::run(args),
+        Verb::Node(args) => return Ok(node::run(args)),
     };
-    for round in 1..=args.test_count() {
-        let plan = match args.plan() {
-            Ok(plan) => plan,
-            Err(error) => {
-                complain(&error);
-                return EXIT_USAGE;
-            }
-        };
-        let report = match execute(&plan, args.is_json()) {
-            Ok(report) => report,
-            Err(error) => {
-                complain(&error);
-                return EXIT_HARNESS;
-            }
-        };
-        if args.test_count() > 1 {
-            say!("{round} of {} tests done", args.test_count());
+    for round in 1..=args.test_count {
+        let plan = args.plan().map_err(usage)?;
+        let report = execute(&plan, args.json)?;
+        if args.test_count > 1 {
+            say!("{round} of {} tests done", args.test_count);
         }
         if report.verdict.outcome != RunOutcome::Pass {
-            return report.verdict.exit_code;
+            return Ok(report.verdict.exit_code);
         }
     }
-    0
+    Ok(0)
 }
 
 /// Runs one test, and prints the result.
@@ -105,14 +89,7 @@ fn execute(plan: &Plan, is_json: bool) -> anyhow::Result<Report> {
     let clients = u32::try_from(plan.clients)?;
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), clients)
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("the runtime does not start")?;
-    let seen = runtime.block_on(run::run(plan, dir.path(), &recorder, interrupted()));
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    let seen = seen?;
+    let seen = interrupt::block_on(run::run(plan, dir.path(), &recorder, interrupted()))?;
 
     let events = recorded(&recorder, dir.path())?;
     let mut report = report::report(plan, dir.path(), &started, &events, &seen);

@@ -171,11 +171,7 @@ impl RunArgs {
 
     /// Parses our own `words`; all other flags have their defaults.
     pub fn from_words(words: &[&str]) -> Self {
-        let command = RunArgs::augment_args(clap::Command::new("run").no_binary_name(true));
-        let matches = command
-            .try_get_matches_from(words)
-            .unwrap_or_else(|error| panic!("our own words: {error}"));
-        RunArgs::from_arg_matches(&matches).unwrap_or_else(|error| panic!("our own words: {error}"))
+        Self::parse_words(words.iter().map(ToString::to_string)).expect("our own words are valid")
     }
 
     /// Plants a bug, and sets the folder for run directories.
@@ -276,7 +272,7 @@ pub(super) fn repeated(args: &RunArgs, from: &Path) -> anyhow::Result<RunArgs> {
             shell_word(version)
         );
     }
-    let mut words = vec!["run".to_owned()];
+    let mut words = Vec::new();
     for (flag, value) in &manifest.config {
         if !SETTINGS.contains(&flag.as_str()) {
             bail!(
@@ -286,11 +282,8 @@ pub(super) fn repeated(args: &RunArgs, from: &Path) -> anyhow::Result<RunArgs> {
         }
         words.push(format!("--{flag}={value}"));
     }
-    let command = RunArgs::augment_args(clap::Command::new("run"));
-    let matches = command
-        .try_get_matches_from(words)
+    let mut restored = RunArgs::parse_words(words)
         .with_context(|| format!("{} has settings that this version does not know", path.display()))?;
-    let mut restored = RunArgs::from_arg_matches(&matches)?;
     restored.repeat = args.repeat;
     restored.fail_on = args.fail_on.clone();
     restored.expect_fail = args.expect_fail;

@@ -4,11 +4,6 @@
 //! one of a few runs fails in the same way, and the result consists of counts: how often the smaller schedule failed,
 //! and how often each run without one of its faults did not.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a person waits for the result, by the machine's clock"
-)]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -22,7 +17,7 @@ use crate::campaign::judge::counted;
 use crate::campaign::outcome::{ExitPolicy, exit_code};
 use crate::campaign::{Defendant, Plan};
 use crate::cli::progress;
-use crate::cli::run::{RunArgs, interrupted, on_processes};
+use crate::cli::run::{RunArgs, interrupted, on_processes, with_progress};
 
 /// Number of runs without a failure after which a schedule counts as passing.
 const TRIES: u32 = 3;
@@ -164,13 +159,7 @@ impl Shrinker {
             steps: steps.to_vec(),
             not_tried: Vec::new(),
         });
-        let Defendant::Process(system) = &plan.defendant else {
-            bail!("it is a simulated run");
-        };
-        let shown = progress::Shown::new(plan.time_limit);
-        let ended = on_processes(&plan, system, &ExitPolicy::default(), &shown, interrupted());
-        shown.finish();
-        let (report, dir) = ended?;
+        let (report, dir) = with_progress(&plan, &ExitPolicy::default(), None)?;
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
         let is_same = report.findings.iter().any(|finding| finding.class == self.class);
         Ok(is_same.then(|| Failure {

@@ -18,9 +18,10 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use tribunal_history::Record as _;
 
+use super::exit::{Exit, usage_unless_unwritable};
 use super::run::{RunArgs, draw_seed};
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
-use super::{code_of, complain, interrupt, output, say_if_slow};
+use super::{complain, interrupt, output, say_if_slow};
 use crate::campaign::run_dir;
 pub use worker::{WorkerArgs, run as run_worker};
 
@@ -150,14 +151,8 @@ impl Passed {
 }
 
 /// Runs `tribunal simulate`.
-pub fn run(args: SimulateArgs) -> u8 {
-    match sweep(&args) {
-        Ok(code) => code,
-        Err(error) => {
-            complain(&error);
-            code_of(&error)
-        }
-    }
+pub fn run(args: SimulateArgs) -> Exit {
+    sweep(&args).map_err(usage_unless_unwritable)
 }
 
 fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
@@ -181,7 +176,7 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
         words.push(OLD_COPIES.to_owned());
     }
     let folder = run_dir::writable(&args.runs_dir, FOLDER)?;
-    let interrupted = interrupt::flag().context("signals cannot be watched")?;
+    let interrupted = interrupt::flag()?;
     say_if_slow("simulating");
     let (summary, took) = sweep::run(args, seeds, &words, &interrupted);
     let file = folder.join("summary.json");

@@ -1,10 +1,5 @@
 //! Runs the seeds of a sweep, several at a time.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a sweep waits for processes of ours by the machine's clock; nothing under simulation is here"
-)]
-
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};

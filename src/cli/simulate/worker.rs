@@ -10,6 +10,7 @@ use tribunal_history::{FaultKind, Record as _, Report, SeedOutcome};
 use super::{Passed, restored};
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::{Quiet, simulated};
+use crate::cli::exit::{Exit, usage};
 use crate::cli::{EXIT_HARNESS, complain, interrupt};
 
 /// Flags of `tribunal __seeds`.
@@ -26,17 +27,11 @@ pub struct WorkerArgs {
 }
 
 /// Runs `tribunal __seeds`.
-pub fn run(args: WorkerArgs) -> u8 {
+pub fn run(args: WorkerArgs) -> Exit {
     match serve(&args) {
-        Ok(()) => 0,
-        Err(error) => {
-            complain(&error);
-            if error.is::<std::io::Error>() {
-                EXIT_HARNESS
-            } else {
-                EXIT_USAGE
-            }
-        }
+        Ok(()) => Ok(0),
+        Err(error) if error.is::<std::io::Error>() => Err(error.into()),
+        Err(error) => Err(usage(error)),
     }
 }
 
