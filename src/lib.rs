@@ -7,4 +7,5 @@ pub mod campaign;
 pub mod campaigns;
 pub mod cli;
 pub mod testing;
+mod threads;
 pub mod world;

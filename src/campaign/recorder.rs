@@ -21,6 +21,7 @@ use tribunal_history::{
 use tribunal_nemesis::NemesisRecorder;
 use tribunal_workload::{Completion, Recorder as WorkloadRecorder};
 
+use crate::threads::lock;
 use crate::world::ClusterRecorder;
 
 /// Records the history of a run. Clones write to the same history.
@@ -237,10 +238,7 @@ impl Recorder {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // A panic elsewhere must not cost the history that was recorded before it.
-        self.shared
-            .state
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        lock(&self.shared.state)
     }
 }
 

@@ -5,8 +5,11 @@
 //! runs that still fail, plotted over that instant, has a step at the cause. Clients send the same
 //! requests and the same faults occur: only delays, losses and the order of tasks are drawn anew.
 
+use std::iter::from_fn;
 use std::sync::Mutex;
 use std::time::Duration;
+
+use crate::threads::{lock, on_threads};
 
 /// Number of equal parts into which the run is divided first.
 const PARTS: u32 = 8;
@@ -81,22 +84,9 @@ fn measure(
 ) -> Option<Point> {
     // The same seeds at each instant, so that only the instant differs.
     let left = Mutex::new(1..=u64::from(seeds));
-    let take = || left.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next();
-    let work = || {
-        let mut failed = 0;
-        while let Some(seed) = take() {
-            failed += u32::from(fails(at, seed)?);
-        }
-        Some(failed)
-    };
-    let counts: Vec<Option<u32>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    });
-    let failed = counts.into_iter().sum::<Option<u32>>()?;
+    let next = || lock(&left).next();
+    let work = || -> Option<u32> { from_fn(next).map(|seed| fails(at, seed).map(u32::from)).sum() };
+    let failed = on_threads(jobs, work).into_iter().sum::<Option<u32>>()?;
     Some(Point {
         at,
         failed,

@@ -7,10 +7,9 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
-use tribunal_env::{AsyncRuntime as _, Clock as _, Env as _};
+use tribunal_env::{AsyncRuntime as _, Clock, Env as _};
 use tribunal_history::{Report, Schedule, jsonl};
 use tribunal_workload::Workload;
 
@@ -52,14 +51,9 @@ pub async fn run(
         }
     });
 
-    let keeper = Keeper {
-        env: env.clone(),
-        recorder: recorder.clone(),
-        stop: stop.clone(),
-        fail_fast: plan.fail_fast,
-    };
-    let trial = trial(plan, system, env, (&dir, &schedule), (&recorder, &stop), shown);
-    let mut seen = keeper.beside(shown, trial).await;
+    let clock = *env.clock();
+    let running = run_cluster(plan, system, env, (&dir, &schedule), (&recorder, &stop), shown);
+    let mut seen = supervise(plan, clock, (&recorder, &stop), shown, running).await;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if !seen.interrupted {
@@ -92,12 +86,12 @@ async fn ask_again(
     }
     shown.stage(Stage::Narrow);
     let events = jsonl::read(&dir.path().join("history.jsonl")).ok()?;
-    let tell = |request, of| shown.narrowed(recorder.elapsed(), request, of);
-    narrow::narrow_with(system, dir.path(), &events, agreement, &tell).await
+    let progress = |request, of| shown.narrowed(recorder.elapsed(), request, of);
+    narrow::narrow_with(system, dir.path(), &events, agreement, &progress).await
 }
 
 /// Everything between the start and the end of the cluster.
-async fn trial(
+async fn run_cluster(
     plan: &Plan,
     system: &System,
     env: ToolEnv,
@@ -176,53 +170,45 @@ async fn unless<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option
     }
 }
 
-/// Polls `future` for at most `time`.
-async fn within<F: Future + Unpin>(time: Duration, mut future: F) -> Option<F::Output> {
-    let mut sleep = std::pin::pin!(ToolRuntime::sleep(time));
-    std::future::poll_fn(|context| {
-        if let Poll::Ready(output) = std::pin::Pin::new(&mut future).poll(context) {
-            return Poll::Ready(Some(output));
-        }
-        sleep.as_mut().poll(context).map(|()| None)
-    })
-    .await
+/// Polls `future` for at most `time`. Unlike the runtime's timeout, it takes a future that is not `Send`.
+async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        output = future => Some(output),
+        () = ToolRuntime::sleep(time) => None,
+    }
 }
 
-/// Writes the history and refreshes the display while the run goes on.
-struct Keeper {
-    env: ToolEnv,
-    recorder: Recorder,
-    stop: Arc<AtomicBool>,
-    /// True if a violation ends the run.
-    fail_fast: bool,
-}
-
-impl Keeper {
-    /// Awaits `trial` while the history is written and the display refreshed.
-    async fn beside(&self, shown: &(impl Progress + ?Sized), trial: impl Future<Output = Observed>) -> Observed {
-        let mut trial = std::pin::pin!(trial);
-        let (mut stall_max, mut write_error) = (Duration::ZERO, None);
-        loop {
-            let before = self.env.clock().monotonic();
-            let done = within(TICK, trial.as_mut()).await;
-            let late = self.env.clock().monotonic().saturating_sub(before).saturating_sub(TICK);
-            stall_max = stall_max.max(late);
-            if let Err(error) = self.recorder.flush() {
-                write_error.get_or_insert_with(|| format!("the history cannot be written: {error}; is the disk full?"));
-                self.stop.store(true, Ordering::SeqCst);
-            }
-            for violation in self.recorder.violations() {
-                shown.violated(&violation);
-                if self.fail_fast {
-                    self.stop.store(true, Ordering::SeqCst);
-                }
-            }
-            if let Some(mut seen) = done {
-                seen.stall_max = stall_max;
-                seen.harness_errors.extend(write_error);
-                return seen;
-            }
-            shown.counts(self.recorder.elapsed(), &self.recorder.counts());
+/// Awaits `running` while the history is written and the display refreshed.
+async fn supervise(
+    plan: &Plan,
+    clock: impl Clock,
+    (recorder, stop): (&Recorder, &AtomicBool),
+    shown: &(impl Progress + ?Sized),
+    running: impl Future<Output = Observed>,
+) -> Observed {
+    let mut running = std::pin::pin!(running);
+    let (mut stall_max, mut write_error) = (Duration::ZERO, None);
+    loop {
+        let before = clock.monotonic();
+        let done = within(TICK, running.as_mut()).await;
+        let late = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
+        stall_max = stall_max.max(late);
+        if let Err(error) = recorder.flush() {
+            write_error.get_or_insert_with(|| format!("the history cannot be written: {error}; is the disk full?"));
+            stop.store(true, Ordering::SeqCst);
         }
+        for violation in recorder.violations() {
+            shown.violated(&violation);
+            if plan.fail_fast {
+                stop.store(true, Ordering::SeqCst);
+            }
+        }
+        if let Some(mut seen) = done {
+            seen.stall_max = stall_max;
+            seen.harness_errors.extend(write_error);
+            return seen;
+        }
+        shown.counts(recorder.elapsed(), &recorder.counts());
     }
 }

@@ -1,6 +1,7 @@
-//! Shows the progress of a run: a bar on a terminal, plain lines elsewhere.
+//! Shows the progress of one run or of many: a bar on a terminal, plain lines elsewhere.
 
 use std::io::IsTerminal as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,44 +13,95 @@ use super::follow::sentence;
 use super::output;
 use crate::campaign::recorder::Counts;
 use crate::campaign::{Progress, Stage};
+use crate::threads::lock;
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// Shows progress on standard error.
-pub struct Shown {
-    bar: Option<ProgressBar>,
-    last: Mutex<Last>,
+/// Largest number of failing runs that are shown at once; the summary has them all.
+const FAILING_MAX: usize = 50;
+
+/// Limits how often plain lines of progress are printed.
+#[derive(Default)]
+pub struct Throttle(Mutex<Duration>);
+
+impl Throttle {
+    /// Returns true if the next line is due, `elapsed` after the start.
+    pub fn is_due(&self, elapsed: Duration) -> bool {
+        let mut last = lock(&self.0);
+        let is_due = elapsed >= *last + PLAIN_EVERY;
+        if is_due {
+            *last = elapsed;
+        }
+        is_due
+    }
 }
 
-#[derive(Default)]
-struct Last {
-    stage: Option<Stage>,
-    /// Length of the phase under faults.
-    limit: Duration,
-    plain_at: Duration,
+/// Creates a bar, if standard error is a terminal. It is cleared when it is dropped.
+fn bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let bar = || ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(8)).with_style(style);
+    std::io::stderr().is_terminal().then(bar)
+}
+
+/// Shows the progress of many runs on standard error, until it is dropped.
+pub struct ManyRuns {
+    bar: Option<ProgressBar>,
+    lines: Throttle,
+    /// The number of all runs, as far as it is limited, and their name.
+    of: String,
+    failing: AtomicUsize,
+}
+
+impl ManyRuns {
+    /// Creates a display for `total` runs, which are called `runs`. Their number is none if it is unlimited.
+    pub fn new(total: Option<u64>, runs: &str) -> Self {
+        let of = total.map_or_else(|| format!(" {runs}"), |total| format!(" of {total} {runs}"));
+        let bar = bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
+        Self {
+            bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_secs(1))),
+            lines: Throttle::default(),
+            of,
+            failing: AtomicUsize::new(0),
+        }
+    }
+
+    /// Shows a run that did not pass.
+    pub fn failing(&self, line: &str) {
+        if self.failing.fetch_add(1, Ordering::Relaxed) < FAILING_MAX {
+            output::above(self.bar.as_ref(), line);
+        }
+    }
+
+    /// Shows that `done` runs have ended, and their counts.
+    pub fn counts(&self, elapsed: Duration, done: u64, counts: &str) {
+        if let Some(bar) = &self.bar {
+            bar.set_position(done);
+            bar.set_message(counts.to_owned());
+        } else if self.lines.is_due(elapsed) {
+            say!("  {:>5.0} s  {done}{}, {counts}", elapsed.as_secs_f64(), self.of);
+        }
+    }
+}
+
+/// Shows the progress of one run on standard error.
+pub struct Shown {
+    bar: Option<ProgressBar>,
+    lines: Throttle,
+    stage: Mutex<Option<Stage>>,
+    time_limit: Duration,
 }
 
 impl Shown {
     /// Creates a display for a run whose phase under faults has this length.
     pub fn new(time_limit: Duration) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::with_draw_target(
-                Some(time_limit.as_millis() as u64),
-                ProgressDrawTarget::stderr_with_hz(8),
-            );
-            // Text that does not fit into the terminal's width is cut off at the end.
-            let style = ProgressStyle::with_template("{prefix:<11.bold} {bar:10.green} {wide_msg}")
-                .unwrap_or_else(|_| ProgressStyle::default_bar());
-            bar.set_style(style);
-            bar
-        });
+        // Text that does not fit into the terminal's width is cut off at the end.
+        let template = "{prefix:<11.bold} {bar:10.green} {wide_msg}";
         Self {
-            bar,
-            last: Mutex::new(Last {
-                limit: time_limit,
-                ..Last::default()
-            }),
+            bar: bar(Some(time_limit.as_millis() as u64), template),
+            lines: Throttle::default(),
+            stage: Mutex::default(),
+            time_limit,
         }
     }
 
@@ -62,25 +114,17 @@ impl Shown {
 
     /// Prints a line to a log, unless the last one was printed just before.
     fn plain(&self, elapsed: Duration, line: &str) {
-        let mut last = self.lock();
-        if elapsed >= last.plain_at + PLAIN_EVERY {
-            last.plain_at = elapsed;
+        if self.lines.is_due(elapsed) {
             say!("  {:>5.1} s  {line}", elapsed.as_secs_f64());
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Last> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Progress for Shown {
     fn stage(&self, stage: Stage) {
-        let mut last = self.lock();
-        if last.stage == Some(stage) {
+        if lock(&self.stage).replace(stage) == Some(stage) {
             return;
         }
-        last.stage = Some(stage);
         match &self.bar {
             Some(bar) => bar.set_prefix(stage.to_string()),
             None => say!("{stage}"),
@@ -104,9 +148,8 @@ impl Progress for Shown {
         let Some(bar) = &self.bar else {
             return self.plain(elapsed, &line);
         };
-        let last = self.lock();
-        let left = last.limit.saturating_sub(elapsed).as_secs();
-        let left = match last.stage {
+        let left = self.time_limit.saturating_sub(elapsed).as_secs();
+        let left = match *lock(&self.stage) {
             Some(Stage::Safety) if left > 0 => format!(", {left} s left"),
             _ => String::new(),
         };

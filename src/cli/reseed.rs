@@ -8,8 +8,9 @@ use tribunal_history::{Event, Finding};
 
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::reseed::{Point, curve, step};
-use crate::campaign::shrink::{chosen, ways};
+use crate::campaign::shrink::{chosen, first_finding, ways};
 use crate::campaign::{Plan, Quiet, simulated};
+use crate::threads::cores;
 
 /// Number of runs at each instant: enough to tell "now and then" from "always".
 const SEEDS: u32 = 8;
@@ -38,17 +39,11 @@ pub fn run(
         );
         return Ok(EXIT_USAGE);
     };
-    let found = first
-        .report
-        .findings
-        .iter()
-        .filter(|finding| finding.property == way.property);
-    let found: Option<&Finding> = found.min_by_key(|finding| finding.time_ns);
+    let found = first_finding(&first.report, way.property);
     let end = Duration::from_nanos(found.map_or(first.report.run.duration_ns, |finding| finding.time_ns));
     answer!("it fails: {}", first.report.verdict.headline);
     say!("runs go on from many instants with other delays, losses and orders of tasks");
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let points = curve(end, SEEDS, jobs, |at, seed| {
+    let points = curve(end, SEEDS, cores(), |at, seed| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }

@@ -24,6 +24,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Rep
 
 use self::cut::{cut, vary};
 use self::issued::{Issued, issued, kept};
+use crate::threads::{cores, find_first};
 use crate::world::simulation::swarm::calm;
 
 mod cut;
@@ -47,9 +48,6 @@ const SEEDS: usize = 12;
 
 /// Limit of the seeds that are tried, so that they are short enough to be read.
 const SEEDS_END: u64 = 1_000_000_000;
-
-/// Stack size of a thread that runs a simulation, in bytes: that of the main thread.
-const STACK_BYTES: usize = 8 << 20;
 
 /// Time that a run continues after the finding, in milliseconds: with other delays it may come a little later.
 const AFTER_FINDING_MS: u64 = 500;
@@ -137,7 +135,8 @@ pub fn chosen(report: &Report) -> Option<Way<'_>> {
     with_finding.or(ways.first()).copied()
 }
 
-fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Finding> {
+/// Returns the earliest finding that violates a property.
+pub(crate) fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Finding> {
     let findings = report.findings.iter().filter(|finding| finding.property == property);
     findings.min_by_key(|finding| finding.time_ns)
 }
@@ -243,38 +242,15 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
     /// as many runs at a time as cores, and no plan after a failing one is started, so the result does not depend on
     /// which run ends first.
     fn take_first(&mut self, plans: &[SimulatedPlan]) -> bool {
-        let (next, is_over) = (AtomicUsize::new(0), AtomicBool::new(self.is_over));
-        let found: Mutex<Option<(usize, Tried)>> = Mutex::new(None);
-        let found = || found.lock().unwrap_or_else(PoisonError::into_inner);
-        let lane = || {
-            while !is_over.load(Ordering::Relaxed) {
-                let nth = next.fetch_add(1, Ordering::Relaxed);
-                let is_behind = |first: &(usize, Tried)| first.0 < nth;
-                if nth >= plans.len() || found().as_ref().is_some_and(is_behind) {
-                    return;
-                }
-                match (self.run)(&plans[nth], &self.property) {
-                    None => is_over.store(true, Ordering::Relaxed),
-                    Some(tried) if ways(&tried.report).iter().any(|way| way.property == self.property) => {
-                        let mut found = found();
-                        if !found.as_ref().is_some_and(is_behind) {
-                            *found = Some((nth, tried));
-                        }
-                    }
-                    Some(_) => {}
-                }
+        let is_over = AtomicBool::new(self.is_over);
+        let found = find_first(plans, cores(), |plan| {
+            if is_over.load(Ordering::Relaxed) {
+                return None;
             }
-        };
-        let lanes = std::thread::available_parallelism().map_or(1, usize::from);
-        std::thread::scope(|scope| {
-            for _ in 1..lanes.min(plans.len()) {
-                // If no thread can be started, this one does all the work.
-                let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
-                let _ = builder.spawn_scoped(scope, lane);
-            }
-            lane();
+            let tried = (self.run)(plan, &self.property);
+            is_over.fetch_or(tried.is_none(), Ordering::Relaxed);
+            tried.filter(|tried| ways(&tried.report).iter().any(|way| way.property == self.property))
         });
-        let found = found().take();
         let runs = found.as_ref().map_or(plans.len(), |(nth, _)| nth + 1);
         self.runs += u32::try_from(runs).unwrap_or(u32::MAX);
         self.is_over = is_over.into_inner();

@@ -12,14 +12,15 @@ use tribunal_history::{PropertyClass, Report};
 use tribunal_reports::visible;
 
 use super::resolve::Case;
-use super::{Shown, lock};
 use crate::campaign::outcome::ExitPolicy;
 use crate::campaign::{Defendant, Plan, Quiet, simulated};
 use crate::campaigns::cases::Planned;
 use crate::campaigns::failure::failures;
 use crate::campaigns::folder::{Folder, FolderError, RUNS_DIR};
 use crate::cli::interrupt;
+use crate::cli::progress::ManyRuns;
 use crate::cli::run::on_processes;
+use crate::threads::{lock, on_threads};
 
 /// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.
 const AROUND: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ struct Campaign<'a> {
     cases: &'a [Case],
     runs_dir: PathBuf,
     folder: Mutex<Folder>,
-    shown: Shown,
+    shown: ManyRuns,
     interrupted: &'a Arc<AtomicBool>,
     began: Instant,
     budget: Option<Duration>,
@@ -68,14 +69,14 @@ pub fn run(
         cases,
         runs_dir: folder.path().join(RUNS_DIR),
         folder: Mutex::new(folder),
-        shown: Shown::new(Some(planned.len() as u64), "runs"),
+        shown: ManyRuns::new(Some(planned.len() as u64), "runs"),
         interrupted,
         began: Instant::now(),
         budget,
         so_far: Mutex::default(),
     };
     let written = campaign.run(jobs, planned);
-    campaign.shown.finish();
+    drop(campaign.shown);
     let left_out = lock(&campaign.so_far).left_out;
     if left_out > 0 {
         say!("{left_out} of {} runs did not fit into the budget", planned.len());
@@ -101,14 +102,9 @@ impl Campaign<'_> {
         for is_simulated in [true, false] {
             let queue = planned.iter().copied();
             let queue = Mutex::new(queue.filter(|(case, _)| self.cases[*case].is_simulated == is_simulated));
-            std::thread::scope(|scope| {
-                let jobs = 0..jobs.min(planned.len());
-                let jobs: Vec<_> = jobs.map(|_| scope.spawn(|| self.work(&queue))).collect();
-                let mut ended = jobs
-                    .into_iter()
-                    .map(|job| job.join().unwrap_or_else(|panic| resume_unwind(panic)));
-                ended.try_for_each(|written| written)
-            })?;
+            on_threads(jobs.min(planned.len()), || self.work(&queue))
+                .into_iter()
+                .collect::<Result<(), _>>()?;
         }
         Ok(())
     }

@@ -6,7 +6,6 @@
 mod finish;
 mod jobs;
 mod resolve;
-mod shown;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -27,9 +26,9 @@ use crate::campaign::program::program;
 use crate::campaigns::cases::{cases, combinations, runs};
 use crate::campaigns::file::CampaignFile;
 use crate::campaigns::folder::{self, Folder, FolderError};
+use crate::threads::cores;
 
 pub(super) use finish::FinishArgs;
-pub(super) use shown::Shown;
 
 /// Flags of `tribunal campaign`.
 #[derive(Clone, Debug, Args)]
@@ -113,16 +112,6 @@ pub fn run(args: CampaignArgs) -> Exit {
         say!("to go on: {} {}", program(), words.join(" "));
     }
     Ok(code)
-}
-
-/// Returns the number of cores that this process may use.
-pub(super) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-/// Locks a mutex, even if a thread panicked while it held it.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn list(plan: &CampaignPlan) {

@@ -16,6 +16,8 @@ use crate::campaign::judge::grouped;
 use crate::campaign::program::program;
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
+use crate::cli::progress::Throttle;
+use crate::threads::{cores, find_first};
 
 /// Flags of `tribunal explore replay`.
 #[derive(Clone, Debug, Args)]
@@ -41,9 +43,6 @@ pub struct ReplayArgs {
     #[command(flatten)]
     pub(super) report: ReportArgs,
 }
-
-/// Interval between two lines of progress.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs `tribunal explore replay`.
 pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
@@ -76,43 +75,19 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let interrupted = interrupt::flag()?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
-    let next = AtomicUsize::new(0);
-    let found: Mutex<Option<(usize, Difference)>> = Mutex::new(None);
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = args.threads.map_or(cores, usize::from);
-    std::thread::scope(|scope| {
-        let mut reported_at = Duration::ZERO;
-        for thread in 0..threads {
-            let (ways, next, found, interrupted, defects) = (&ways, &next, &found, &interrupted, &defects);
-            let work = move || {
-                loop {
-                    let index = next.fetch_add(1, Ordering::SeqCst);
-                    let Some(way) = ways.get(index) else { return };
-                    if interrupted.load(Ordering::SeqCst) {
-                        return;
-                    }
-                    if thread == 0 && begun.elapsed() >= reported_at + REPORT_EVERY {
-                        reported_at = begun.elapsed();
-                        say!("{} of {} ways", grouped(index as u64), grouped(ways.len() as u64));
-                    }
-                    if let Some(difference) = go(args.nodes, defects, way) {
-                        let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                        if found.as_ref().is_none_or(|(first, _)| index < *first) {
-                            *found = Some((index, difference));
-                        }
-                        next.store(ways.len(), Ordering::SeqCst);
-                        return;
-                    }
-                }
-            };
-            scope.spawn(work);
+    let replayed = AtomicUsize::new(0);
+    let lines = Throttle::default();
+    let found = find_first(&ways, args.threads.map_or_else(cores, usize::from), |way| {
+        if interrupted.load(Ordering::SeqCst) {
+            return None;
         }
+        let before = replayed.fetch_add(1, Ordering::SeqCst);
+        if lines.is_due(begun.elapsed()) {
+            say!("{} of {} ways", grouped(before as u64), grouped(ways.len() as u64));
+        }
+        go(args.nodes, &defects, way)
     });
-    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let gone = match &found {
-        Some((index, _)) => index + 1,
-        None => next.load(Ordering::SeqCst).min(ways.len()),
-    };
+    let gone = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
     let difference = found.map(|(_, difference)| shorten(&settings, &defects, difference));
     let is_interrupted = interrupted.load(Ordering::SeqCst);
     let steps: usize = ways.iter().take(gone).map(Vec::len).sum();

@@ -21,6 +21,7 @@ use crate::cli::interrupt;
 use crate::cli::replay::plan_of;
 use crate::cli::simulate::Passed;
 use crate::cli::values::{Seeds, seeds};
+use crate::threads::{cores, lock, on_threads};
 
 /// Flags of `tribunal explore validate`.
 #[derive(Clone, Debug, Args)]
@@ -127,32 +128,20 @@ fn sweep(
 ) -> anyhow::Result<(BTreeMap<String, Looked>, String)> {
     let run = args.passed.run()?;
     run.with_seed(seeds.first).plan()?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let next = AtomicU64::new(seeds.first);
-    let looked: Mutex<BTreeMap<String, Looked>> = Mutex::default();
-    let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::SeqCst);
-            if !(seeds.first..=seeds.last).contains(&seed) || interrupted.load(Ordering::SeqCst) {
-                return;
-            }
-            let validated = match run.with_seed(seed).plan() {
-                Ok(plan) => simulate(&plan, interrupted),
-                Err(error) => Err(error.to_string()),
-            };
-            if interrupted.load(Ordering::SeqCst) {
-                return;
-            }
-            let name = format!("seed {seed}");
-            tell(args, &name, &validated);
-            lock(&looked).insert(name, validated);
+    let left = Mutex::new(seeds.first..=seeds.last);
+    let next = || {
+        let seed = lock(&left).next().filter(|_| !interrupted.load(Ordering::SeqCst))?;
+        let plan = run.with_seed(seed).plan().map_err(|error| error.to_string());
+        let validated = plan.and_then(|plan| simulate(&plan, interrupted));
+        if interrupted.load(Ordering::SeqCst) {
+            return None;
         }
+        let name = format!("seed {seed}");
+        tell(args, &name, &validated);
+        Some((name, validated))
     };
-    std::thread::scope(|scope| {
-        for _ in 0..args.threads.map_or(cores, usize::from) {
-            scope.spawn(work);
-        }
-    });
+    let threads = args.threads.map_or_else(cores, usize::from);
+    let looked = on_threads(threads, || std::iter::from_fn(next).collect::<Vec<_>>());
     let flags: String = args.passed.words().iter().map(|word| format!(" {word}")).collect();
     let command = format!(
         "{} explore validate --seeds {}..{}{flags}",
@@ -160,12 +149,7 @@ fn sweep(
         seeds.first,
         seeds.last
     );
-    let looked = looked.into_inner().unwrap_or_else(PoisonError::into_inner);
-    Ok((looked, command))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    Ok((looked.into_iter().flatten().collect(), command))
 }
 
 /// Simulates a run, and explains its events as they occur.

@@ -19,6 +19,7 @@ use tribunal_maelstrom::{Body, Message, excerpt};
 use super::journal::{Entry, Journal, client_name};
 use super::services::{Service, Services};
 use crate::campaign::recorder::Recorder;
+use crate::threads::lock;
 
 /// Largest number of bytes that wait for one node to read them, and that are in transit between nodes.
 const HELD_BYTES_MAX: usize = 128 << 20;
@@ -450,7 +451,7 @@ impl Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.state)
     }
 }
 

@@ -23,6 +23,7 @@ use tribunal_maelstrom::Lines;
 
 use super::network::Network;
 use crate::campaign::recorder::Recorder;
+use crate::threads::lock;
 use crate::world::ClusterRecorder as _;
 use crate::world::process::{Child, Launch, Spawner, Surroundings, log_tail, own_executable};
 
@@ -171,12 +172,12 @@ impl Nodes {
     fn kill(&self) {
         self.shared.is_over.store(true, Ordering::SeqCst);
         for running in &self.running {
-            let _ = running.lock().signal(Signal::SIGKILL);
+            let _ = lock(&running.child).signal(Signal::SIGKILL);
         }
         // A killed process exits within a moment, unless the system has a problem.
         let deadline = Instant::now() + Duration::from_secs(2);
         for running in &self.running {
-            while running.lock().poll().is_none() && Instant::now() < deadline {
+            while lock(&running.child).poll().is_none() && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
@@ -204,16 +205,12 @@ impl Shared {
         if is_new {
             self.recorder
                 .node(running.node, Incarnation(0), NodeState::Exited, &ended.how);
-            let _ = running.lock().signal(Signal::SIGKILL);
+            let _ = lock(&running.child).signal(Signal::SIGKILL);
         }
     }
 }
 
 impl Running {
-    fn lock(&self) -> MutexGuard<'_, Child> {
-        self.child.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Prints the new lines of the log, each with the name of the node.
     fn print_new_lines(&self) {
         let printed = self.printed.load(Ordering::Relaxed);
@@ -275,10 +272,10 @@ async fn read(mut output: pipe::Receiver, running: Running, shared: Shared) {
     }
     // A process closes its pipes a moment before it can be reaped.
     let deadline = Instant::now() + Duration::from_millis(500);
-    let mut ending = running.lock().poll();
+    let mut ending = lock(&running.child).poll();
     while ending.is_none() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        ending = running.lock().poll();
+        ending = lock(&running.child).poll();
     }
     let how = match ending {
         Some(ending) => ending.to_string(),

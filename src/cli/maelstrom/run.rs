@@ -22,6 +22,8 @@ use super::partitions::{self, Active};
 use super::values::value;
 use super::workload::{Load, Op, Workload};
 use crate::campaign::recorder::Recorder;
+use crate::cli::progress::Throttle;
+use crate::threads::lock;
 use crate::world::ClusterRecorder as _;
 
 /// Time limit for a node to answer its first message: a virtual machine starts within it on a busy machine.
@@ -42,9 +44,6 @@ const CAUGHT_UP_MAX: Duration = Duration::from_millis(50);
 
 /// Interval at which the history is written to disk.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
-
-/// Interval at which the progress is printed.
-const SAY_EVERY: Duration = Duration::from_secs(5);
 
 /// Observations that are not in the history.
 #[derive(Debug, Default)]
@@ -349,15 +348,14 @@ impl Test<'_> {
 
     /// Writes the history, and prints the progress. Returns only with an error.
     async fn write(&self) -> String {
-        let mut said = Duration::ZERO;
+        let lines = Throttle::default();
         loop {
             tokio::time::sleep(WRITE_EVERY).await;
             if let Err(error) = self.recorder.flush() {
                 return format!("the history cannot be written: {error}; is the disk full?");
             }
             let elapsed = self.recorder.elapsed();
-            if elapsed >= said + SAY_EVERY {
-                said = elapsed;
+            if lines.is_due(elapsed) {
                 let counts = self.recorder.counts();
                 say!(
                     "  {:>5.1} s  {} ok, {} indeterminate, {} failed · {}",
@@ -394,8 +392,4 @@ fn class(code: ErrorCode) -> CauseCode {
         code if code.is_definite() => CauseCode::Conflict,
         _ => CauseCode::Unknown,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

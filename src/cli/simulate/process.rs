@@ -9,7 +9,7 @@ use tribunal_history::{Record as _, SeedOutcome};
 
 use super::sweep::Sweep;
 use crate::campaign::program;
-use crate::cli::campaign::lock;
+use crate::threads::lock;
 use crate::world::process::own_executable;
 
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.

@@ -16,8 +16,9 @@ use super::process::Process;
 use super::seeds::Supply;
 use super::summary::Totals;
 use crate::campaign::outcome::ExitPolicy;
-use crate::cli::campaign::{Shown, cores, lock};
+use crate::cli::progress::ManyRuns;
 use crate::cli::values::Seeds;
+use crate::threads::{cores, lock};
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
 const DIRS_MAX: usize = 50;
@@ -32,7 +33,7 @@ pub(super) struct Sweep<'a> {
     pub words: &'a [String],
     interrupted: &'a AtomicBool,
     began: Instant,
-    shown: Shown,
+    shown: ManyRuns,
     supply: Mutex<Supply>,
     totals: Mutex<Totals>,
     /// Number of run directories so far.
@@ -58,7 +59,7 @@ pub(super) fn run(
         words,
         interrupted,
         began: Instant::now(),
-        shown: Shown::new(total, "seeds"),
+        shown: ManyRuns::new(total, "seeds"),
         supply: Mutex::new(Supply::new(seeds, args.fail_fast, args.stop_after)),
         totals: Mutex::new(Totals::new()),
         dirs: AtomicUsize::new(0),
@@ -78,7 +79,7 @@ pub(super) fn run(
             sweep.look();
         }
     });
-    sweep.shown.finish();
+    drop(sweep.shown);
     let totals = sweep.totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     let policy = ExitPolicy {
         expect_fail: args.expect_fail,

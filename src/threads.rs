@@ -1,0 +1,68 @@
+//! Shares work among the threads of this machine.
+
+use std::panic::resume_unwind;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+
+/// Stack size of a thread, in bytes: that of the main thread, since it may run a simulation.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Returns the number of cores that this process may use.
+pub fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Locks a mutex, even if a thread panicked while it held it.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Calls `work` on up to `threads` threads, and returns the results. The calling thread is always one of them, and does
+/// all the work if no other can be started.
+pub fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
+    thread::scope(|scope| {
+        let builder = || thread::Builder::new().stack_size(STACK_BYTES);
+        let others: Vec<_> = (1..threads)
+            .flat_map(|_| builder().spawn_scoped(scope, &work))
+            .collect();
+        let mut results = vec![work()];
+        for other in others {
+            results.push(other.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        results
+    })
+}
+
+/// Returns the first item for which `test` has a result, as its index with that result. Items are started in order and
+/// each test runs to its end, so the answer does not depend on which thread is faster.
+pub fn find_first<I: Sync, T: Send>(
+    items: &[I],
+    threads: usize,
+    test: impl Fn(&I) -> Option<T> + Sync,
+) -> Option<(usize, T)> {
+    let left = Mutex::new(0..items.len());
+    let found = on_threads(threads.min(items.len()), || {
+        let found = std::iter::from_fn(|| lock(&left).next()).find_map(|index| Some((index, test(&items[index])?)));
+        *lock(&left) = 0..0;
+        found
+    });
+    found.into_iter().flatten().min_by_key(|(index, _)| *index)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn the_first_of_concurrent_results_wins_and_no_later_item_is_started() {
+        let both = Barrier::new(2);
+        let found = find_first(&[0, 1, 2, 3], 2, |item| {
+            assert!(*item < 3);
+            (*item > 0).then(|| both.wait()).map(|_| item * 10)
+        });
+        assert_eq!(found, Some((1, 10)));
+        assert_eq!(find_first(&[0; 0], 2, |_| Some(())), None);
+    }
+}
