@@ -35,5 +35,5 @@ pub use svg::timeline::timeline_svg;
 pub use terminal::last_lines;
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
-pub use words::failure;
+pub use words::{failure, grouped, plural};
 pub use write::{RebuildError, rebuild, write, write_with};

@@ -84,16 +84,16 @@ fn heading(report: &Report) -> String {
 fn run(run: &RunSummary, report: &Report) -> String {
     let nodes = match run.nodes {
         0 => String::new(),
-        nodes => format!(", {}", words::things(nodes as u64, "node")),
+        nodes => format!(", {}", words::plural(nodes as u64, "node")),
     };
     let mut parts = vec![
         format!("{}{nodes}", escape(&run.system)),
         format!(
             "workload {}, {}",
             escape(&run.workload),
-            words::things(run.clients as u64, "client")
+            words::plural(run.clients as u64, "client")
         ),
-        words::things(report.operations.iter().map(FunctionCounts::total).sum(), "operation"),
+        words::plural(report.operations.iter().map(FunctionCounts::total).sum(), "operation"),
     ];
     if run.duration_ns > 0 {
         parts.insert(2, words::duration(run.duration_ns));
@@ -197,7 +197,7 @@ fn operations(counts: &[FunctionCounts]) -> String {
             Some(latency) => latency.map(|us| words::duration(us.saturating_mul(1_000))).join(" | "),
             None => "– | – | –".to_owned(),
         };
-        let [ok, fail, info] = [one.ok, one.fail, one.info].map(words::count);
+        let [ok, fail, info] = [one.ok, one.fail, one.info].map(words::grouped);
         let _ = writeln!(
             text,
             "| {} | {ok} | {fail} | {info} | {latency} |",
@@ -221,7 +221,7 @@ fn faults(report: &Report) -> String {
                 end(fault),
                 if fault.effective { "proved" } else { "**not proved**" },
                 escape(&fault.detail),
-                words::count(fault.ok_meanwhile),
+                words::grouped(fault.ok_meanwhile),
             );
         }
         more_rows(&mut text, report.faults.len());

@@ -13,7 +13,7 @@ pub use crate::text::visible;
 /// Returns the time between two moments, or the number of events if the history has no times.
 pub fn length(from_ns: u64, to_ns: u64) -> String {
     match events_between(from_ns, to_ns) {
-        Some(events) => things(events, "event"),
+        Some(events) => plural(events, "event"),
         None => duration(to_ns.saturating_sub(from_ns)),
     }
 }
@@ -39,7 +39,7 @@ fn tenths(ns: u64, unit_ns: f64, unit: &str) -> String {
 }
 
 /// Formats a number with thousands separators: `12,345`.
-pub fn count(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -52,14 +52,14 @@ pub fn count(number: u64) -> String {
 }
 
 /// Formats a number of things: `1 fault`, `3 faults`. The plural must end in a plain `s`.
-pub fn things(number: u64, thing: &str) -> String {
-    format!("{} {thing}{}", count(number), if number == 1 { "" } else { "s" })
+pub fn plural(number: u64, thing: &str) -> String {
+    format!("{} {thing}{}", grouped(number), if number == 1 { "" } else { "s" })
 }
 
 /// Returns how many items were left out of a list of which `shown` are shown; none if all are shown.
 pub fn left_out(all: usize, shown: usize) -> Option<String> {
     let more = all.saturating_sub(shown);
-    (more > 0).then(|| format!("and {} more", count(more as u64)))
+    (more > 0).then(|| format!("and {} more", grouped(more as u64)))
 }
 
 /// Formats nodes: `n1 n2`.
@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn numbers_have_their_thousands_apart() {
         assert_eq!(
-            [0, 999, 1_000, 1_234_567].map(count),
+            [0, 999, 1_000, 1_234_567].map(grouped),
             ["0", "999", "1,000", "1,234,567"]
         );
         assert_eq!(
-            (things(1, "fault"), things(0, "fault")),
+            (plural(1, "fault"), plural(0, "fault")),
             ("1 fault".into(), "0 faults".into())
         );
     }

@@ -8,6 +8,7 @@ use tribunal_checker::Judgement;
 use tribunal_history::report::{RunSummary, RunVerdict};
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
+use tribunal_reports::plural;
 
 use super::judge::{consistent, counted, grouped, headline, tested, unseen};
 use super::outcome::{ExitPolicy, outcome};
@@ -69,12 +70,19 @@ pub fn write(
     let headline = headline(verdict, &properties, &findings, || {
         format!(
             "{} {} on {}{unseen}",
-            counted(usize::try_from(operations).unwrap_or(usize::MAX), "operation"),
+            plural(operations, "operation"),
             model.adjective(),
             counted(partitions, "key")
         )
     });
     let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());
+    let mut command = format!("{} check --spec {}", program(), source.specification);
+    if let Some(value) = source.initial {
+        command += &format!(" --initial {}", shell_word(&value.to_string()));
+    }
+    if is_requested {
+        command += &format!(" --consistency {model}");
+    }
     let mut report = Report {
         run: RunSummary {
             name: source.history.display().to_string(),
@@ -91,11 +99,7 @@ pub fn write(
             duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
             disk: None,
         },
-        verdict: RunVerdict {
-            outcome: verdict,
-            exit_code: policy.code(verdict),
-            headline,
-        },
+        verdict: policy.verdict(verdict, headline),
         properties,
         findings,
         operations: counts.functions,
@@ -103,23 +107,12 @@ pub fn write(
         leaders: tribunal_reports::leader_spans(events, counts.end_ns),
         not_tried: Vec::new(),
         commands: vec![format!(
-            "{} check --spec {}{}{} {}",
-            program(),
-            source.specification,
-            source.initial.map_or_else(String::new, |value| format!(
-                " --initial {}",
-                shell_word(&value.to_string())
-            )),
-            if is_requested {
-                format!(" --consistency {model}")
-            } else {
-                String::new()
-            },
+            "{command} {}",
             shell_word(&source.history.display().to_string())
         )],
         files: Vec::new(),
     };
-    super::write_report(&mut report, &dir, events)
+    super::write_report(&mut report, &dir, events, &[])
         .with_context(|| format!("the report of {} operations cannot be written", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))
 }

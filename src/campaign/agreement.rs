@@ -8,18 +8,21 @@
 //!
 //! A store without hashes is asked for its keys instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime, Clock as _, Env};
 use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property, PropertyClass};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
+use tribunal_reports::plural;
 use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
 
-use super::judge::{counted, grouped};
+use super::judge::{counted, grouped, safety};
+use super::nanos;
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
 /// or down, and is left out.
@@ -151,16 +154,12 @@ impl<C: Client> Members<C> {
             let Ok(Response::Range(range)) = client.call(Call::Range(everything.clone()), within).await else {
                 return None;
             };
-            let newest = range.header.map_or(0, |header| header.revision);
-            let kvs = range.kvs;
-            Some((
-                *node,
-                Held {
-                    newest,
-                    compacted: 0,
-                    kvs,
-                },
-            ))
+            let contents = Held {
+                newest: range.header.map_or(0, |header| header.revision),
+                compacted: 0,
+                kvs: range.kvs,
+            };
+            Some((*node, contents))
         });
         join_all(answers).await.into_iter().flatten().collect()
     }
@@ -173,8 +172,7 @@ impl<C: Client> Members<C> {
             if self.has_hashes && hashes.len() < 2 {
                 return None;
             }
-            let first = hashes.values().next();
-            if self.has_hashes && hashes.values().all(|hash| Some(hash) == first) {
+            if self.has_hashes && hashes.values().all_equal() {
                 return Some(Compared::Same);
             }
         }
@@ -226,9 +224,7 @@ impl<C: Client> Members<C> {
         let mut before = BTreeMap::new();
         loop {
             let statuses = self.statuses().await;
-            let mut indexes = statuses.values().map(|(_, applied)| *applied);
-            let first = indexes.next();
-            let is_one = first.is_some() && indexes.all(|applied| Some(applied) == first);
+            let is_one = statuses.values().map(|(_, applied)| applied).all_equal_value().is_ok();
             if is_one && statuses.len() == self.clients.len() && statuses == before {
                 let revisions = statuses.values().map(|(revision, _)| *revision);
                 let newest = revisions.clone().max().unwrap_or(0);
@@ -315,7 +311,7 @@ impl Agreement {
                 } else {
                     ""
                 };
-                let times = counted(usize::try_from(self.compared).unwrap_or(usize::MAX), "time");
+                let times = plural(self.compared, "time");
                 let revision = grouped(u64::try_from(self.revision).unwrap_or(0));
                 (
                     Outcome::Pass,
@@ -323,13 +319,7 @@ impl Agreement {
                 )
             }
         };
-        Property {
-            id: "members-agree".to_owned(),
-            title: "All members hold the same".to_owned(),
-            class: PropertyClass::Safety,
-            verdict,
-            detail,
-        }
+        safety("members-agree", "All members hold the same", verdict, detail)
     }
 }
 
@@ -338,28 +328,15 @@ impl Difference {
     /// without the key.
     pub fn key(&self) -> Option<(String, BTreeMap<NodeId, Option<&KeyValue>>)> {
         let keys = self.held.values().flat_map(|held| &held.kvs).map(|kv| &kv.key);
-        let mut keys: Vec<&Bytes> = keys.collect();
-        keys.sort_unstable();
-        keys.dedup();
+        let keys: BTreeSet<&Bytes> = keys.collect();
         let of = |key: &Bytes| -> BTreeMap<NodeId, Option<&KeyValue>> {
-            let find = |held: &'_ Held| held.kvs.iter().position(|kv| kv.key == *key);
-            let each = self
-                .held
-                .iter()
-                .map(|(node, held)| (*node, find(held).map(|index| &held.kvs[index])));
-            each.collect()
-        };
-        let differs = |held: &BTreeMap<NodeId, Option<&KeyValue>>| {
-            let values = || held.values().map(|kv| kv.map(|kv| &kv.value));
-            values().any(|value| Some(value) != values().next())
+            let each = self.held.iter();
+            each.map(|(node, held)| (*node, held.kvs.iter().find(|kv| kv.key == *key)))
+                .collect()
         };
         // A key whose values differ says more than one whose revisions differ.
-        let key = keys.iter().find(|key| differs(&of(key))).or_else(|| {
-            keys.iter().find(|key| {
-                let held = of(key);
-                held.values().any(|kv| Some(kv) != held.values().next())
-            })
-        })?;
+        let key = keys.iter().find(|key| !is_same_value(&of(key)));
+        let key = key.or_else(|| keys.iter().find(|key| !of(key).values().all_equal()))?;
         Some((String::from_utf8_lossy(key).into_owned(), of(key)))
     }
 
@@ -373,7 +350,7 @@ impl Difference {
         );
         Finding {
             key: self.key().map(|(key, _)| key),
-            time_ns: u64::try_from(self.seen.as_nanos()).unwrap_or(u64::MAX),
+            time_ns: nanos(self.seen),
             ..Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence)
         }
     }
@@ -381,24 +358,16 @@ impl Difference {
     /// Describes the contents of each member, in a sentence without a full stop.
     pub fn sentence(&self) -> String {
         let Some((key, held)) = self.key() else {
-            let newest = self.held.values().map(|held| held.newest);
-            let is_one = newest.clone().min() == newest.max();
-            let each = self.held.iter().map(|(node, held)| match is_one {
+            let is_one = self.held.values().map(|held| held.newest).all_equal();
+            let mut each = self.held.iter().map(|(node, held)| match is_one {
                 true => format!("{node} has compacted up to revision {}", held.compacted),
                 false => format!("{node} is at revision {}", held.newest),
             });
-            return format!(
-                "the members have applied the same log, and {}",
-                each.collect::<Vec<_>>().join(", ")
-            );
-        };
-        let is_same_value = {
-            let values = || held.values().map(|kv| kv.map(|kv| &kv.value));
-            values().all(|value| Some(value) == values().next())
+            return format!("the members have applied the same log, and {}", each.join(", "));
         };
         let shown = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
-            Some(kv) if is_same_value => format!("of revision {}", kv.mod_revision),
+            Some(kv) if is_same_value(&held) => format!("of revision {}", kv.mod_revision),
             Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
         };
         format!(
@@ -406,6 +375,10 @@ impl Difference {
             grouped_by(held.iter().map(|(node, kv)| (*node, shown(kv))))
         )
     }
+}
+
+fn is_same_value(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> bool {
+    entries.values().map(|kv| kv.map(|kv| &kv.value)).all_equal()
 }
 
 /// Lists the nodes by what they hold, such as `17 through n1 and 4 through n2 and n3`.

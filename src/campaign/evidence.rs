@@ -9,7 +9,7 @@ use tribunal_checker::quorum::{Changes, DurableLog, Files, Life, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property, PropertyClass};
 
-use super::judge::grouped;
+use super::judge::{coverage, grouped, safety};
 
 /// Id of the property that acknowledged writes were durable on a majority.
 pub const ACKNOWLEDGED: &str = "acknowledged-writes-proved";
@@ -21,13 +21,12 @@ pub fn acknowledged(dir: &Path) -> Property {
         Err(why) => (Outcome::Unknown, format!("not checked: {why}")),
         Ok(Lives { lives, .. }) => summary(&prove(&lives, &disks(&dir.join("nodes")))),
     };
-    Property {
-        id: ACKNOWLEDGED.to_owned(),
-        title: "Each acknowledged write was durable on a majority".to_owned(),
-        class: PropertyClass::Safety,
+    safety(
+        ACKNOWLEDGED,
+        "Each acknowledged write was durable on a majority",
         verdict,
         detail,
-    }
+    )
 }
 
 fn summary(proof: &Proof) -> (Outcome, String) {
@@ -78,13 +77,11 @@ pub struct Lives {
 /// # Errors
 /// If a file is missing, damaged or of another run; the message is for people.
 pub fn lives(folder: &Path) -> Result<Lives, String> {
-    let files = fs::read_dir(folder).map_err(|error| format!("{} cannot be read: {error}", folder.display()))?;
+    let unreadable = |error| format!("{} cannot be read: {error}", folder.display());
     let mut lives: BTreeMap<(NodeId, Incarnation), Life> = BTreeMap::new();
     let mut cut = Vec::new();
-    for file in files {
-        let path = file
-            .map_err(|error| format!("{} cannot be read: {error}", folder.display()))?
-            .path();
+    for file in fs::read_dir(folder).map_err(unreadable)? {
+        let path = file.map_err(unreadable)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let named = name.strip_suffix(".bin").and_then(|name| {
             let (node, incarnation) = name.rsplit_once('-')?;
@@ -197,10 +194,7 @@ fn read(path: &Path, offset: u64, length: u64) -> Vec<u8> {
         file.seek(SeekFrom::Start(offset))?;
         file.take(length).read_to_end(&mut bytes)
     });
-    if read.is_err() {
-        bytes.clear();
-    }
-    bytes
+    read.map(|_| bytes).unwrap_or_default()
 }
 
 /// Counts of the snapshots and purges of all nodes.
@@ -232,14 +226,8 @@ impl Snapshots {
 
     fn add(&mut self, event: &Evidence) {
         match event {
-            Evidence::Snapshot {
-                origin: SnapshotOrigin::Built,
-                ..
-            } => self.made += 1,
-            Evidence::Snapshot {
-                origin: SnapshotOrigin::Received,
-                ..
-            } => self.received += 1,
+            Evidence::Snapshot { origin, .. } if *origin == SnapshotOrigin::Built => self.made += 1,
+            Evidence::Snapshot { origin, .. } if *origin == SnapshotOrigin::Received => self.received += 1,
             Evidence::Purge { .. } => self.purges += 1,
             _ => {}
         }
@@ -248,13 +236,12 @@ impl Snapshots {
     /// Returns the property that members were brought up to date by a snapshot; vacuous if none had to be.
     pub fn property(self) -> Property {
         let Self { made, received, purges } = self;
-        Property {
-            id: "snapshots".to_owned(),
-            title: "Snapshots brought members up to date".to_owned(),
-            class: PropertyClass::Coverage,
-            verdict: if received > 0 { Outcome::Pass } else { Outcome::Vacuous },
-            detail: format!("{received} received, {made} made, {purges} purges of a log, by the nodes' evidence"),
-        }
+        coverage(
+            "snapshots",
+            "Snapshots brought members up to date",
+            if received > 0 { Outcome::Pass } else { Outcome::Vacuous },
+            format!("{received} received, {made} made, {purges} purges of a log, by the nodes' evidence"),
+        )
     }
 }
 

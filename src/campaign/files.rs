@@ -121,7 +121,7 @@ pub(super) fn end(
     }
     write_panics(dir, seen)?;
     write_reproduction(plan, dir, &report, seen)?;
-    write_report(&mut report, dir, &events)?;
+    write_report(&mut report, dir, &events, &[])?;
     Ok(report)
 }
 

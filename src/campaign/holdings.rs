@@ -8,11 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property, PropertyClass};
 
 use super::agreement::grouped_by;
-use super::judge::{counted, grouped};
+use super::judge::{counted, grouped, safety};
 use crate::world::process::{Cluster, ToolRuntime};
 
 /// Interval between polls of replicas that are still catching up.
@@ -39,16 +40,11 @@ impl Holdings {
                     Err(why) => found.trouble = Some(format!("{node} did not say what it holds: {why}")),
                 }
             }
-            if found.trouble.is_none() && found.is_same() || Instant::now() > deadline {
+            if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
                 return Some(found);
             }
             ToolRuntime::sleep(LOOK).await;
         }
-    }
-
-    fn is_same(&self) -> bool {
-        let first = self.held.values().next();
-        self.held.values().all(|held| Some(held) == first)
     }
 
     /// Returns the lines that some nodes hold and others lack, in order.
@@ -93,13 +89,7 @@ impl Holdings {
                 (Outcome::Pass, format!("{} on each node", counted(lines, "line")))
             }
         };
-        Property {
-            id: "members-agree".to_owned(),
-            title: "All members hold the same".to_owned(),
-            class: PropertyClass::Safety,
-            verdict,
-            detail,
-        }
+        safety("members-agree", "All members hold the same", verdict, detail)
     }
 
     /// Returns the finding that the nodes differ at the end of the run.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use tribunal_checker::quorum::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary, RunVerdict};
@@ -12,7 +13,8 @@ use tribunal_history::{
     Value,
 };
 use tribunal_nemesis::Coverage;
-use tribunal_reports::failure;
+pub use tribunal_reports::grouped;
+use tribunal_reports::{failure, plural};
 use tribunal_store::defect::Defect;
 use tribunal_workload::{NodeProgress, NodeReads, Workload, progress_property};
 
@@ -227,11 +229,7 @@ pub fn report(
             duration_ns: end_ns,
             disk: Some(plan.defendant.disk_of(plan.own_disks).to_owned()),
         },
-        verdict: RunVerdict {
-            outcome: verdict,
-            exit_code: policy.code(verdict),
-            headline,
-        },
+        verdict: policy.verdict(verdict, headline),
         properties,
         findings,
         operations: counts,
@@ -260,21 +258,17 @@ fn inconclusive_for_stalls(property: &mut Property) {
 fn not_caught(names: &str) -> Property {
     let program = program();
     let planted = names.split(',').filter_map(|name| name.parse::<Defect>().ok());
-    let ways = planted.map(|defect| {
+    let mut commands = planted.map(|defect| {
         let simulated = format!("`{program} simulate --defect {defect} --seeds 1..1000 --fail-fast`");
         match defect.flags() {
             Some(flags) => format!("`{program} run --defect {defect} {flags}` or {simulated}"),
             None => simulated,
         }
     });
-    let detail = format!(
-        "it did not show in this run; try {}",
-        ways.collect::<Vec<_>>().join(", and ")
-    );
-    property(
+    let detail = format!("it did not show in this run; try {}", commands.join(", and "));
+    coverage(
         "planted-bug-caught",
         "The planted bug was caught",
-        PropertyClass::Coverage,
         Outcome::Vacuous,
         detail,
     )
@@ -340,7 +334,7 @@ pub fn consistent(
         Ok(judgement) => {
             findings.extend(judgement.findings);
             if let Some((name, title)) = SERVICES.iter().find(|(name, _)| judgement.specification == *name) {
-                return property(name, title, PropertyClass::Safety, judgement.outcome, judgement.detail);
+                return safety(name, title, judgement.outcome, judgement.detail);
             }
             (judgement.consistency, judgement.outcome, judgement.detail)
         }
@@ -350,19 +344,19 @@ pub fn consistent(
             format!("the history could not be judged: {error}"),
         ),
     };
-    property(model.name(), model.title(), PropertyClass::Safety, verdict, detail)
+    safety(model.name(), model.title(), verdict, detail)
 }
 
 /// Returns the property for an invariant of the protocol.
 fn promise(judged: &Judged) -> Property {
-    let times = counted(usize::try_from(judged.judged).unwrap_or(usize::MAX), "time");
+    let times = plural(judged.judged, "time");
     let detail = match judged.outcome {
         Outcome::Vacuous => "nothing happened that it is about".to_owned(),
         Outcome::Fail => format!("violated {} of {times}; the first is a finding", grouped(judged.broken)),
         _ => format!("judged {times}, against the durable bytes of the disks at each step"),
     };
     let title = format!("Protocol: {}", judged.title);
-    property(judged.id, &title, PropertyClass::Safety, judged.outcome, detail)
+    safety(judged.id, &title, judged.outcome, detail)
 }
 
 fn progress(plan: &Plan, seen: &Observed) -> Property {
@@ -397,10 +391,9 @@ fn final_reads(seen: &Observed) -> Property {
             format!("not read within the bound: {}", unread.join(", ")),
         )
     };
-    property(
+    coverage(
         "final-reads",
         "Each key was read through each node at the end",
-        PropertyClass::Coverage,
         verdict,
         detail,
     )
@@ -420,11 +413,8 @@ fn held(workload: Workload, events: &[Event]) -> Option<String> {
             held.insert(operation.node, grouped(elements.len() as u64));
         }
     }
-    let each: Vec<String> = held
-        .iter()
-        .map(|(node, held)| format!("{held} through {node}"))
-        .collect();
-    (!each.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
+    let mut each = held.iter().map(|(node, held)| format!("{held} through {node}"));
+    (!held.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
 }
 
 fn no_crash(seen: &Observed) -> Property {
@@ -442,13 +432,7 @@ fn no_crash(seen: &Observed) -> Property {
     } else {
         (Outcome::Fail, exits)
     };
-    property(
-        "no-crash",
-        "No node stops by itself",
-        PropertyClass::Safety,
-        verdict,
-        detail,
-    )
+    safety("no-crash", "No node stops by itself", verdict, detail)
 }
 
 /// Returns the property that no task panicked. A panic is a finding about the store, whatever became of its node; so is
@@ -467,33 +451,13 @@ fn no_panic(found: &[FaultyCode]) -> Property {
             )
         }
     };
-    property(
-        "no-panic",
-        "No task of the store panics",
-        PropertyClass::Safety,
-        verdict,
-        detail,
-    )
+    safety("no-panic", "No task of the store panics", verdict, detail)
 }
 
 /// Returns the property that leadership changed, which is required if a fault was long enough to depose a leader. A
 /// leader that only receives nothing may go on leading, since its followers still hear it.
 fn leader_change(plan: &Plan, schedule: &Schedule, leaders: usize) -> Property {
     let changes = leaders.saturating_sub(1);
-    // The system decides when another leader takes over, so a change is not required.
-    if let Some(file) = plan.defendant.file().filter(|_| changes == 0) {
-        let detail = match file.leader {
-            None => "the system's file does not say how to find out who leads",
-            Some(_) => "no leader changed",
-        };
-        return property(
-            "leader-change",
-            "Leadership changed",
-            PropertyClass::Coverage,
-            Outcome::Vacuous,
-            detail.to_owned(),
-        );
-    }
     let deposing = |step: &Step| {
         let aimed = !matches!(step.fault.select(), Select::Nodes { .. });
         let long = Duration::from_millis(step.duration_ms) > plan.election * 4;
@@ -503,24 +467,20 @@ fn leader_change(plan: &Plan, schedule: &Schedule, leaders: usize) -> Property {
         );
         aimed && long && deposes && plan.nodes > 1
     };
-    let (verdict, detail) = match changes {
-        0 if !schedule.steps.iter().any(deposing) => (
+    let (verdict, detail) = match (changes, plan.defendant.file()) {
+        // The system decides when another leader takes over, so a change is not required.
+        (0, Some(file)) if file.leader.is_none() => (
             Outcome::Vacuous,
-            "no fault was long enough and aimed at the leader".to_owned(),
+            "the system's file does not say how to find out who leads",
         ),
-        0 => (
-            Outcome::Fail,
-            "no leader ever changed, so elections were not tested".to_owned(),
-        ),
-        changes => (Outcome::Pass, format!("{} seen", counted(changes, "change"))),
+        (0, Some(_)) => (Outcome::Vacuous, "no leader changed"),
+        (0, None) if schedule.steps.iter().any(deposing) => {
+            (Outcome::Fail, "no leader ever changed, so elections were not tested")
+        }
+        (0, None) => (Outcome::Vacuous, "no fault was long enough and aimed at the leader"),
+        _ => (Outcome::Pass, &*format!("{} seen", counted(changes, "change"))),
     };
-    property(
-        "leader-change",
-        "Leadership changed",
-        PropertyClass::Coverage,
-        verdict,
-        detail,
-    )
+    coverage("leader-change", "Leadership changed", verdict, detail.to_owned())
 }
 
 /// Names the kinds of faults that were not tried, which a passing run must mention.
@@ -529,10 +489,7 @@ fn untried(kinds: &[FaultKind]) -> String {
     match kinds {
         [] => String::new(),
         [kind] => format!("; {kind} was not tried"),
-        kinds if kinds.len() <= NAMED_MAX => {
-            let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
-            format!("; {} were not tried", names.join(", "))
-        }
+        kinds if kinds.len() <= NAMED_MAX => format!("; {} were not tried", kinds.iter().join(", ")),
         kinds => format!("; {} kinds of faults were not tried", kinds.len()),
     }
 }
@@ -556,30 +513,18 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
         _ => format!(
             "{}{} ended ok; at least {} make a test of this length",
             if ok < ok_min { "only " } else { "" },
-            counted(usize::try_from(ok).unwrap_or(usize::MAX), "operation"),
+            plural(ok, "operation"),
             grouped(ok_min)
         ),
     };
-    property(
-        "enough-operations",
-        "Enough operations",
-        PropertyClass::Coverage,
-        verdict,
-        detail,
-    )
+    coverage("enough-operations", "Enough operations", verdict, detail)
 }
 
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
 fn clients(seen: &Observed) -> Property {
     let (verdict, detail) = match seen.troubles.first_key_value() {
         None => (Outcome::Pass, "every answer was one".to_owned()),
-        Some(_) => {
-            let each = seen.troubles.iter().map(|(what, times)| match times {
-                1 => what.clone(),
-                times => format!("{what} ({} times)", grouped(*times)),
-            });
-            (Outcome::Unknown, each.collect::<Vec<_>>().join("; "))
-        }
+        Some(_) => (Outcome::Unknown, troubles(&seen.troubles)),
     };
     property(
         "client",
@@ -611,6 +556,16 @@ pub fn property(id: &str, title: &str, class: PropertyClass, verdict: Outcome, d
         verdict,
         detail,
     }
+}
+
+/// Creates a safety property.
+pub(crate) fn safety(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
+    property(id, title, PropertyClass::Safety, verdict, detail)
+}
+
+/// Creates a coverage property.
+pub(crate) fn coverage(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
+    property(id, title, PropertyClass::Coverage, verdict, detail)
 }
 
 /// Returns the rank of an outcome in a report: the worst comes first.
@@ -666,24 +621,16 @@ pub fn headline(
 
 /// Formats a count with its noun: `1 fault`, `2 faults`.
 pub fn counted(number: usize, noun: &str) -> String {
-    if number == 1 {
-        format!("1 {noun}")
-    } else {
-        format!("{} {noun}s", grouped(number as u64))
-    }
+    plural(number as u64, noun)
 }
 
-/// Formats a number with a comma before each three digits.
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+/// Lists violations of a protocol, each with its number of occurrences.
+pub(crate) fn troubles(troubles: &BTreeMap<String, u64>) -> String {
+    let mut each = troubles.iter().map(|(what, times)| match times {
+        1 => what.clone(),
+        times => format!("{what} ({} times)", grouped(*times)),
+    });
+    each.join("; ")
 }
 
 #[cfg(test)]

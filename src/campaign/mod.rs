@@ -117,13 +117,14 @@ impl RunError {
     }
 }
 
-/// Writes every file of the report into `dir`. The report lists the files that are there, its own among them.
-pub(crate) fn write_report(report: &mut Report, dir: &RunDir, events: &[Event]) -> Result<(), RunError> {
-    write_report_with(report, dir, events, &[])
+/// Returns a time in nanoseconds, as records have it.
+pub(crate) fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Like [`write_report`], with the steps that led to each finding.
-pub(crate) fn write_report_with(
+/// Writes every file of the report into `dir`. The report lists the files that are there, its own among them.
+/// `traces` has the steps that led to each finding, as far as they are known.
+pub(crate) fn write_report(
     report: &mut Report,
     dir: &RunDir,
     events: &[Event],

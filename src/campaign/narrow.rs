@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use tribunal_checker::explain::labelled;
 use tribunal_env::{Clock as _, Env as _};
 use tribunal_history::time::untimed;
@@ -32,6 +33,7 @@ use tribunal_workload::{Access, Call, Client as _, Failure, Response, Service, c
 
 use super::agreement::{Agreement, Difference, Members, grouped_by};
 use super::judge::counted;
+use super::nanos;
 use crate::world::NoRecorder;
 use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
@@ -123,10 +125,6 @@ fn candidates(events: &[Event], agreed: Duration, difference: &Difference) -> Ve
     requests.collect()
 }
 
-fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
-}
-
 struct Again<'a> {
     system: &'a System,
     dir: std::path::PathBuf,
@@ -195,27 +193,15 @@ fn subsets(call: &Call) -> Vec<Call> {
     let Call::Txn(txn) = call else { return Vec::new() };
     let mut leaves = Vec::new();
     collect(txn, &mut leaves);
-    let mut subsets: Vec<Vec<usize>> = vec![Vec::new()];
-    let mut calls = Vec::new();
-    for _ in 0..KEPT_MAX.min(leaves.len()) {
-        let larger = |subset: &Vec<usize>| {
-            let next = subset.last().map_or(0, |last| last + 1);
-            let grown = (next..leaves.len()).map(|leaf| subset.iter().copied().chain([leaf]).collect::<Vec<_>>());
-            grown.collect::<Vec<_>>()
-        };
-        subsets = subsets.iter().flat_map(larger).collect();
-        calls.extend(subsets.iter().map(|subset| {
-            let chosen = subset.iter().map(|leaf| pb::RequestOp {
-                request: Some(leaves[*leaf].clone()),
-            });
-            Call::Txn(pb::TxnRequest {
-                success: chosen.collect(),
-                ..pb::TxnRequest::default()
-            })
-        }));
-    }
-    calls.sort_by_key(|call| !reads_at_a_revision(call));
-    calls
+    let operations = leaves.into_iter().map(|leaf| pb::RequestOp { request: Some(leaf) });
+    let subsets = (1..=KEPT_MAX).flat_map(|size| operations.clone().combinations(size));
+    let calls = subsets.map(|success| {
+        Call::Txn(pb::TxnRequest {
+            success,
+            ..pb::TxnRequest::default()
+        })
+    });
+    calls.sorted_by_key(|call| !reads_at_a_revision(call)).collect()
 }
 
 fn reads_at_a_revision(call: &Call) -> bool {
@@ -372,14 +358,9 @@ impl Trial {
             ..pb::RangeRequest::default()
         });
         // One read of each value: a read through another member with the same value shows nothing more.
-        let mut shown: Vec<Option<bytes::Bytes>> = Vec::new();
         let mut operations = vec![request.clone()];
-        for (node, kv) in &held {
-            let value = kv.map(|kv| kv.value.clone());
-            if !shown.contains(&value) {
-                shown.push(value);
-                operations.push(self.drawn(&(*node, read.clone())).await);
-            }
+        for (node, _) in held.iter().unique_by(|(_, kv)| kv.map(|kv| &kv.value)).collect_vec() {
+            operations.push(self.drawn(&(*node, read.clone())).await);
         }
         // The members that applied it have one revision more. The member that refused it may be one of them.
         let last = difference.held.values().map(|held| held.newest).max();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use tribunal_history::report::RunOutcome;
+use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
@@ -57,14 +57,28 @@ pub struct ExitPolicy {
 
 impl Default for ExitPolicy {
     fn default() -> Self {
-        Self {
-            fail_on: FailOn::ALL.into(),
-            expect_fail: false,
-        }
+        Self::new(false)
     }
 }
 
 impl ExitPolicy {
+    /// Creates the default policy, with the exit codes 0 and 1 swapped if a violation is expected.
+    pub(crate) fn new(expect_fail: bool) -> Self {
+        Self {
+            fail_on: FailOn::ALL.into(),
+            expect_fail,
+        }
+    }
+
+    /// Returns the verdict of a run with this outcome.
+    pub(crate) fn verdict(&self, outcome: RunOutcome, headline: String) -> RunVerdict {
+        RunVerdict {
+            outcome,
+            exit_code: self.code(outcome),
+            headline,
+        }
+    }
+
     /// Returns the exit code of an outcome.
     pub fn code(&self, outcome: RunOutcome) -> u8 {
         let code = match FailOn::of(outcome) {
@@ -105,15 +119,6 @@ impl FailOn {
     /// All values.
     pub const ALL: [Self; 4] = [Self::Violation, Self::Harness, Self::Coverage, Self::Inconclusive];
 
-    fn name(self) -> &'static str {
-        match self {
-            Self::Violation => "violation",
-            Self::Harness => "harness",
-            Self::Coverage => "coverage",
-            Self::Inconclusive => "inconclusive",
-        }
-    }
-
     fn of(outcome: RunOutcome) -> Option<Self> {
         match outcome {
             RunOutcome::Violation => Some(Self::Violation),
@@ -129,10 +134,15 @@ impl FromStr for FailOn {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::ALL
-            .into_iter()
-            .find(|kind| kind.name() == text)
-            .ok_or_else(|| format!("{text:?} is none of violation, harness, coverage, inconclusive"))
+        match text {
+            "violation" => Ok(Self::Violation),
+            "harness" => Ok(Self::Harness),
+            "coverage" => Ok(Self::Coverage),
+            "inconclusive" => Ok(Self::Inconclusive),
+            _ => Err(format!(
+                "{text:?} is none of violation, harness, coverage, inconclusive"
+            )),
+        }
     }
 }
 

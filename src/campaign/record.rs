@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use itertools::Itertools as _;
 use tribunal_history::{Manifest, Record as _, RecordError, Schedule, SimulatedPlan};
 use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
@@ -62,11 +63,7 @@ pub fn apply(record: &SimulatedPlan, plan: &mut Plan) -> anyhow::Result<()> {
         );
     }
     let workload: Workload = record.workload.parse()?;
-    let defects: Defects = record
-        .defects
-        .iter()
-        .map(|name| name.parse::<Defect>())
-        .collect::<Result<_, _>>()?;
+    let defects: Defects = record.defects.iter().map(|name| name.parse::<Defect>()).try_collect()?;
     for (name, value, possible) in numbers(record) {
         if !possible.contains(&value) {
             let (first, last) = possible.into_inner();

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_env::Clock;
 use tribunal_history::jsonl::Writer;
@@ -21,6 +22,7 @@ use tribunal_history::{
 use tribunal_nemesis::NemesisRecorder;
 use tribunal_workload::{Completion, Recorder as WorkloadRecorder};
 
+use super::nanos;
 use crate::threads::lock;
 use crate::world::ClusterRecorder;
 
@@ -39,6 +41,7 @@ struct Shared {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     /// Events that are not in the file yet; all of them if there is no file.
     events: Vec<Event>,
@@ -122,13 +125,9 @@ impl Recorder {
     fn new(path: PathBuf, writer: Option<Writer<BufWriter<File>>>, clock: Box<dyn Clock>, processes: u32) -> Self {
         let began = clock.monotonic();
         let state = State {
-            events: Vec::new(),
-            count: 0,
             clients: (0..processes).collect(),
             writer,
-            counts: Counts::default(),
-            closed: false,
-            following: Following::default(),
+            ..State::default()
         };
         Self {
             shared: Arc::new(Shared {
@@ -161,23 +160,17 @@ impl Recorder {
 
     /// Appends new events to the file and flushes it.
     pub fn flush(&self) -> io::Result<()> {
-        let mut state = self.lock();
-        let State {
-            events,
-            writer,
-            following,
-            ..
-        } = &mut *state;
-        let Some(writer) = writer else { return Ok(()) };
-        following.catch_up(events);
+        let state = &mut *self.lock();
+        let Some(writer) = &mut state.writer else { return Ok(()) };
+        state.following.catch_up(&state.events);
         let mut written = 0;
-        let result = events.iter().try_for_each(|event| {
+        let result = state.events.iter().try_for_each(|event| {
             writer.write(event)?;
             written += 1;
             Ok(())
         });
-        events.drain(..written);
-        following.seen -= written;
+        state.events.drain(..written);
+        state.following.seen -= written;
         result.and_then(|()| writer.flush())
     }
 
@@ -231,7 +224,7 @@ impl Recorder {
         }
         let seq = Seq(state.count);
         state.count += 1;
-        let time_ns = u64::try_from(self.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let time_ns = nanos(self.elapsed());
         let event = event(seq, time_ns, &mut state.counts);
         state.events.push(event);
     }
@@ -258,33 +251,27 @@ impl WorkloadRecorder for Recorder {
 
     fn completed(&self, process: ProcessId, completion: &Completion) {
         self.add(|seq, time_ns, counts| {
-            let empty = Recorded::new(seq, time_ns, process);
+            let mut end = Recorded::new(seq, time_ns, process);
             match completion {
                 Completion::Ok(reply) => {
                     counts.ok += 1;
-                    let (output, revision, term, member) =
-                        (reply.output.clone(), reply.revision, reply.term, reply.member);
                     Event::Ok(Recorded {
-                        output,
-                        revision,
-                        term,
-                        member,
-                        ..empty
+                        output: reply.output.clone(),
+                        revision: reply.revision,
+                        term: reply.term,
+                        member: reply.member,
+                        ..end
                     })
                 }
                 Completion::Fail(cause) => {
                     counts.fail += 1;
-                    Event::Fail(Recorded {
-                        cause: Some(cause.clone()),
-                        ..empty
-                    })
+                    end.cause = Some(cause.clone());
+                    Event::Fail(end)
                 }
                 Completion::Info(cause) => {
                     counts.info += 1;
-                    Event::Info(Recorded {
-                        cause: Some(cause.clone()),
-                        ..empty
-                    })
+                    end.cause = Some(cause.clone());
+                    Event::Info(end)
                 }
             }
         });
@@ -302,10 +289,7 @@ impl NemesisRecorder for Recorder {
     fn nemesis(&self, step: u32, action: NemesisAction, fault: &Fault, nodes: &[NodeId], detail: &str) {
         self.add(|seq, time_ns, counts| {
             match action {
-                NemesisAction::Start => {
-                    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-                    counts.fault = Some(format!("{} {}", fault.kind(), names.join(" ")));
-                }
+                NemesisAction::Start => counts.fault = Some(format!("{} {}", fault.kind(), nodes.iter().join(" "))),
                 NemesisAction::Stop | NemesisAction::Error => counts.fault = None,
                 NemesisAction::Effective | NemesisAction::NoEffect => {}
             }

@@ -6,7 +6,7 @@ use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
 use tribunal_checker::{Judgement, Options};
 use tribunal_history::{Event, Outcome, Property, PropertyClass};
 
-use super::judge::{counted, grouped};
+use super::judge::{counted, coverage, grouped};
 
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;
@@ -48,13 +48,12 @@ fn of(found: &Sensitivity) -> Property {
         all if all == tried().count() => "this history could hardly have shown a violation: ".to_owned(),
         _ => format!("this history could hardly have shown {}: ", unseen.join(" or ")),
     };
-    Property {
-        id: "sensitivity".to_owned(),
-        title: "Sensitivity: injected errors detected".to_owned(),
-        class: PropertyClass::Coverage,
+    coverage(
+        "sensitivity",
+        "Sensitivity: injected errors detected",
         verdict,
-        detail: what + &detail(found),
-    }
+        what + &detail(found),
+    )
 }
 
 fn detail(found: &Sensitivity) -> String {

@@ -18,7 +18,7 @@ use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::plan::Simulated;
 use super::recorder::{Closed, Recorder};
-use super::{Plan, Progress, Quiet, RunError, Stage, files, record};
+use super::{Plan, Progress, Quiet, RunError, Stage, files, nanos, record};
 use crate::world::simulation::{Heard, SimulatedCluster, SimulationWorld};
 
 /// Virtual time between updates of the display and checks for Ctrl-C.
@@ -301,7 +301,7 @@ fn simulate<P: Progress + ?Sized>(
         summary: TraceSummary {
             hash: format!("{:032x}", digest.hash),
             records: digest.records,
-            lasted_ns: u64::try_from(simulator.now().as_nanos()).unwrap_or(u64::MAX),
+            lasted_ns: nanos(simulator.now()),
             counters: world.counters(),
         },
         trace: simulation.trace(),

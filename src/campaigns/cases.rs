@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting, plain};
@@ -83,21 +84,15 @@ pub fn combinations(file: &CampaignFile) -> Result<Vec<Combination<'_>>, FileErr
                 );
                 file.source.error(&block.at, message)
             })?;
-        let mut all = vec![Combination {
-            block,
-            chosen: Vec::new(),
-        }];
-        for setting in &block.settings {
-            let extended = all.iter().flat_map(|earlier| {
-                (0..setting.values.len()).map(|value| {
-                    let mut longer = earlier.clone();
-                    longer.chosen.push((setting, value));
-                    longer
-                })
-            });
-            all = extended.collect();
-        }
-        found.append(&mut all);
+        let values = block
+            .settings
+            .iter()
+            .map(|setting| (0..setting.values.len()).map(move |value| (setting, value)));
+        found.extend(
+            values
+                .multi_cartesian_product()
+                .map(|chosen| Combination { block, chosen }),
+        );
     }
     Ok(found)
 }

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
 
@@ -23,7 +24,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
     let mut ids = BTreeSet::new();
     let mut first: Option<String> = None;
     let mut add = |parts: &[&str], property: &str, class, sentence: &str, is_symptom: bool| {
-        let id = parts.join("/");
+        let id = parts.iter().filter(|part| !part.is_empty()).join("/");
         let after = first.clone().filter(|first| is_symptom && *first != id);
         if is_symptom {
             first.get_or_insert_with(|| id.clone());
@@ -50,11 +51,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
             .iter()
             .find(|property| property.id == finding.property);
         let class = class.map_or(PropertyClass::Safety, |property| property.class);
-        let shape = shape(finding);
-        let parts: Vec<&str> = [finding.property.as_str(), finding.class.name(), shape, &faults]
-            .into_iter()
-            .filter(|part| !part.is_empty())
-            .collect();
+        let parts = [&finding.property, finding.class.name(), shape(finding), &faults];
         add(&parts, &finding.property, class, &finding.sentence, true);
     }
     for property in report.properties.iter().filter(|property| went_wrong(property)) {
@@ -68,16 +65,14 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         let sentence = tribunal_reports::failure(property);
         // Lost writes show in findings too, but a node that crashes is a failure of its own.
         let is_symptom = property.id == ACKNOWLEDGED;
-        match source_file(&property.detail) {
-            Some(file) => add(
-                &[&property.id, &file, &faults],
-                &property.id,
-                class,
-                &sentence,
-                is_symptom,
-            ),
-            None => add(&[&property.id, &faults], &property.id, class, &sentence, is_symptom),
-        }
+        let file = source_file(&property.detail).unwrap_or_default();
+        add(
+            &[&property.id, &file, &faults],
+            &property.id,
+            class,
+            &sentence,
+            is_symptom,
+        );
     }
     failures
 }

@@ -15,7 +15,7 @@ use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::failure;
 
 use super::failure::is_of_invariant;
-use crate::campaign::judge::{counted, grouped};
+use crate::campaign::judge::{counted, grouped, property};
 use crate::campaign::outcome::{ExitPolicy, outcome};
 
 /// Largest number of runs that are named for each failure and case.
@@ -389,13 +389,7 @@ fn rank(property: &Property) -> u8 {
 
 /// Creates a property for [`outcome`], which only looks at the class and the verdict.
 fn verdict(class: PropertyClass, verdict: Outcome) -> Property {
-    Property {
-        id: String::new(),
-        title: String::new(),
-        class,
-        verdict,
-        detail: String::new(),
-    }
+    property("", "", class, verdict, String::new())
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use tribunal_history::{Finding, Property, Report, Sequence};
 
 use super::output;
 use crate::campaign::outcome::{ExitPolicy, outcome};
-use crate::campaign::run_dir::{self, RunDir};
-use crate::campaign::write_report_with;
+use crate::campaign::run_dir::{self, RunDir, STAMP};
+use crate::campaign::{nanos, write_report};
 
 /// Flags of every such command.
 #[derive(Clone, Debug, Args)]
@@ -25,14 +25,6 @@ pub struct ReportArgs {
     /// Print the report as one JSON object instead of text
     #[arg(long)]
     pub json: bool,
-}
-
-impl ReportArgs {
-    /// Tests at the start that the report can be written at the end.
-    pub fn writable(&self, name: &str) -> anyhow::Result<()> {
-        run_dir::writable(&self.runs_dir, name)?;
-        Ok(())
-    }
 }
 
 /// The contents of such a report.
@@ -70,11 +62,8 @@ pub struct Bare<'a> {
 impl Bare<'_> {
     /// Writes the report, prints it or its closing lines, and returns the exit code.
     pub fn finish(self) -> anyhow::Result<u8> {
-        let policy = ExitPolicy {
-            expect_fail: self.report.expect_fail,
-            ..ExitPolicy::default()
-        };
-        let stamp = self.started.strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+        let policy = ExitPolicy::new(self.report.expect_fail);
+        let stamp = self.started.strftime(STAMP).to_string();
         let dir = RunDir::create(&self.report.runs_dir, self.name, &stamp, 0)?;
         let verdict = outcome(&self.properties, self.is_interrupted);
         let mut report = Report {
@@ -87,14 +76,10 @@ impl Bare<'_> {
                 clients: 0,
                 defect: self.defect,
                 started: Some(self.started.to_string()),
-                duration_ns: u64::try_from(self.took.as_nanos()).unwrap_or(u64::MAX),
+                duration_ns: nanos(self.took),
                 disk: None,
             },
-            verdict: RunVerdict {
-                outcome: verdict,
-                exit_code: policy.code(verdict),
-                headline: (self.headline)(verdict),
-            },
+            verdict: policy.verdict(verdict, (self.headline)(verdict)),
             properties: self.properties,
             findings: self.findings,
             operations: Vec::new(),
@@ -104,13 +89,8 @@ impl Bare<'_> {
             commands: vec![self.command],
             files: Vec::new(),
         };
-        write_report_with(&mut report, &dir, &[], &self.ways)?;
-        if self.report.json {
-            output::record(&report);
-        } else {
-            let lines = tribunal_reports::last_lines(&report, &dir.path().display().to_string());
-            answer!("{}", lines.trim_end());
-        }
+        write_report(&mut report, &dir, &[], &self.ways)?;
+        output::report(&report, dir.path(), self.report.json);
         Ok(report.verdict.exit_code)
     }
 }

@@ -17,17 +17,18 @@ use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Record as _, Repo
 use tribunal_workload::Workload;
 
 use super::exit::{Exit, Fatal, usage};
-use super::export::{ExportArgs, ExportFormat};
+use super::export::ExportArgs;
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
-use super::{EXIT_HARNESS, complain, output, say_if_slow};
+use super::{output, say_if_slow};
 use crate::campaign::again::{self, Source};
 use crate::campaign::judge::{counted, grouped};
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
 use crate::campaign::run_dir;
+use crate::campaign::run_dir::STAMP;
 use crate::campaign::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 
 /// Flags of `tribunal check`.
@@ -86,10 +87,7 @@ pub fn run(args: CheckArgs) -> Exit {
         args.export.write(format, &history).map_err(usage)?;
         return Ok(0);
     }
-    let policy = ExitPolicy {
-        expect_fail: args.expect_fail,
-        ..ExitPolicy::default()
-    };
+    let policy = ExitPolicy::new(args.expect_fail);
     if args.follow {
         let (history, manifest) = only(&args, "--follow").map_err(usage)?;
         let specification = args.spec.clone().or_else(|| of_run(manifest.as_ref()?));
@@ -173,26 +171,13 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
     let watch = |hint| watch(limits, &history, hint, policy, turn);
-    let (read, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(usage)?;
+    let (read, specification, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(usage)?;
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
-    let (events, counted, judgement, specification, is_held) = match read {
-        Read::Judged {
-            streamed,
-            specification,
-        } => {
-            let Streamed {
-                marks,
-                counted,
-                judgement,
-            } = *streamed;
-            (marks, counted, judgement, specification, false)
-        }
-        Read::Held {
-            mut events,
-            specification,
-            of,
-        } => {
+    let is_loaded = matches!(read, Read::Loaded(..));
+    let (events, counted, judgement) = match read {
+        Read::Judged(streamed) => (streamed.marks, streamed.counted, streamed.judgement),
+        Read::Loaded(mut events, of) => {
             if initial.is_none() && writes(&specification).is_some() {
                 initial = before_finding(&history);
             }
@@ -223,7 +208,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                     counted
                 }
             };
-            (events, counted, judgement, specification, true)
+            (events, counted, judgement)
         }
     };
     let beside = judge_watches(args, &history, &limits)?;
@@ -231,26 +216,19 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     // Each injected error takes as long to judge as the history, or longer.
     let (judged_in, time_left) = (limits.taken() - read_after, limits.time_left());
     let has_time = time_left > 8 * judged_in;
-    let stamp = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+    let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
     let source = Source {
         history: &history,
         specification: &specification,
         initial: initial.as_ref(),
         manifest: manifest.as_ref(),
-        sensitivity: (is_held && has_time && !args.no_sensitivity).then_some(time_left),
+        sensitivity: (is_loaded && has_time && !args.no_sensitivity).then_some(time_left),
         stamp: &stamp,
     };
     let judged = std::iter::once(judgement).chain(beside).collect();
     let (report, dir) = again::write(&args.runs_dir, &source, (&events, counted), judged, policy)?;
     drop(watched);
-    if args.json {
-        output::record(&report);
-    } else {
-        answer!(
-            "{}",
-            tribunal_reports::last_lines(&report, &dir.display().to_string()).trim_end()
-        );
-    }
+    output::report(&report, &dir, args.json);
     let nobody_wrote = report
         .findings
         .first()
@@ -285,17 +263,10 @@ fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
 /// A history that was read.
 enum Read {
     /// A long and valid history, which was judged while it was read.
-    Judged {
-        streamed: Box<Streamed>,
-        specification: String,
-    },
+    Judged(Box<Streamed>),
     /// A history that is still to be judged: the whole, or, if it is very long
     /// and invalid, the operations on one key, with the counts of the whole.
-    Held {
-        events: Vec<Event>,
-        specification: String,
-        of: Option<(String, Counted)>,
-    },
+    Loaded(Vec<Event>, Option<(String, Counted)>),
 }
 
 /// Largest number of operations of an invalid history that is judged as a whole. Of a longer one, a single key is
@@ -323,13 +294,11 @@ fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, turn
 }
 
 /// Parses the argument that [`go_on`] passes to the next process.
-fn judged_before(text: &str) -> Result<(usize, (u8, u8)), String> {
-    let numbers: Option<Vec<usize>> = text.split(',').map(|number| number.parse().ok()).collect();
-    let [judged, rank, code] = numbers.as_deref().unwrap_or_default() else {
-        return Err("three numbers".to_owned());
+fn judged_before(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
+    let [judged, rank, code] = text.split(',').collect::<Vec<_>>()[..] else {
+        bail!("three numbers")
     };
-    let small = |number: &usize| u8::try_from(*number).map_err(|error| error.to_string());
-    Ok((*judged, (small(rank)?, small(code)?)))
+    Ok((judged.parse()?, (rank.parse()?, code.parse()?)))
 }
 
 /// Judges the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
@@ -350,13 +319,14 @@ fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
         .exec()
 }
 
-/// Reads a history, and judges it while it is read if it is long and valid. Also returns the watch on its limits.
+/// Reads a history, and judges it while it is read if it is long and valid. Also returns its specification, and the
+/// watch on its limits.
 fn read(
     args: &CheckArgs,
     history: &Path,
     manifest: Option<&Manifest>,
     watch: &dyn Fn(String) -> Watched,
-) -> anyhow::Result<(Read, Watched)> {
+) -> anyhow::Result<(Read, String, Watched)> {
     let mut watched = watch(String::new());
     let mut stream = open(history)?;
     for note in stream.notes() {
@@ -380,12 +350,8 @@ fn read(
                 "reports of etcd's robustness tests are read for --spec watch from a file or a folder, not from standard input"
             );
         }
-        let held = Read::Held {
-            events: import::etcd::read_watches(history)?,
-            specification: watches::SPECIFICATION.to_owned(),
-            of: None,
-        };
-        return Ok((held, watched));
+        let events = import::etcd::read_watches(history)?;
+        return Ok((Read::Loaded(events, None), watches::SPECIFICATION.to_owned(), watched));
     }
     let is_etcd = |specification: &str| specification == "etcd-kv" && args.consistency.is_none();
     let can_stream = args.initial.is_none() && (!stream.format().is_own() || history.is_file());
@@ -411,22 +377,13 @@ fn read(
             };
             match followed {
                 Followed::Holds(streamed) => {
-                    say_if_truncated(&whole, history);
-                    let judged = Read::Judged {
-                        streamed,
-                        specification,
-                    };
-                    return Ok((judged, watched));
+                    say_if_truncated(&whole, history, "is judged");
+                    return Ok((Read::Judged(streamed), specification, watched));
                 }
                 Followed::Violated(Some(key)) => {
                     let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
                     if counted.operations() > JUDGED_MAX {
-                        let held = Read::Held {
-                            events: on_key,
-                            specification,
-                            of: Some((key, counted)),
-                        };
-                        return Ok((held, watched));
+                        return Ok((Read::Loaded(on_key, Some((key, counted))), specification, watched));
                     }
                 }
                 Followed::Violated(None) | Followed::Open => {}
@@ -436,24 +393,20 @@ fn read(
     if !events.is_sorted_by_key(Event::seq) {
         events.sort_by_key(Event::seq);
     }
-    say_if_truncated(&stream, history);
+    say_if_truncated(&stream, history, "is judged");
     let specification = match named {
         Some(named) => named,
         None if stream.format().is_own() => infer(guess_own(&events), &events, history)?,
         None => infer(stream.guess().clone(), &events, history)?,
     };
-    let held = Read::Held {
-        events,
-        specification,
-        of: None,
-    };
-    Ok((held, watched))
+    Ok((Read::Loaded(events, None), specification, watched))
 }
 
-fn say_if_truncated(stream: &Stream, history: &Path) {
+/// Warns if a history ends in the middle of an event. `fate` says what happens to the complete events.
+pub(super) fn say_if_truncated(stream: &Stream, history: &Path, fate: &str) {
     if stream.truncated() {
         say!(
-            "{}: its end was being written when it was cut off; what is whole is judged",
+            "{}: its end was being written when it was cut off; what is whole {fate}",
             history.display()
         );
     }
@@ -488,24 +441,26 @@ fn specification(workload: &str) -> String {
 
 /// Infers the specification from the operations.
 fn infer(guess: Guess, events: &[Event], history: &Path) -> anyhow::Result<String> {
-    let known = |name: &&str| {
-        tribunal_checker::specifications()
-            .iter()
-            .any(|known| known.name == *name)
-    };
+    let known: Vec<&str> = tribunal_checker::specifications()
+        .iter()
+        .map(|known| known.name)
+        .collect();
     let could = match guess {
         Guess::Certain(name) => return Ok(name.to_owned()),
         // Without an operation nothing is tested, whatever the object is.
         Guess::Ask(_) if !events.iter().any(|event| matches!(event, Event::Invoke(_))) => {
             return Ok("cas-register".to_owned());
         }
-        Guess::Ask(names) => names.into_iter().filter(known).collect::<Vec<&str>>(),
+        Guess::Ask(names) => names
+            .into_iter()
+            .filter(|name| known.contains(name))
+            .collect::<Vec<_>>(),
     };
     match could.as_slice() {
         [] => bail!(
             "{}: its operations do not tell what object they are of; name it with --spec, one of {}",
             history.display(),
-            known_specifications()
+            known.join(", ")
         ),
         [one] => bail!(
             "{}: its operations could be of {one}: if they are, say --spec {one}",
@@ -546,14 +501,6 @@ fn put_first(events: &mut Vec<Event>, specification: &str, value: &Value) -> any
         format!("--initial goes with register, cas-register, kv, counter and etcd-kv, not with {specification}")
     })?;
     Ok(import::initial::put_first(events, function, value))
-}
-
-fn known_specifications() -> String {
-    let names: Vec<&str> = tribunal_checker::specifications()
-        .iter()
-        .map(|known| known.name)
-        .collect();
-    names.join(", ")
 }
 
 /// Finds the history that the argument means, and the manifest beside it if there is one.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use itertools::Itertools as _;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
 use tribunal_nemesis::{NemesisRecorder, parse_kinds};
 use tribunal_store::defect::Defect;
@@ -20,7 +21,7 @@ use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
 use super::{EXIT_HARNESS, complain, interrupt};
 use crate::campaign::outcome::EXIT_USAGE;
-use crate::campaign::run_dir::RunDir;
+use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::world::NoRecorder;
 use crate::world::process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
 
@@ -109,7 +110,7 @@ fn needs_disk(kind: &FaultKind) -> bool {
 }
 
 fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow::Result<()> {
-    let stamp = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+    let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
     let dir = RunDir::create(&args.runs_dir, "cluster", &stamp, u64::from(std::process::id()))?;
     let config = ClusterConfig {
         heartbeat: args.heartbeat_interval,
@@ -120,10 +121,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
         keep_data: true,
         ..ClusterConfig::new(system, args.nodes, dir.path())
     };
-    let seed = match args.seed {
-        Some(seed) => seed,
-        None => draw_seed()?,
-    };
+    let seed = args.seed.map_or_else(draw_seed, Ok)?;
     interrupt::block_on(async {
         let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
         let endpoints: Vec<String> = cluster.endpoints().iter().map(|(_, at)| at.to_string()).collect();
@@ -178,13 +176,9 @@ impl NemesisRecorder for Told {
             NemesisAction::Error => "went wrong",
             NemesisAction::Effective | NemesisAction::NoEffect => return,
         };
-        let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-        let why = if detail.is_empty() {
-            String::new()
-        } else {
-            format!(": {detail}")
-        };
+        let nodes = nodes.iter().join(" ");
+        let colon = if detail.is_empty() { "" } else { ": " };
         let at = self.began.elapsed().as_secs_f64();
-        say!("{at:7.1} s  {} {} {word}{why}", fault.kind(), nodes.join(" "));
+        say!("{at:7.1} s  {} {nodes} {word}{colon}{detail}", fault.kind());
     }
 }

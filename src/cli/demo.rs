@@ -31,10 +31,7 @@ pub fn run(args: DemoArgs) -> Exit {
         "The bundled store runs with the planted bug `{}`. A correct checker must object.",
         args.defect
     );
-    let policy = ExitPolicy {
-        expect_fail: true,
-        ..ExitPolicy::default()
-    };
+    let policy = ExitPolicy::new(true);
     let code = execute(&plan, &policy, false, None)?.verdict.exit_code;
     if code == 0 {
         say!("The planted bug was caught; the report shows how.");

@@ -22,7 +22,7 @@ use super::interrupt::until_interrupted;
 use super::{EXIT_HARNESS, complain};
 use crate::campaign::outcome::{EXIT_USAGE, exit_code};
 use crate::campaign::program::program;
-use crate::campaign::run_dir::RunDir;
+use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::world::process::system::file::{ClientKind, Nodes, SystemFile};
 use crate::world::process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
 use tribunal_history::report::RunOutcome;
@@ -72,7 +72,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
 
 /// Starts the system and tests everything. Returns the number of problems.
 async fn examine(args: &DoctorArgs, file: Arc<SystemFile>) -> anyhow::Result<u32> {
-    let stamp = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+    let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
     let dir = RunDir::create(&args.runs_dir, "doctor", &stamp, 0)?;
     let began = Instant::now();
     let nodes = file.count().unwrap_or(3);

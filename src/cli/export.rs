@@ -58,12 +58,7 @@ impl ExportArgs {
         };
         self.write_to(format, &mut stream, BufWriter::new(out))
             .with_context(|| format!("{} cannot be written as {}", from.display(), to.display()))?;
-        if stream.truncated() {
-            say!(
-                "{}: its end was being written when it was cut off; what is whole was exported",
-                from.display()
-            );
-        }
+        super::check::say_if_truncated(&stream, from, "was exported");
         Ok(())
     }
 

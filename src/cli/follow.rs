@@ -10,6 +10,7 @@ use tribunal_history::import::{Guess, Stream};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::time::moment;
 use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
+use tribunal_reports::plural;
 
 use super::output;
 use crate::campaign::judge::counted;
@@ -75,12 +76,7 @@ impl Follow<'_> {
                 }
             }
         }
-        if stream.truncated() {
-            say!(
-                "{}: its end was being written when it was cut off; what is whole was judged",
-                path.display()
-            );
-        }
+        super::check::say_if_truncated(&stream, path, "was judged");
         for violation in follow.finish() {
             violations += 1;
             self.tell(&violation);
@@ -128,7 +124,7 @@ impl Follow<'_> {
             output::record(&summary);
             return;
         }
-        let operations = counted(usize::try_from(followed.operations).unwrap_or(usize::MAX), "operation");
+        let operations = plural(followed.operations, "operation");
         let on = counted(followed.keys, "key");
         let verdict = match outcome {
             RunOutcome::Violation => "violated",

@@ -108,11 +108,13 @@ fn resident() -> u64 {
 /// Returns the address space and the resident memory, in bytes.
 fn memory() -> [u64; 2] {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ["VmSize:", "VmRSS:"].map(|name| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-        kilobytes.unwrap_or(0) * 1024
-    })
+    ["VmSize:", "VmRSS:"].map(|name| bytes_in(&text, name).unwrap_or(0))
+}
+
+/// Returns the size in bytes that a file of `/proc` gives in the line with this name.
+pub fn bytes_in(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }
 
 /// Returns the system's limit of the address space; none if there is no limit.

@@ -1,6 +1,7 @@
 //! `tribunal list`: prints the possible values of flags, one per line, with the name first.
 
 use clap::{Args, ValueEnum};
+use tribunal_checker::Consistency;
 use tribunal_nemesis::Script;
 use tribunal_workload::Workload;
 
@@ -40,83 +41,62 @@ enum What {
 /// Returns the bundled store, etcd, and the versions of etcd that are installed.
 fn systems() -> Vec<(String, String)> {
     let mut rows = vec![
-        ("builtin".to_owned(), "the bundled store".to_owned()),
-        (
-            "etcd".to_owned(),
-            "an unmodified etcd from PATH; `etcd:NAME` or `etcd:/path/to/etcd` names another".to_owned(),
+        row("builtin", "the bundled store"),
+        row(
+            "etcd",
+            "an unmodified etcd from PATH; `etcd:NAME` or `etcd:/path/to/etcd` names another",
         ),
-        (
-            "etcd:VERSION".to_owned(),
-            "any published version from 3.5 on, such as etcd:3.6.17: built with Go where it is not there yet"
-                .to_owned(),
+        row(
+            "etcd:VERSION",
+            "any published version from 3.5 on, such as etcd:3.6.17: built with Go where it is not there yet",
         ),
     ];
-    let shipped = SHIPPED
-        .iter()
-        .map(|shipped| (shipped.name.to_owned(), shipped.about.to_owned()));
-    rows.extend(shipped);
-    rows.push((
-        "FILE.toml".to_owned(),
-        "your own, described by a file: `tribunal init` writes one".to_owned(),
+    rows.extend(SHIPPED.iter().map(|shipped| row(shipped.name, shipped.about)));
+    rows.push(row(
+        "FILE.toml",
+        "your own, described by a file: `tribunal init` writes one",
     ));
     let built = Versions::of_user().built().into_iter();
-    rows.extend(built.map(|version| (format!("etcd:{version}"), "is there".to_owned())));
+    rows.extend(built.map(|version| row(&format!("etcd:{version}"), "is there")));
     rows
+}
+
+fn row(name: &str, summary: &str) -> (String, String) {
+    (name.to_owned(), summary.to_owned())
 }
 
 /// Runs `tribunal list`.
 pub fn run(args: ListArgs) -> u8 {
+    let is_listed = |worlds: &[&str]| match args.world {
+        None => true,
+        Some(WorldName::Process) => worlds.contains(&"process"),
+        Some(WorldName::Simulation) => worlds.contains(&"simulation"),
+    };
     let rows: Vec<(String, String)> = match args.what {
-        What::Workloads => Workload::ALL
-            .iter()
-            .map(|known| (known.name().to_owned(), known.about().to_owned()))
-            .collect(),
+        What::Workloads => Workload::ALL.map(|known| row(known.name(), known.about())).into(),
         What::Faults => tribunal_nemesis::catalogue()
             .iter()
-            .filter(|entry| match args.world {
-                None => !entry.worlds.is_empty(),
-                Some(WorldName::Process) => entry.worlds.contains(&"process"),
-                Some(WorldName::Simulation) => entry.worlds.contains(&"simulation"),
-            })
-            .map(|entry| {
-                (
-                    entry.kind.name().to_owned(),
-                    format!("[{}] {}", entry.kind.group(), entry.does),
-                )
-            })
-            .chain(
-                Script::ALL
-                    .iter()
-                    .map(|script| (script.name().to_owned(), format!("[sequence] {}", script.does()))),
-            )
+            .filter(|entry| !entry.worlds.is_empty() && is_listed(entry.worlds))
+            .map(|entry| row(entry.kind.name(), &format!("[{}] {}", entry.kind.group(), entry.does)))
+            .chain(Script::ALL.map(|script| row(script.name(), &format!("[sequence] {}", script.does()))))
             .collect(),
         What::Defects => tribunal_store::defect::Defect::ALL
             .iter()
-            .filter(|defect| match args.world {
-                None => true,
-                Some(WorldName::Process) => defect.worlds().contains(&"process"),
-                Some(WorldName::Simulation) => defect.worlds().contains(&"simulation"),
-            })
-            .map(|defect| (defect.name().to_owned(), defect.summary().to_owned()))
+            .filter(|defect| is_listed(defect.worlds()))
+            .map(|defect| row(defect.name(), defect.summary()))
             .collect(),
         What::Points => tribunal_store::points::ALL
             .iter()
             .map(|point| {
                 let lingers = if point.lingers { "[lingers] " } else { "" };
-                (
-                    point.name.to_owned(),
-                    format!("{lingers}a crash leaves {}", point.leaves),
-                )
+                row(point.name, &format!("{lingers}a crash leaves {}", point.leaves))
             })
             .collect(),
         What::Specifications => tribunal_checker::specifications()
             .iter()
-            .map(|known| (known.name.to_owned(), known.summary.to_owned()))
+            .map(|known| row(known.name, known.summary))
             .collect(),
-        What::Models => tribunal_checker::Consistency::ALL
-            .iter()
-            .map(|model| (model.name().to_owned(), model.summary().to_owned()))
-            .collect(),
+        What::Models => Consistency::ALL.map(|model| row(model.name(), model.summary())).into(),
         What::Systems => systems(),
     };
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);

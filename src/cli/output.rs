@@ -7,10 +7,11 @@
 
 use std::fmt;
 use std::io::{self, BufWriter, Write};
+use std::path::Path;
 
 use indicatif::ProgressBar;
-use tribunal_history::Record;
-use tribunal_reports::{json, printed};
+use tribunal_history::{Record, Report};
+use tribunal_reports::{json, last_lines, printed};
 
 /// Prints a line to standard output.
 macro_rules! answer {
@@ -52,6 +53,14 @@ pub(crate) fn lines(lines: impl Iterator<Item = String>) {
 /// Prints a record to standard output, on one line.
 pub(crate) fn record(record: &impl Record) {
     answer!("{}", json(&record.to_json_line()));
+}
+
+/// Prints the report that was written to `dir`: as JSON, or its closing lines.
+pub(crate) fn report(report: &Report, dir: &Path, is_json: bool) {
+    match is_json {
+        true => record(report),
+        false => answer!("{}", last_lines(report, &dir.display().to_string()).trim_end()),
+    }
 }
 
 /// Prints a line to standard error, above the bar if there is one.

@@ -6,6 +6,7 @@
 
 mod recall;
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Fault, NodeId, Outcome, Property, PropertyClass, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_proto::etcdserverpb::PutRequest;
+use tribunal_reports::plural;
 use tribunal_store::defect::Defect;
 use tribunal_workload::{Call, Client as _};
 
@@ -26,10 +28,11 @@ use super::interrupt::until_interrupted;
 use super::run::interrupted;
 use super::values::{Seeds, positive_duration, sizes};
 use super::{EXIT_HARNESS, complain};
+use crate::campaign::judge::safety;
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
-use crate::campaign::run_dir::RunDir;
+use crate::campaign::run_dir::{self, RunDir, STAMP};
 use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
 use crate::world::{NoRecorder, World as _};
 
@@ -77,7 +80,7 @@ pub fn run(args: &QuorumArgs) -> Exit {
     if args.nodes.first == 0 || args.nodes.last > NODES_MAX {
         return Err(usage(anyhow!("--nodes must be from 1 to {NODES_MAX}")));
     }
-    args.report.writable("quorum")?;
+    run_dir::writable(&args.report.runs_dir, "quorum")?;
     let started = jiff::Timestamp::now();
     let begun = Instant::now();
     let mut properties = Vec::new();
@@ -89,15 +92,10 @@ pub fn run(args: &QuorumArgs) -> Exit {
         }
         Ok(())
     })?;
-    let planted = args
-        .defect
-        .iter()
-        .map(|name| format!(" --defect {name}"))
-        .collect::<String>();
+    let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let sizes = format!("{}..{}", args.nodes.first, args.nodes.last);
     let counted = match args.nodes {
-        Seeds { first: 1, last: 1 } => "1 node".to_owned(),
-        Seeds { first, last } if first == last => format!("{last} nodes"),
+        Seeds { first, last } if first == last => plural(last, "node"),
         Seeds { first, last } => format!("{first} to {last} nodes"),
     };
     let headline = |outcome| match outcome {
@@ -136,7 +134,7 @@ pub fn run(args: &QuorumArgs) -> Exit {
 
 /// Counts how many nodes a write needs in a cluster of this size.
 async fn count(args: &QuorumArgs, system: &System, nodes: u16, started: &jiff::Timestamp) -> anyhow::Result<Property> {
-    let stamp = started.strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+    let stamp = started.strftime(STAMP).to_string();
     let dir = RunDir::create(&args.report.runs_dir, "quorum-nodes", &stamp, u64::from(nodes))?;
     let config = ClusterConfig {
         bypass_links: !args.recall,
@@ -152,19 +150,15 @@ async fn count(args: &QuorumArgs, system: &System, nodes: u16, started: &jiff::T
     let mut target = world.target();
     let majority = nodes / 2 + 1;
     let mut living: Vec<NodeId> = cluster.nodes();
-    let mut needed = None;
-    loop {
+    while let Some(&first) = living.first() {
         let may_write = living.len() >= usize::from(majority);
         let within = if may_write { SERVES_WITHIN } else { args.silence };
         if !is_acknowledged(&world, &living, within).await {
-            needed = Some(living.len() + 1);
             break;
         }
         // The leader first, so that the remaining nodes have to elect another one.
         let leader = target.leader().await.filter(|leader| living.contains(leader));
-        let Some(next) = leader.or(living.first().copied()) else {
-            break;
-        };
+        let next = leader.unwrap_or(first);
         let fault = Fault::Pause {
             select: Select::Nodes { nodes: vec![next] },
         };
@@ -177,41 +171,22 @@ async fn count(args: &QuorumArgs, system: &System, nodes: u16, started: &jiff::T
             ToolRuntime::sleep(Duration::from_millis(10)).await;
         }
         living.retain(|node| *node != next);
-        if living.is_empty() {
-            needed = Some(1);
-            break;
-        }
     }
     target.heal().await?;
     cluster.shutdown().await?;
-    let needed = needed.unwrap_or_default();
-    Ok(Property {
-        id: format!("quorum-of-{nodes}"),
-        title: match nodes {
-            1 => "With 1 node a write needs 1".to_owned(),
-            _ => format!("With {nodes} nodes a write needs {majority}"),
-        },
-        class: PropertyClass::Safety,
-        verdict: if needed == usize::from(majority) {
-            Outcome::Pass
-        } else {
-            Outcome::Fail
-        },
-        detail: match needed.cmp(&usize::from(majority)) {
-            std::cmp::Ordering::Equal if nodes == 1 => "acknowledged by the only one".to_owned(),
-            std::cmp::Ordering::Equal => format!(
-                "acknowledged by {needed}, and not within {} by {}",
-                humantime::format_duration(args.silence),
-                needed - 1
-            ),
-            std::cmp::Ordering::Less => format!("acknowledged by {needed} alone"),
-            std::cmp::Ordering::Greater => format!(
-                "not acknowledged within {} by {}",
-                humantime::format_duration(SERVES_WITHIN),
-                needed - 1
-            ),
-        },
-    })
+    let (too_few, needed) = (living.len(), living.len() + 1);
+    let silent = |time| format!("within {} by {too_few}", humantime::format_duration(time));
+    let (verdict, detail) = match needed.cmp(&usize::from(majority)) {
+        Ordering::Equal if nodes == 1 => (Outcome::Pass, "acknowledged by the only one".to_owned()),
+        Ordering::Equal => (
+            Outcome::Pass,
+            format!("acknowledged by {needed}, and not {}", silent(args.silence)),
+        ),
+        Ordering::Less => (Outcome::Fail, format!("acknowledged by {needed} alone")),
+        Ordering::Greater => (Outcome::Fail, format!("not acknowledged {}", silent(SERVES_WITHIN))),
+    };
+    let title = format!("With {} a write needs {majority}", plural(nodes.into(), "node"));
+    Ok(safety(&format!("quorum-of-{nodes}"), &title, verdict, detail))
 }
 
 /// Returns true if any of these nodes acknowledges a new write.

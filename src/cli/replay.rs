@@ -56,10 +56,7 @@ pub(super) fn plan_of(dir: &Path) -> anyhow::Result<Plan> {
 }
 
 fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
-    let policy = ExitPolicy {
-        expect_fail: args.expect_fail,
-        ..ExitPolicy::default()
-    };
+    let policy = ExitPolicy::new(args.expect_fail);
     let interrupted = interrupt::flag()?;
     if args.reseed {
         return reseed::run(plan, args.budget, &interrupted, line);

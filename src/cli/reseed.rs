@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use itertools::Itertools as _;
 use tribunal_history::{Event, Finding};
 
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
@@ -69,16 +70,9 @@ pub fn run(
         .events
         .iter()
         .filter(|event| window.contains(&Duration::from_nanos(event.time_ns())));
-    let (operations, others): (Vec<&Event>, Vec<&Event>) = there.partition(|event| is_operation(event));
     // Faults and leaders have precedence over operations. All of them are shown in their order.
-    let room = LINES_MAX.saturating_sub(others.len());
-    let mut shown: Vec<&Event> = others
-        .into_iter()
-        .take(LINES_MAX)
-        .chain(operations.into_iter().take(room))
-        .collect();
-    shown.sort_by_key(|event| event.seq());
-    for event in shown {
+    let shown = there.sorted_by_key(|event| is_operation(event)).take(LINES_MAX);
+    for event in shown.sorted_by_key(|event| event.seq()) {
         answer!("{}", line(event));
     }
     Ok(0)

@@ -86,14 +86,8 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         // A run that was cut short proves nothing.
         (!interrupted.load(Ordering::SeqCst)).then(|| tried(looked))
     });
-    let Shrunk {
-        plan: smaller,
-        before,
-        after,
-        runs,
-        ..
-    } = shrunk.context("the run does not fail")?;
-    record::apply(&smaller, &mut plan)?;
+    let shrunk = shrunk.context("the run does not fail")?;
+    record::apply(&shrunk.plan, &mut plan)?;
     plan.runs_dir = args.runs_dir.clone();
     plan.name = FOLDER.to_owned();
     plan.argv = std::env::args().collect();
@@ -106,11 +100,11 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
     }
     answer!(
         "from {} to {} in {}",
-        words(before),
-        words(after),
-        counted(runs as usize, "run")
+        words(shrunk.before),
+        words(shrunk.after),
+        counted(shrunk.runs as usize, "run")
     );
-    list(&smaller.schedule.steps);
+    list(&shrunk.plan.schedule.steps);
     answer!("{}", report.verdict.headline);
     answer!("report: {}/report.html", dir.display());
     answer!(

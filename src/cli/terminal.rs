@@ -1,7 +1,7 @@
 //! Prints closing lines: on a terminal, wrapped to its width, with
 //! the verdicts in colour; unchanged to a file, a pipe or a script.
 
-use console::{Style, Term};
+use console::{Color, Style, Term};
 use tribunal_reports::printed;
 
 use super::output;
@@ -16,27 +16,20 @@ const WIDTH_MIN: usize = 40;
 const WHOLE: [&str; 4] = ["repeat: ", "report: ", "bundle: ", "replay: "];
 
 /// The verdicts and their colours. A verdict comes before any shorter one that it begins with.
-const VERDICTS: [(&str, Look); 12] = [
-    ("NOT CAUGHT", Look::Unsure),
-    ("PASS", Look::Good),
-    ("FAIL", Look::Bad),
-    ("INCONCLUSIVE", Look::Unsure),
-    ("INSUFFICIENT COVERAGE", Look::Unsure),
-    ("HARNESS ERROR", Look::Unsure),
-    ("INTERRUPTED", Look::Unsure),
-    ("holds", Look::Good),
-    ("violated", Look::Bad),
-    ("inconclusive", Look::Unsure),
-    ("error", Look::Unsure),
-    ("New:", Look::Bad),
+const VERDICTS: [(&str, Color); 12] = [
+    ("NOT CAUGHT", Color::Yellow),
+    ("PASS", Color::Green),
+    ("FAIL", Color::Red),
+    ("INCONCLUSIVE", Color::Yellow),
+    ("INSUFFICIENT COVERAGE", Color::Yellow),
+    ("HARNESS ERROR", Color::Yellow),
+    ("INTERRUPTED", Color::Yellow),
+    ("holds", Color::Green),
+    ("violated", Color::Red),
+    ("inconclusive", Color::Yellow),
+    ("error", Color::Yellow),
+    ("New:", Color::Red),
 ];
-
-#[derive(Clone, Copy)]
-enum Look {
-    Good,
-    Bad,
-    Unsure,
-}
 
 /// Prints the closing lines to standard output.
 pub fn closing(text: &str) {
@@ -81,19 +74,14 @@ fn wrapped(line: &str, width: usize) -> String {
 /// Colours the verdict of a line, if it begins with one.
 fn coloured(line: &str) -> String {
     let (indent, rest) = line.split_at(line.len() - line.trim_start().len());
-    let verdict = VERDICTS.iter().find_map(|(word, look)| {
+    let verdict = VERDICTS.iter().find_map(|(word, colour)| {
         let after = rest.strip_prefix(word)?;
-        after.starts_with(' ').then_some((word, look, after))
+        after.starts_with(' ').then_some((word, colour, after))
     });
-    let Some((word, look, after)) = verdict else {
+    let Some((word, colour, after)) = verdict else {
         return line.to_owned();
     };
-    let style = match look {
-        Look::Good => Style::new().green(),
-        Look::Bad => Style::new().red(),
-        Look::Unsure => Style::new().yellow(),
-    };
-    format!("{indent}{}{after}", style.bold().apply_to(word))
+    format!("{indent}{}{after}", Style::new().fg(*colour).bold().apply_to(word))
 }
 
 #[cfg(test)]

@@ -82,8 +82,8 @@ fn cases(cases: &[CaseSummary]) -> String {
             escape(&case.name),
             escape(&case.system),
             runs(case),
-            words::count(case.failing),
-            words::count(case.ok),
+            words::grouped(case.failing),
+            words::grouped(case.ok),
             escape(&not_holding(&case.properties))
         );
     }
@@ -96,9 +96,9 @@ fn cases(cases: &[CaseSummary]) -> String {
 /// Returns the number of runs, with the planned number if it differs.
 pub(super) fn runs(case: &CaseSummary) -> String {
     if case.runs == case.planned {
-        words::count(case.runs)
+        words::grouped(case.runs)
     } else {
-        format!("{} of {}", words::count(case.runs), words::count(case.planned))
+        format!("{} of {}", words::grouped(case.runs), words::grouped(case.planned))
     }
 }
 

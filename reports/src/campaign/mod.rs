@@ -76,8 +76,8 @@ fn circumstances(failure: &SeenFailure, summary: &CampaignSummary) -> String {
         let runs: u64 = summary.cases.iter().map(|case| case.runs).sum();
         parts.push(format!(
             "in {} of {}",
-            words::count(failure.runs),
-            words::things(runs, "run")
+            words::grouped(failure.runs),
+            words::plural(runs, "run")
         ));
     } else if failure.status != FailureStatus::Gone {
         parts.push("not seen in the runs that are done".to_owned());

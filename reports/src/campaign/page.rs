@@ -100,8 +100,8 @@ fn view(summary: &CampaignSummary) -> View {
         name: words::visible(&case.name),
         system: words::visible(&case.system),
         runs: runs(case),
-        failing: words::count(case.failing),
-        ok: words::count(case.ok),
+        failing: words::grouped(case.failing),
+        ok: words::grouped(case.ok),
         took: words::duration(case.took_ms.saturating_mul(1_000_000)),
         not_holding: words::visible(&not_holding(&case.properties)),
     });

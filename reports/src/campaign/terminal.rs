@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
 use super::{STATUSES, circumstances, heading, logged, of_status};
-use crate::words::{run_outcome, things};
+use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
 const FAILURES_MAX: usize = 10;
@@ -28,7 +28,7 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
             }
         }
         if failures.len() > FAILURES_MAX {
-            let more = things((failures.len() - FAILURES_MAX) as u64, "more failure");
+            let more = plural((failures.len() - FAILURES_MAX) as u64, "more failure");
             let _ = writeln!(text, "{}: {more}", heading(status));
         }
     }

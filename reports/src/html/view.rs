@@ -282,7 +282,7 @@ fn chips(report: &Report) -> Vec<Chip> {
             title,
         });
     };
-    let some = |number: usize, thing| (number > 0).then(|| words::things(number as u64, thing));
+    let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let length = (run.duration_ns > 0).then(|| words::duration(run.duration_ns));
     add(
         "system under test",
@@ -298,7 +298,7 @@ fn chips(report: &Report) -> Vec<Chip> {
         add("everything random comes from it", format!("seed {seed}"));
     }
     let total = report.operations.iter().map(FunctionCounts::total).sum();
-    add("operations recorded", words::things(total, "operation"));
+    add("operations recorded", words::plural(total, "operation"));
     let judged = report
         .properties
         .iter()
@@ -313,7 +313,7 @@ fn chips(report: &Report) -> Vec<Chip> {
     if report.findings.len() > 1 {
         add(
             "violations found",
-            words::things(report.findings.len() as u64, "finding"),
+            words::plural(report.findings.len() as u64, "finding"),
         );
     }
     if let Some(defect) = &run.defect {
@@ -330,7 +330,7 @@ fn chips(report: &Report) -> Vec<Chip> {
 
 /// Describes the faults at the top of the page: after a violation, the last ones before it.
 fn faults(report: &Report) -> (&'static str, String) {
-    let all = words::things(report.faults.len() as u64, "fault");
+    let all = words::plural(report.faults.len() as u64, "fault");
     let violation = report.findings.iter().map(|finding| finding.time_ns).min();
     let Some(seen_ns) = violation.filter(|_| report.faults.len() > FAULTS_NAMED_MAX) else {
         let kinds: Vec<&str> = FaultKind::ALL
@@ -479,8 +479,8 @@ fn footnote(finding: &Finding) -> String {
     };
     clean(&format!(
         "Smallest explanation: {} of {}{on}{proved}.{order}{dashed}",
-        words::count(minimised.to as u64),
-        words::things(minimised.from as u64, "operation"),
+        words::grouped(minimised.to as u64),
+        words::plural(minimised.from as u64, "operation"),
     ))
 }
 
@@ -502,9 +502,9 @@ fn property(property: &Property) -> PropertyView {
 fn function(counts: &FunctionCounts) -> FunctionView {
     FunctionView {
         function: clean(&counts.function),
-        ok: words::count(counts.ok),
-        fail: words::count(counts.fail),
-        info: words::count(counts.info),
+        ok: words::grouped(counts.ok),
+        fail: words::grouped(counts.fail),
+        info: words::grouped(counts.info),
         latency: counts
             .latency_us
             .map(|latency| latency.map(|us| words::duration(us.saturating_mul(1_000)))),
@@ -519,7 +519,7 @@ fn fault(fault: &FaultSummary) -> FaultView {
         to: fault.stop_ns.map_or("end of the run".to_owned(), words::moment),
         effective: fault.effective,
         detail: clean(&fault.detail),
-        ok_meanwhile: words::count(fault.ok_meanwhile),
+        ok_meanwhile: words::grouped(fault.ok_meanwhile),
     }
 }
 

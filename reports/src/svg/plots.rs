@@ -122,7 +122,7 @@ impl Drawing {
             .fold(1.0, f64::max);
         let most = nice_top(most);
         let y = |rate: f64| top + RATE * (1.0 - rate / most);
-        for (rate, text) in [(0.0, "0".to_owned()), (most, words::count(most as u64))] {
+        for (rate, text) in [(0.0, "0".to_owned()), (most, words::grouped(most as u64))] {
             self.picture.line("lane", [LEFT, y(rate)], [RIGHT, y(rate)]);
             self.picture.text("tick end", [LEFT - 8.0, y(rate) + 4.0], &text);
         }

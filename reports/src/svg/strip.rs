@@ -101,7 +101,7 @@ pub fn draw(report: &Report, events: &[Event]) -> Strip {
     if oks > DOTS_MAX {
         notes.push(format!(
             "{} are too many to draw one by one: each cell stands for up to 2, up to 8 or more of them.",
-            words::things(oks as u64, "ok operation")
+            words::plural(oks as u64, "ok operation")
         ));
     }
     if report.faults.iter().any(|fault| !fault.effective) {
@@ -196,7 +196,7 @@ impl Drawing {
                 words::moment(fault.start_ns),
                 fault.stop_ns.map_or("the end".to_owned(), words::moment),
                 words::clip(&fault.detail, 300),
-                words::things(fault.ok_meanwhile, "operation"),
+                words::plural(fault.ok_meanwhile, "operation"),
             );
             let class = format!("band {}", fault.kind.group());
             self.picture.titled(&title, |picture| {

@@ -19,12 +19,9 @@ pub(super) struct Issued {
 /// Returns the operations of a run, in order.
 pub(super) fn issued(plan: &SimulatedPlan, tried: &Tried) -> Vec<Issued> {
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
-    let invoked = tried.events.iter().filter_map(|event| match event {
-        Event::Invoke(invoked) => Some(invoked),
-        _ => None,
-    });
     let mut issued = Vec::new();
-    for invoked in invoked {
+    for event in &tried.events {
+        let Event::Invoke(invoked) = event else { continue };
         let Some(client) = tried.clients.get(invoked.process.0 as usize).copied() else {
             continue;
         };

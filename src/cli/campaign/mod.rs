@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
+use tribunal_reports::plural;
 
 use super::exit::{Exit, usage};
 use super::values::positive_duration;
@@ -23,6 +24,7 @@ use crate::campaign::judge::counted;
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
+use crate::campaign::run_dir::STAMP;
 use crate::campaigns::cases::{cases, combinations, runs};
 use crate::campaigns::file::CampaignFile;
 use crate::campaigns::folder::{self, Folder, FolderError};
@@ -78,7 +80,7 @@ pub fn run(args: CampaignArgs) -> Exit {
         name: file.name.clone(),
         block: args.block,
         shard: args.shard.unwrap_or(Shard::WHOLE),
-        started: jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string(),
+        started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
         cases: named,
         accepted: file.accepted.clone(),
@@ -117,7 +119,7 @@ pub fn run(args: CampaignArgs) -> Exit {
 fn list(plan: &CampaignPlan) {
     for case in &plan.cases {
         let flags: Vec<String> = case.flags.iter().map(|flag| shell_word(flag)).collect();
-        let seeds = counted(usize::try_from(case.seeds).unwrap_or(usize::MAX), "seed");
+        let seeds = plural(case.seeds, "seed");
         answer!("{}  {seeds}: {} run {}", case.name, program(), flags.join(" "));
     }
 }

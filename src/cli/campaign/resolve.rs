@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
 use crate::campaigns::cases::Combination;
@@ -40,21 +41,10 @@ pub fn resolve(
     cases: &[CampaignCase],
 ) -> Result<Vec<Case>, FileError> {
     check_flags(file)?;
-    let mut resolved = Vec::with_capacity(cases.len());
-    for (combination, case) in combinations.iter().zip(cases) {
-        match plan(&case.flags, &case.name) {
-            Ok((args, is_simulated)) => resolved.push(Case {
-                name: case.name.clone(),
-                args,
-                is_simulated,
-            }),
-            Err(message) => {
-                let at = culprit(combination, &case.name);
-                return Err(file.source.error(&at, message));
-            }
-        }
-    }
-    Ok(resolved)
+    let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
+        plan(&case.flags, &case.name).map_err(|message| file.source.error(&culprit(combination, &case.name), message))
+    });
+    resolved.collect()
 }
 
 /// Checks each value by itself, like the command line does.
@@ -83,24 +73,26 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
 
 /// Formats an error of clap without the usage of a command that nobody typed.
 fn in_one_line(text: &str) -> String {
-    let lines = text
+    let text = text
         .lines()
         .map(str::trim)
-        .take_while(|line| !line.starts_with("Usage:"));
-    let lines: Vec<&str> = lines
+        .take_while(|line| !line.starts_with("Usage:"))
         .filter(|line| !line.is_empty() && !line.starts_with("For more information"))
-        .collect();
-    let text = lines.join("; ");
+        .join("; ");
     text.strip_prefix("error: ").unwrap_or(&text).to_owned()
 }
 
-/// Returns the settings of a case, and whether it is simulated.
-fn plan(flags: &[String], name: &str) -> Result<(RunArgs, bool), String> {
+/// Checks the flags of a case.
+fn plan(flags: &[String], name: &str) -> Result<Case, String> {
     let own = [format!("--name={name}")];
     let args =
         RunArgs::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
     let plan = args.with_seed(1).plan().map_err(|error| format!("{error:#}"))?;
-    Ok((args, plan.defendant.is_simulated()))
+    Ok(Case {
+        name: name.to_owned(),
+        args,
+        is_simulated: plan.defendant.is_simulated(),
+    })
 }
 
 /// Returns the position of an error in the file: the value without

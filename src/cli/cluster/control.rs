@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::{Args, Subcommand};
+use itertools::Itertools as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 use tribunal_history::{Direction, Fault, NodeId, Select};
@@ -166,11 +167,8 @@ async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> 
         return target.leader().await.context("nobody leads at present");
     }
     let nodes = target.nodes();
-    let found = nodes.iter().find(|node| node.to_string() == name);
-    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    found
-        .copied()
-        .with_context(|| format!("there is no {name}; the nodes are {}", names.join(" ")))
+    let found = nodes.iter().copied().find(|node| node.to_string() == name);
+    found.with_context(|| format!("there is no {name}; the nodes are {}", nodes.iter().join(" ")))
 }
 
 async fn status(target: &mut ClusterTarget) -> String {

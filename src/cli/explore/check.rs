@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use itertools::Itertools as _;
 use tribunal_exploration::{Explored, Layer, Progress, STATE_BYTES, Search, Settings, explore};
 
 use super::Bounds;
@@ -13,8 +14,8 @@ use super::report::{Exploration, report};
 use crate::campaign::judge::grouped;
 use crate::campaign::program::program;
 use crate::cli::bare::ReportArgs;
-use crate::cli::interrupt;
 use crate::cli::values::{positive_duration, size};
+use crate::cli::{interrupt, limits};
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
@@ -45,13 +46,13 @@ const REPORT_EVERY: Duration = Duration::from_secs(5);
 const USUAL: [Layer; 4] = [Layer::Core, Layer::Reads, Layer::Members, Layer::Snapshots];
 
 /// Why the exploration of a layer ended early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stopped {
-    /// The user pressed Ctrl-C.
+    #[error("it was interrupted")]
     Interrupted,
-    /// The time limit was reached.
+    #[error("the time was over; give more with --time-limit, or smaller bounds")]
     Time,
-    /// The memory limit was reached.
+    #[error("the memory was used up; give more with --memory, or smaller bounds")]
     Memory,
 }
 
@@ -81,13 +82,8 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     let mut plan = Vec::new();
     match (args.layer.as_slice(), args.bounds.defect) {
         ([], Some(defect)) => plan.push((defect.name(), args.bounds.settings(None)?)),
-        ([], None) => {
-            for layer in USUAL {
-                plan.push((layer.name(), args.bounds.settings(Some(layer))?));
-            }
-        }
         (layers, _) => {
-            for layer in layers {
+            for layer in if layers.is_empty() { &USUAL } else { layers } {
                 plan.push((layer.name(), args.bounds.settings(Some(*layer))?));
             }
         }
@@ -143,11 +139,9 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
             break;
         }
     }
-    let names: Vec<&str> = args.layer.iter().map(|layer| layer.name()).collect();
-    let layers = if names.is_empty() {
-        String::new()
-    } else {
-        format!(" --layer {}", names.join(","))
+    let layers = match args.layer.as_slice() {
+        [] => String::new(),
+        layers => format!(" --layer {}", layers.iter().join(",")),
     };
     report(&Exploration {
         command: format!("{} explore check{layers}{}", program(), args.bounds.words()),
@@ -174,14 +168,5 @@ fn progress_text(progress: &Progress) -> String {
 fn memory_free() -> anyhow::Result<u64> {
     let path = "/proc/meminfo";
     let text = std::fs::read_to_string(path).with_context(|| format!("{path} cannot be read; give --memory"))?;
-    let free = text.lines().find_map(|line| {
-        line.strip_prefix("MemAvailable:")?
-            .trim()
-            .strip_suffix("kB")?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    });
-    free.map(|kib| kib << 10)
-        .with_context(|| format!("{path} does not say what is free; give --memory"))
+    limits::bytes_in(&text, "MemAvailable:").with_context(|| format!("{path} does not say what is free; give --memory"))
 }

@@ -8,6 +8,8 @@ use tribunal_history::{NodeId, Term};
 use tribunal_store::defect::Defects;
 use tribunal_world_simulation::scripted::{Scripted, Seen};
 
+use super::report::name;
+
 /// The first difference between the store and the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
@@ -19,46 +21,30 @@ pub struct Difference {
 
 /// Replays a trace on the store, up to the first difference.
 pub fn go(nodes: u8, defects: &Defects, way: &[Taken]) -> Option<Difference> {
-    let differs = |steps: usize, what: String| {
-        Some(Difference {
-            way: way[..steps].to_vec(),
-            what,
-        })
-    };
-    let mut store = match Scripted::found(u16::from(nodes), defects.clone()) {
-        Ok(store) => store,
-        Err(error) => return differs(0, error),
-    };
-    for (index, taken) in way.iter().enumerate() {
-        let before = index.checked_sub(1).map(|before| way[before].state);
-        if let Err(error) = act(&mut store, nodes, taken.step, before.as_ref()) {
-            return differs(index + 1, error);
-        }
-        for node in 0..nodes {
-            let seen = match store.look(NodeId(u16::from(node) + 1)) {
-                Ok(seen) => seen,
-                Err(error) => return differs(index + 1, error),
-            };
-            if let Some(what) = compare(&taken.state, node, &seen) {
-                return differs(index + 1, what);
+    let mut steps = 0;
+    let what = Scripted::found(u16::from(nodes), defects.clone()).and_then(|mut store| {
+        let mut before = None;
+        for taken in way {
+            steps += 1;
+            act(&mut store, nodes, taken.step, before.replace(&taken.state))?;
+            for node in 0..nodes {
+                compare(&taken.state, node, &store.look(name(node))?).map_or(Ok(()), Err)?;
             }
         }
-    }
-    None
+        Ok(())
+    });
+    Some(Difference {
+        what: what.err()?,
+        way: way[..steps].to_vec(),
+    })
 }
 
 fn act(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State>) -> Result<(), String> {
-    let name = |index: u8| NodeId(u16::from(index) + 1);
     match step {
         Step::Stand { node } => {
             let voters = (0..nodes).filter(|other| *other != node);
-            let granting: Vec<NodeId> = match before {
-                Some(state) => voters
-                    .filter(|voter| state.would_vote(*voter, node))
-                    .map(name)
-                    .collect(),
-                None => voters.map(name).collect(),
-            };
+            let grants = |voter: &u8| before.is_none_or(|state| state.would_vote(*voter, node));
+            let granting: Vec<NodeId> = voters.filter(grants).map(name).collect();
             store.stand(name(node), &granting)
         }
         Step::Learn { node, from } => store.stand(name(node), &[name(from)]),

@@ -14,6 +14,7 @@ use tribunal_exploration::{Defect, Layer, Settings};
 use super::bare::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
 use super::{complain, say_if_slow};
+use crate::campaign::run_dir;
 
 /// Flags of `tribunal explore`.
 #[derive(Clone, Debug, Args)]
@@ -109,7 +110,7 @@ impl Bounds {
 /// Runs `tribunal explore`.
 pub fn run(args: ExploreArgs) -> Exit {
     let begin = |report: &ReportArgs| {
-        report.writable("explore")?;
+        run_dir::writable(&report.runs_dir, "explore")?;
         say_if_slow("exploring");
         Ok(())
     };

@@ -11,8 +11,8 @@ use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{Difference, go, shorten};
-use super::report::sequence;
-use crate::campaign::judge::grouped;
+use super::report::{in_one_line, print_steps, sequence};
+use crate::campaign::judge::{coverage, grouped, safety};
 use crate::campaign::program::program;
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
@@ -92,48 +92,30 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let is_interrupted = interrupted.load(Ordering::SeqCst);
     let steps: usize = ways.iter().take(gone).map(Vec::len).sum();
 
-    let conforms = Property {
-        id: "store-follows-model".to_owned(),
-        title: "The store does what the model does".to_owned(),
-        class: PropertyClass::Safety,
-        verdict: match &difference {
-            Some(_) => Outcome::Fail,
-            None if is_interrupted => Outcome::Unknown,
-            None => Outcome::Pass,
-        },
-        detail: match &difference {
-            Some(difference) => difference.what.clone(),
-            None => format!(
-                "{} steps on {} ways without a difference",
-                grouped(steps as u64),
-                grouped(gone as u64)
-            ),
-        },
+    let is_covered = difference.is_none() && gone == all;
+    let [steps, gone, all, transitions] = [steps, gone, all, transitions].map(|count| grouped(count as u64));
+    let same = format!("{steps} steps on {gone} ways without a difference");
+    let (verdict, detail) = match &difference {
+        Some(difference) => (Outcome::Fail, difference.what.clone()),
+        None if is_interrupted => (Outcome::Unknown, same),
+        None => (Outcome::Pass, same),
     };
-    let covered = Property {
-        id: "transitions-taken".to_owned(),
-        title: "Every transition of the model was taken".to_owned(),
-        class: PropertyClass::Coverage,
-        verdict: if difference.is_none() && gone == all {
-            Outcome::Pass
-        } else {
-            Outcome::Vacuous
-        },
-        detail: format!(
-            "{} of {} ways, which together take all {} transitions with {settings}",
-            grouped(gone as u64),
-            grouped(all as u64),
-            grouped(transitions as u64)
+    let properties = vec![
+        safety(
+            "store-follows-model",
+            "The store does what the model does",
+            verdict,
+            detail,
         ),
-    };
-    let properties = vec![conforms, covered];
-    if !args.report.json {
-        for (index, taken) in difference
-            .iter()
-            .flat_map(|difference| difference.way.iter().enumerate())
-        {
-            answer!("  {:>2}. {}", index + 1, taken.sentence);
-        }
+        coverage(
+            "transitions-taken",
+            "Every transition of the model was taken",
+            if is_covered { Outcome::Pass } else { Outcome::Vacuous },
+            format!("{gone} of {all} ways, which together take all {transitions} transitions with {settings}"),
+        ),
+    ];
+    if let Some(difference) = difference.as_ref().filter(|_| !args.report.json) {
+        print_steps(&difference.way);
     }
     let defect = args.defect.map(|defect| defect.name().to_owned());
     let planted = defect
@@ -169,13 +151,9 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
 }
 
 fn finding(difference: &Difference) -> Finding {
-    let steps = difference.way.iter().enumerate();
-    let steps: Vec<String> = steps
-        .map(|(index, taken)| format!("({}) {}", index + 1, taken.sentence))
-        .collect();
-    let sentence = format!("After {} steps {}", steps.len(), difference.what);
+    let sentence = format!("After {} steps {}", difference.way.len(), difference.what);
     Finding {
-        context: format!("The way there: {}.", steps.join("; ")),
+        context: format!("The way there: {}.", in_one_line(&difference.way)),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }

@@ -1,5 +1,6 @@
 //! Writes the report of an exploration, in the same form as that of a run.
 
+use itertools::Itertools as _;
 use tribunal_exploration::{Counterexample, Defect, Invariant, Settings, State, Step, Taken};
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::report::RunOutcome;
@@ -9,7 +10,7 @@ use tribunal_history::{
 };
 
 use super::check::{Part, Stopped};
-use crate::campaign::judge::grouped;
+use crate::campaign::judge::{coverage, grouped, safety};
 use crate::cli::bare::{Bare, ReportArgs};
 
 /// An exploration and the options of its report.
@@ -29,27 +30,19 @@ pub struct Exploration<'a> {
 /// Writes the report, prints its closing lines, and returns the exit code.
 pub fn report(exploration: &Exploration<'_>) -> anyhow::Result<u8> {
     let parts = exploration.parts;
-    let mut properties: Vec<Property> = Invariant::ALL
-        .into_iter()
-        .map(|invariant| judged(invariant, parts))
-        .collect();
+    let mut properties = Invariant::ALL.map(|invariant| judged(invariant, parts)).to_vec();
     properties.extend(parts.iter().map(reached));
     // The violation that the planted bug must cause comes first, then those on the way there.
     let mut violations: Vec<(&Part, &Counterexample)> = parts
         .iter()
         .flat_map(|part| part.explored.violations.iter().map(move |violation| (part, violation)))
         .collect();
-    violations.sort_by_key(|(_, violation)| {
-        exploration
-            .defect
-            .is_none_or(|defect| defect.harm() != violation.invariant)
-    });
+    let harm = exploration.defect.map(|defect| defect.harm());
+    violations.sort_by_key(|(_, violation)| harm != Some(violation.invariant));
     if !exploration.report.json {
         for (_, violation) in &violations {
             answer!("{}: {}", violation.invariant, violation.invariant.title());
-            for (index, taken) in violation.steps.iter().enumerate() {
-                answer!("  {:>2}. {}", index + 1, taken.sentence);
-            }
+            print_steps(&violation.steps);
         }
     }
     let states: u64 = parts.iter().map(|part| part.explored.progress.distinct).sum();
@@ -137,13 +130,7 @@ fn judged(invariant: Invariant, parts: &[Part]) -> Property {
             format!("in {} states; there are more", grouped(states)),
         )
     };
-    Property {
-        id: invariant.id().to_owned(),
-        title: invariant.title().to_owned(),
-        class: PropertyClass::Safety,
-        verdict,
-        detail,
-    }
+    safety(invariant.id(), invariant.title(), verdict, detail)
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
@@ -157,13 +144,8 @@ fn reached(part: &Part) -> Property {
         .collect();
     let states = grouped(explored.progress.distinct);
     if let Some(ways) = part.ways {
-        return Property {
-            id: "walked".to_owned(),
-            title: "Random ways were gone".to_owned(),
-            class: PropertyClass::Coverage,
-            verdict: Outcome::Pass,
-            detail: format!("{} ways, {states} steps, with {}", grouped(ways), part.settings),
-        };
+        let detail = format!("{} ways, {states} steps, with {}", grouped(ways), part.settings);
+        return coverage("walked", "Random traces were followed", Outcome::Pass, detail);
     }
     let (verdict, detail) = if explored.is_complete && !never.is_empty() {
         (
@@ -179,40 +161,24 @@ fn reached(part: &Part) -> Property {
             ),
         )
     } else {
-        let why = match part.stopped {
-            Some(Stopped::Interrupted) => "it was interrupted",
-            Some(Stopped::Time) => "the time was over; give more with --time-limit, or smaller bounds",
-            Some(Stopped::Memory) => "the memory was used up; give more with --memory, or smaller bounds",
-            None => "a violation ended it",
-        };
-        let verdict = if part.stopped.is_some() {
-            Outcome::Unknown
-        } else {
-            Outcome::Vacuous
+        let (verdict, why) = match part.stopped {
+            Some(stopped) => (Outcome::Unknown, stopped.to_string()),
+            None => (Outcome::Vacuous, "a violation ended it".to_owned()),
         };
         (verdict, format!("{states} states with {}: {why}", part.settings))
     };
-    Property {
-        id: format!("explored-{}", part.name),
-        title: format!("The part {} was explored completely", part.name),
-        class: PropertyClass::Coverage,
-        verdict,
-        detail,
-    }
+    let title = format!("The part {} was explored completely", part.name);
+    coverage(&format!("explored-{}", part.name), &title, verdict, detail)
 }
 
 fn finding(part: &Part, violation: &Counterexample) -> Finding {
-    let steps = violation.steps.iter().enumerate();
-    let steps: Vec<String> = steps
-        .map(|(index, taken)| format!("({}) {}", index + 1, taken.sentence))
-        .collect();
     let sentence = format!(
         "Violated in the model, with {}: {}",
         part.settings,
         violation.invariant.title()
     );
     Finding {
-        context: format!("The shortest way there: {}.", steps.join("; ")),
+        context: format!("The shortest way there: {}.", in_one_line(&violation.steps)),
         picture: violation
             .steps
             .last()
@@ -221,9 +187,26 @@ fn finding(part: &Part, violation: &Counterexample) -> Finding {
     }
 }
 
+/// Prints the steps of a trace, one per line.
+pub fn print_steps(trace: &[Taken]) {
+    for (number, taken) in (1..).zip(trace) {
+        answer!("  {number:>2}. {}", taken.sentence);
+    }
+}
+
+/// Formats the steps of a trace in one line.
+pub fn in_one_line(trace: &[Taken]) -> String {
+    let step = |(number, taken): (u32, &Taken)| format!("({number}) {}", taken.sentence);
+    (1..).zip(trace).map(step).join("; ")
+}
+
+/// Returns the name of the node with this index in the model.
+pub fn name(index: u8) -> NodeId {
+    NodeId(u16::from(index) + 1)
+}
+
 /// Returns a trace of the model as steps to draw.
 pub fn sequence(settings: &Settings, way: &[Taken]) -> Sequence {
-    let name = |index: u8| NodeId(u16::from(index) + 1);
     let steps = way.iter().map(|taken| {
         let (from, to) = taken.step.between();
         SequenceStep {
@@ -260,7 +243,7 @@ fn picture(state: &State, nodes: u8) -> Picture {
             _ => Holding::No,
         };
         MemberPicture {
-            node: Some(NodeId(u16::from(index) + 1)),
+            node: Some(name(index)),
             member: MemberId(u64::from(index) + 1),
             standing: if voters.has(index) {
                 Standing::Voter

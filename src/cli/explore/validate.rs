@@ -13,9 +13,9 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property, PropertyClass};
 
 use crate::campaign::evidence::{Lives, lives};
-use crate::campaign::judge::grouped;
+use crate::campaign::judge::{coverage, grouped, safety};
 use crate::campaign::program::program;
-use crate::campaign::{Plan, record, simulated};
+use crate::campaign::{Plan, nanos, record, simulated};
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
 use crate::cli::replay::plan_of;
@@ -161,7 +161,7 @@ fn simulate(plan: &Plan, interrupted: &AtomicBool) -> Looked {
         interrupted,
         Box::new(move |recorded, is_trusted| {
             if let tribunal_simulation::Host::Node(node) = recorded.place {
-                let at = u64::try_from(recorded.at.as_nanos()).unwrap_or(u64::MAX);
+                let at = nanos(recorded.at);
                 let life = Incarnation(recorded.incarnation);
                 lock(&heard).hear(node, life, at, &recorded.stamped, is_trusted);
             }
@@ -248,17 +248,13 @@ fn tell(args: &ValidateArgs, name: &str, looked: &Looked) {
 }
 
 fn of_run(name: &str, looked: &Looked) -> Property {
-    Property {
-        id: format!("explained-in-{name}").replace(['/', ' '], "-"),
-        title: format!("What the nodes said in {name}"),
-        class: PropertyClass::Safety,
-        verdict: match looked {
-            Err(_) => Outcome::Unknown,
-            Ok(validated) if validated.unexplained > 0 => Outcome::Fail,
-            Ok(_) => Outcome::Pass,
-        },
-        detail: line(looked),
-    }
+    let verdict = match looked {
+        Err(_) => Outcome::Unknown,
+        Ok(validated) if validated.unexplained > 0 => Outcome::Fail,
+        Ok(_) => Outcome::Pass,
+    };
+    let id = format!("explained-in-{name}").replace(['/', ' '], "-");
+    safety(&id, &format!("Evidence of {name}"), verdict, line(looked))
 }
 
 fn explained(looked: &BTreeMap<String, Looked>, all: &Validated, is_interrupted: bool) -> Property {
@@ -294,13 +290,12 @@ fn explained(looked: &BTreeMap<String, Looked>, all: &Validated, is_interrupted:
             )
         }
     };
-    Property {
-        id: "evidence-explained".to_owned(),
-        title: "The model explains what the nodes said".to_owned(),
-        class: PropertyClass::Safety,
+    safety(
+        "evidence-explained",
+        "The model explains what the nodes said",
         verdict,
         detail,
-    }
+    )
 }
 
 fn taken(all: &Validated) -> Property {
@@ -310,13 +305,12 @@ fn taken(all: &Validated) -> Property {
         .iter()
         .map(|(action, count)| format!("{action} {}", grouped(*count)))
         .collect();
-    Property {
-        id: "actions-taken".to_owned(),
-        title: "Every action of the model was taken".to_owned(),
-        class: PropertyClass::Coverage,
-        verdict: if is_all { Outcome::Pass } else { Outcome::Vacuous },
-        detail: format!("{}; {}", share(all), counts.join(", ")),
-    }
+    coverage(
+        "actions-taken",
+        "Every action of the model was taken",
+        if is_all { Outcome::Pass } else { Outcome::Vacuous },
+        format!("{}; {}", share(all), counts.join(", ")),
+    )
 }
 
 fn finding(name: &str, first: &Unexplained) -> Finding {

@@ -46,10 +46,7 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
         entries: args.bounds.entries.unwrap_or(tribunal_exploration::ENTRIES_MAX as u8),
         ..usual
     };
-    let seed = match args.seed {
-        Some(seed) => seed,
-        None => draw_seed()?,
-    };
+    let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
     let command = format!(
         "{} explore walk{layer}{} --steps {} --seed {seed}",

@@ -186,10 +186,7 @@ impl TestArgs {
                 program()
             );
         }
-        let seed = match self.seed {
-            Some(seed) => seed,
-            None => draw_seed()?,
-        };
+        let seed = self.seed.map_or_else(draw_seed, Ok)?;
         let clients = self.concurrency.resolve(u16::try_from(nodes.len())?);
         let is_faulty = self.nemesis.contains(&Nemesis::Partition);
         Ok(Plan {

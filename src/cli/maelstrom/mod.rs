@@ -22,7 +22,7 @@ use super::run::interrupted;
 use super::{EXIT_HARNESS, complain, interrupt, output, terminal};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::recorder::{Closed, Recorder};
-use crate::campaign::run_dir::RunDir;
+use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::campaign::{RunError, write_report};
 use crate::world::process::ToolEnv;
 
@@ -76,7 +76,7 @@ pub fn run(args: &MaelstromArgs) -> Exit {
 
 /// Runs one test, and prints the result.
 fn execute(plan: &Plan, is_json: bool) -> anyhow::Result<Report> {
-    let started = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ").to_string();
+    let started = jiff::Timestamp::now().strftime(STAMP).to_string();
     let dir = RunDir::create(
         &plan.runs_dir,
         &format!("maelstrom-{}", plan.workload),
@@ -96,7 +96,7 @@ fn execute(plan: &Plan, is_json: bool) -> anyhow::Result<Report> {
     report::draw_messages(dir.path(), &report)?;
     let messages = dir.path().join(journal::FILE);
     compressed(&messages).map_err(RunError::write(&messages))?;
-    write_report(&mut report, &dir, &events)?;
+    write_report(&mut report, &dir, &events, &[])?;
     if is_json {
         output::record(&report);
     } else {

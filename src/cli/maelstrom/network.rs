@@ -18,6 +18,7 @@ use tribunal_maelstrom::{Body, Message, excerpt};
 
 use super::journal::{Entry, Journal, client_name};
 use super::services::{Service, Services};
+use crate::campaign::nanos;
 use crate::campaign::recorder::Recorder;
 use crate::threads::lock;
 
@@ -387,7 +388,7 @@ impl Network {
             let what = "more messages were on their way than the network holds, so some were lost";
             return state.trouble(what.to_owned());
         }
-        let arrives_ns = now.saturating_add(u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX));
+        let arrives_ns = now.saturating_add(nanos(delay));
         let is_earlier = state
             .under_way
             .peek()
@@ -447,7 +448,7 @@ impl Network {
     }
 
     fn now(&self) -> u64 {
-        u64::try_from(self.0.recorder.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        nanos(self.0.recorder.elapsed())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

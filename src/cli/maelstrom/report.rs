@@ -8,14 +8,14 @@ use tribunal_history::report::{FunctionCounts, RunSummary, RunVerdict};
 use tribunal_history::{
     CauseCode, Event, Manifest, NodeId, Operation, Outcome, Property, PropertyClass, Record as _, Report,
 };
-use tribunal_reports::messages_svg;
+use tribunal_reports::{messages_svg, plural};
 
 use super::args::Plan;
 use super::journal;
 use super::judge::{self, Judged};
 use super::run::{LastReads, Seen};
 use crate::campaign::RunError;
-use crate::campaign::judge::{counted, grouped, headline, property, severity};
+use crate::campaign::judge::{counted, coverage, grouped, headline, property, safety, severity, troubles};
 use crate::campaign::outcome::{ExitPolicy, outcome};
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
@@ -89,7 +89,7 @@ pub fn report(plan: &Plan, dir: &Path, started: &str, events: &[Event], seen: &S
         };
         format!(
             "{} on {}{faults}{promise}",
-            counted(usize::try_from(total).unwrap_or(usize::MAX), "operation"),
+            plural(total, "operation"),
             counted(plan.nodes.len(), "node")
         )
     });
@@ -117,11 +117,7 @@ pub fn report(plan: &Plan, dir: &Path, started: &str, events: &[Event], seen: &S
             duration_ns: end_ns,
             disk: None,
         },
-        verdict: RunVerdict {
-            outcome: verdict,
-            exit_code: ExitPolicy::default().code(verdict),
-            headline: text,
-        },
+        verdict: ExitPolicy::default().verdict(verdict, text),
         properties,
         findings,
         operations: counts,
@@ -179,25 +175,15 @@ fn no_crash(seen: &Seen) -> Property {
         // A node that never started to work was not tested.
         (false, false) => (Outcome::Error, each.collect::<Vec<_>>().join("; ")),
     };
-    property(
-        "no-crash",
-        "No node stops by itself",
-        PropertyClass::Safety,
-        verdict,
-        detail,
-    )
+    safety("no-crash", "No node stops by itself", verdict, detail)
 }
 
 /// Returns the property for ignored output. Lines that are not messages and answers that nobody waits for violate no
 /// guarantee: a new leader, for one, may repeat an answer of its predecessor.
 fn left_out(seen: &Seen) -> Property {
-    let each = seen.troubles.iter().map(|(what, times)| match times {
-        1 => what.clone(),
-        times => format!("{what} ({} times)", grouped(*times)),
-    });
     let detail = match seen.troubles.is_empty() {
         true => "nothing".to_owned(),
-        false => each.collect::<Vec<_>>().join("; "),
+        false => troubles(&seen.troubles),
     };
     let title = "Left out of what nodes printed";
     property("left-out", title, PropertyClass::Harness, Outcome::Pass, detail)
@@ -215,7 +201,7 @@ fn available(wanted: f64, counts: &[FunctionCounts]) -> Property {
     let detail = format!(
         "{} of {} succeeded, and {} % were to",
         grouped(ok),
-        counted(usize::try_from(total).unwrap_or(usize::MAX), "operation"),
+        plural(total, "operation"),
         wanted * 100.0
     );
     property(
@@ -286,7 +272,7 @@ fn succeeded(counts: &[FunctionCounts], silent: &str) -> Property {
         false => each.collect::<Vec<_>>().join("; ") + silent,
     };
     let title = "Each kind of operation succeeded";
-    property("operations", title, PropertyClass::Coverage, verdict, detail)
+    coverage("operations", title, verdict, detail)
 }
 
 fn partitions(seen: &Seen) -> Property {
@@ -303,13 +289,7 @@ fn partitions(seen: &Seen) -> Property {
             grouped(stopped)
         ),
     };
-    property(
-        "partitions",
-        "Partitions stopped messages",
-        PropertyClass::Coverage,
-        verdict,
-        detail,
-    )
+    coverage("partitions", "Partitions stopped messages", verdict, detail)
 }
 
 fn network(seen: &Seen, operations: u64) -> Property {
@@ -325,7 +305,7 @@ fn network(seen: &Seen, operations: u64) -> Property {
         for_each(clients + servers),
         for_each(servers)
     );
-    property("network", "Messages", PropertyClass::Coverage, Outcome::Pass, detail)
+    coverage("network", "Messages", Outcome::Pass, detail)
 }
 
 fn harness(seen: &Seen) -> Property {

@@ -17,13 +17,14 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
+use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, PropertyClass, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};
 
-use crate::campaign::judge::grouped;
+use crate::campaign::judge::{grouped, safety};
 use crate::world::World as _;
 use crate::world::process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
@@ -58,10 +59,6 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
     let writers = join_all((0..WRITERS).map(|writer| write(&world, &nodes, writer, &is_over)));
     let faults = async {
         let result = disturb(&mut target, &nodes).await;
-        let result = match result {
-            Ok(()) => kill(&mut target, &nodes).await,
-            error => error,
-        };
         is_over.store(true, Ordering::SeqCst);
         result
     };
@@ -84,10 +81,9 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
                 .context("the nodes' data cannot be put back")?;
         }
         target.stop(&all_of(&nodes), &majority).await?;
-        let lacks = ask(&world, &majority, &written).await;
+        against = ask(&world, &majority, &written).await.err();
         kill(&mut target, &majority).await?;
-        if let Err(lacks) = lacks {
-            against = Some(lacks);
+        if against.is_some() {
             break;
         }
         majorities += 1;
@@ -95,8 +91,7 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
     fs::remove_dir_all(&image).context("the copies cannot be removed")?;
     let image = if loses_unsynced { "lost" } else { "kept by the system" };
     let (verdict, detail) = match against {
-        Some(Lacks::Writes(what)) => (Outcome::Fail, what),
-        Some(Lacks::Answer(what)) => (Outcome::Unknown, what),
+        Some(failure) => failure,
         None if written.is_empty() => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         None => (
             Outcome::Pass,
@@ -106,24 +101,9 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
             ),
         ),
     };
-    Ok(Property {
-        id: format!("majority-recall-of-{}", nodes.len()),
-        title: format!(
-            "With {} nodes every {size} of them know what was acknowledged",
-            nodes.len()
-        ),
-        class: PropertyClass::Safety,
-        verdict,
-        detail,
-    })
-}
-
-/// The reason why a majority fails the test.
-enum Lacks {
-    /// The majority has lost writes.
-    Writes(String),
-    /// The majority does not answer.
-    Answer(String),
+    let nodes = nodes.len();
+    let title = format!("With {nodes} nodes every {size} of them know what was acknowledged");
+    Ok(safety(&format!("majority-recall-of-{nodes}"), &title, verdict, detail))
 }
 
 /// Writes one key after the other until `is_over` is set, and returns the acknowledged writes.
@@ -159,7 +139,7 @@ async fn write(world: &ProcessWorld<'_>, nodes: &[NodeId], writer: u32, is_over:
     acknowledged
 }
 
-/// Kills the leader, pauses it, and cuts it off, one after the other. No fault is active afterwards.
+/// Kills the leader, pauses it, and cuts it off, one after the other. Then heals the cluster, and kills all nodes.
 async fn disturb(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
     ToolRuntime::sleep(FAULT).await;
     // With fewer nodes, a fault stops the whole cluster, and shows nothing.
@@ -183,7 +163,7 @@ async fn disturb(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result
     }
     target.heal().await?;
     ToolRuntime::sleep(FAULT).await;
-    Ok(())
+    kill(target, nodes).await
 }
 
 fn all_of(nodes: &[NodeId]) -> Fault {
@@ -199,9 +179,8 @@ async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()
 }
 
 /// Reads every key through each of these nodes, and returns why the majority fails the test, if it does.
-async fn ask(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowledged) -> Result<(), Lacks> {
-    let names: Vec<String> = majority.iter().map(NodeId::to_string).collect();
-    let names = names.join(", ");
+async fn ask(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowledged) -> Result<(), (Outcome, String)> {
+    let names = majority.iter().join(", ");
     let begun = Instant::now();
     for node in majority {
         let known = loop {
@@ -209,10 +188,10 @@ async fn ask(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowledg
                 break known;
             }
             if begun.elapsed() > SERVES_WITHIN {
-                return Err(Lacks::Answer(format!(
-                    "{names} alone did not serve within {} s: no read through {node} was answered",
-                    SERVES_WITHIN.as_secs()
-                )));
+                let seconds = SERVES_WITHIN.as_secs();
+                let detail =
+                    format!("{names} alone did not serve within {seconds} s: no read through {node} was answered");
+                return Err((Outcome::Unknown, detail));
             }
             ToolRuntime::sleep(Duration::from_millis(50)).await;
         };
@@ -222,11 +201,10 @@ async fn ask(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowledg
             .map(|(key, _)| key)
             .collect();
         if let Some(first) = lost.first() {
-            return Err(Lacks::Writes(format!(
-                "{names} alone do not know {} of {} acknowledged writes, the first of them {first}, asked through {node}",
-                grouped(lost.len() as u64),
-                grouped(written.len() as u64)
-            )));
+            let [lost, all] = [lost.len(), written.len()].map(|count| grouped(count as u64));
+            let detail =
+                format!("{names} alone lack {lost} of {all} acknowledged writes, first {first}, read through {node}");
+            return Err((Outcome::Fail, detail));
         }
     }
     Ok(())
@@ -276,15 +254,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Returns every combination of `size` nodes.
 fn combinations(nodes: &[NodeId], size: usize) -> Vec<Vec<NodeId>> {
-    let Some((first, rest)) = nodes.split_first().filter(|_| size > 0) else {
-        return if size == 0 { vec![Vec::new()] } else { Vec::new() };
-    };
-    let mut all = combinations(rest, size - 1);
-    for chosen in &mut all {
-        chosen.insert(0, *first);
-    }
-    all.extend(combinations(rest, size));
-    all
+    nodes.iter().copied().combinations(size).collect()
 }
 
 #[cfg(test)]

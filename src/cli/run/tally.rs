@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 
 /// Counted outcomes, and the exit code for all of them.
@@ -36,18 +37,15 @@ impl Tally {
     /// Describes how often the violation was reproduced.
     pub fn sentence(&self) -> String {
         let violated = self.outcomes.get("violated").copied().unwrap_or(0);
-        let rest: Vec<String> = self
-            .outcomes
-            .iter()
-            .filter(|(name, _)| **name != "violated")
+        let others = self.outcomes.iter().filter(|(name, _)| **name != "violated");
+        match others
             .map(|(name, count)| format!("{count} {name}"))
-            .collect();
-        let rest = if rest.is_empty() {
-            String::new()
-        } else {
-            format!(" ({})", rest.join(", "))
-        };
-        format!("reproduced {violated} of {}{rest}", self.runs)
+            .join(", ")
+            .as_str()
+        {
+            "" => format!("reproduced {violated} of {}", self.runs),
+            others => format!("reproduced {violated} of {} ({others})", self.runs),
+        }
     }
 }
 

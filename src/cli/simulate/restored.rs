@@ -7,6 +7,7 @@ use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
 use tribunal_store::defect::Defect;
 
+use crate::campaign::nanos;
 use crate::world::simulation::restored::{self, Outcome};
 
 /// Runs a seed, with a planted bug if one is given.
@@ -31,7 +32,7 @@ pub(super) fn run(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome
         headline,
         hash: format!("{:032x}", ran.hash),
         ok: ran.written,
-        lasted_ns: u64::try_from(ran.lasted.as_nanos()).unwrap_or(u64::MAX),
+        lasted_ns: nanos(ran.lasted),
         faults: BTreeMap::new(),
         counters: counters.into(),
         dir: None,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
+use tribunal_reports::plural;
 
 use super::OLD_COPIES;
 use crate::campaign::judge::{counted, grouped};
@@ -125,7 +126,7 @@ fn per_second(summary: &SweepSummary, took: Duration) -> f64 {
 pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> String {
     let mut lines = vec![format!(
         "{}, {:.2} simulated hours, {} operations ok, in {:.1} s ({:.1} seeds/s)",
-        counted(usize::try_from(summary.seeds).unwrap_or(usize::MAX), "seed"),
+        plural(summary.seeds, "seed"),
         hours(summary),
         grouped(summary.ok),
         took.as_secs_f64(),

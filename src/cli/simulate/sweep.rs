@@ -81,10 +81,7 @@ pub(super) fn run(
     });
     drop(sweep.shown);
     let totals = sweep.totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let policy = ExitPolicy {
-        expect_fail: args.expect_fail,
-        ..ExitPolicy::default()
-    };
+    let policy = ExitPolicy::new(args.expect_fail);
     let summary = totals.summary(interrupted.load(Ordering::SeqCst), &policy);
     (summary, sweep.began.elapsed())
 }

@@ -14,7 +14,7 @@ use tribunal_history::{
 };
 
 use super::workload::Workload;
-use crate::campaign::judge::{consistent, counted, property, strongest};
+use crate::campaign::judge::{consistent, counted, property, safety, strongest};
 
 mod counter;
 mod growing;
@@ -157,10 +157,6 @@ fn echo(history: &History<'_>) -> Judged {
         findings: findings.collect(),
         properties: vec![safety(ID, "What is sent comes back", outcome, detail)],
     }
-}
-
-fn safety(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
-    property(id, title, PropertyClass::Safety, verdict, detail)
 }
 
 /// Creates a finding with the operations that show it, in the order of their invocations.
