@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use itertools::Itertools as _;
 use tribunal_checker::Consistency;
 use tribunal_history::NodeId;
 
@@ -174,10 +175,7 @@ impl TestArgs {
             None if self.nodes.is_empty() => (1..=5).map(NodeId).collect(),
             None => self.nodes.clone(),
         };
-        let mut different = nodes.clone();
-        different.sort_unstable();
-        different.dedup();
-        if different.len() != nodes.len() {
+        if !nodes.iter().all_unique() {
             bail!("--nodes names a node twice");
         }
         if let Some(model) = self.consistency_models.iter().find(|model| !model.is_of_transactions()) {

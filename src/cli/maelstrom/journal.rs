@@ -69,7 +69,8 @@ impl Entry {
     }
 }
 
-fn clipped(text: &str, chars_max: usize) -> String {
+/// Cuts a text off after `chars_max` characters.
+pub fn clipped(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {
         return text.to_owned();
     }
@@ -199,7 +200,7 @@ mod tests {
             journal.note(&Entry::of(&message, &text, number, Some(number)));
         }
         journal.close().expect("written");
-        let read = super::super::judge::draw(&operation(1, [5, 5]), "read".to_owned());
+        let read = tribunal_checker::explain::labelled(&operation(1, [5, 5]), "read".to_owned());
         let found = around(folder.path(), 3..=8, 2, &[]).expect("read");
         let seen: Vec<_> = found.iter().map(|message| message.sent_ns).collect();
         assert_eq!(seen, [1, 2, 3, 4, 7, 8]);

@@ -92,7 +92,7 @@ fn execute(plan: &Plan, is_json: bool) -> anyhow::Result<Report> {
     let seen = interrupt::block_on(run::run(plan, dir.path(), &recorder, interrupted()))?;
 
     let events = recorded(&recorder, dir.path())?;
-    let mut report = report::report(plan, dir.path(), &started, &events, &seen);
+    let mut report = report::report(plan, &dir, &started, &events, &seen);
     report::draw_messages(dir.path(), &report)?;
     let messages = dir.path().join(journal::FILE);
     compressed(&messages).map_err(RunError::write(&messages))?;

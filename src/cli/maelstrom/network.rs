@@ -13,11 +13,12 @@ use std::time::Duration;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tribunal_history::{NodeId, ProcessId};
+use tribunal_history::{NodeId, ProcessId, Value};
 use tribunal_maelstrom::{Body, Message, excerpt};
 
-use super::journal::{Entry, Journal, client_name};
+use super::journal::{Entry, Journal, client_name, clipped};
 use super::services::{Service, Services};
+use super::values::value;
 use crate::campaign::nanos;
 use crate::campaign::recorder::Recorder;
 use crate::threads::lock;
@@ -30,6 +31,9 @@ const TROUBLES_MAX: usize = 20;
 
 /// Largest number of unanswered requests that a client remembers, to recognise late answers.
 const ABANDONED_MAX: usize = 1_000;
+
+/// Largest number of characters that are printed of a message.
+const PRINTED_CHARS_MAX: usize = 1_000;
 
 /// The latency of messages.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -87,33 +91,14 @@ pub enum Place {
     Service(Service),
 }
 
-impl Place {
-    fn is_client(self) -> bool {
-        matches!(self, Self::Client(_))
-    }
-}
-
-/// Counts of messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
-    /// Number of messages that were sent.
-    pub sent: u64,
-    /// Number of messages that arrived.
-    pub received: u64,
-}
-
-/// Counts of the messages on the network.
+/// Counts of the messages that were sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Messages from and to clients.
-    pub clients: Counted,
+    pub clients: u64,
     /// Messages between nodes, and between nodes and services.
-    pub servers: Counted,
+    pub servers: u64,
 }
-
-/// The error that a client got no answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoAnswer;
 
 /// The network. Clones refer to the same network.
 #[derive(Clone)]
@@ -132,8 +117,8 @@ struct State {
     nodes: BTreeMap<NodeId, Inbox>,
     clients: BTreeMap<ProcessId, Client>,
     services: Services,
-    /// Messages in transit, with the next one to arrive on top.
-    under_way: BinaryHeap<Reverse<UnderWay>>,
+    /// Messages in transit, by their time of arrival and then in the order in which they were sent.
+    under_way: BTreeMap<(u64, u64), Packet>,
     under_way_bytes: usize,
     sent: u64,
     /// Pairs of nodes; no message of the first reaches the second.
@@ -169,34 +154,11 @@ struct Packet {
 
 impl Packet {
     fn is_of_client(&self) -> bool {
-        self.from.is_client() || self.to.is_client()
+        matches!(self.from, Place::Client(_)) || matches!(self.to, Place::Client(_))
     }
-}
 
-/// A message in transit with its time of arrival. Of two with the same time, the one sent first arrives first.
-struct UnderWay {
-    arrives_ns: u64,
-    number: u64,
-    packet: Packet,
-}
-
-impl PartialEq for UnderWay {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for UnderWay {}
-
-impl PartialOrd for UnderWay {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for UnderWay {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.arrives_ns, self.number).cmp(&(other.arrives_ns, other.number))
+    fn entry(&self, received_ns: Option<u64>) -> Entry {
+        Entry::of(&self.message, &self.text, self.sent_ns, received_ns)
     }
 }
 
@@ -211,7 +173,7 @@ impl Network {
                 nodes: BTreeMap::new(),
                 clients: BTreeMap::new(),
                 services: Services::default(),
-                under_way: BinaryHeap::new(),
+                under_way: BTreeMap::new(),
                 under_way_bytes: 0,
                 sent: 0,
                 cuts: BTreeSet::new(),
@@ -249,11 +211,8 @@ impl Network {
         }
     }
 
-    /// Sends a request of a client to a node, and returns the line with the answer.
-    ///
-    /// # Errors
-    /// If there is no answer in time.
-    pub async fn ask(&self, client: ProcessId, node: NodeId, body: Body, within: Duration) -> Result<String, NoAnswer> {
+    /// Sends a request of a client to a node, and returns the body of the answer; none if there is none in time.
+    pub async fn ask(&self, client: ProcessId, node: NodeId, body: Body, within: Duration) -> Option<Value> {
         let (answer, answers) = oneshot::channel();
         let number = {
             let mut state = self.lock();
@@ -272,10 +231,9 @@ impl Network {
             message,
             text.trim_end().to_owned(),
         );
-        match tokio::time::timeout(within, answers).await {
-            Ok(Ok(line)) => Ok(line),
-            Ok(Err(_)) | Err(_) => Err(NoAnswer),
-        }
+        let line = tokio::time::timeout(within, answers).await.ok()?.ok()?;
+        let body = value(&line).and_then(|message| message.get("body").cloned());
+        Some(body.unwrap_or_default())
     }
 
     /// Stops messages from the first node of each pair to the second.
@@ -318,13 +276,12 @@ impl Network {
             let now = self.now();
             let next = {
                 let mut state = self.lock();
-                while let Some(Reverse(due)) = state.under_way.peek_mut().and_then(|next| {
-                    (next.0.arrives_ns <= now).then(|| std::collections::binary_heap::PeekMut::pop(next))
-                }) {
-                    state.under_way_bytes -= due.packet.text.len();
-                    self.arrive(&mut state, due.packet, now);
+                while let Some(due) = state.under_way.first_entry().filter(|next| next.key().0 <= now) {
+                    let packet = due.remove();
+                    state.under_way_bytes -= packet.text.len();
+                    self.arrive(&mut state, packet, now);
                 }
-                state.under_way.peek().map(|Reverse(next)| next.arrives_ns)
+                state.under_way.keys().next().map(|(arrives_ns, _)| *arrives_ns)
             };
             let wait = next.map_or(Duration::from_secs(3_600), |next| {
                 Duration::from_nanos(next.saturating_sub(now))
@@ -368,14 +325,15 @@ impl Network {
         let settings = &self.0.settings;
         state.sent += 1;
         let is_of_client = packet.is_of_client();
-        state.traffic.of(is_of_client).sent += 1;
+        match is_of_client {
+            true => state.traffic.clients += 1,
+            false => state.traffic.servers += 1,
+        }
         if settings.logs_sent {
-            say!("send {}", shown(&packet.text));
+            say!("send {}", clipped(&packet.text, PRINTED_CHARS_MAX));
         }
         if !is_of_client && settings.loss > 0.0 && state.rng.random::<f64>() < settings.loss {
-            return state
-                .journal
-                .note(&Entry::of(&packet.message, &packet.text, packet.sent_ns, None));
+            return state.journal.note(&packet.entry(None));
         }
         let delay = match is_of_client {
             true => Duration::ZERO,
@@ -391,15 +349,11 @@ impl Network {
         let arrives_ns = now.saturating_add(nanos(delay));
         let is_earlier = state
             .under_way
-            .peek()
-            .is_none_or(|Reverse(next)| arrives_ns < next.arrives_ns);
+            .keys()
+            .next()
+            .is_none_or(|(next_ns, _)| arrives_ns < *next_ns);
         state.under_way_bytes += packet.text.len();
-        let number = state.sent;
-        state.under_way.push(Reverse(UnderWay {
-            arrives_ns,
-            number,
-            packet,
-        }));
+        state.under_way.insert((arrives_ns, state.sent), packet);
         if is_earlier {
             self.0.earlier.notify_one();
         }
@@ -412,16 +366,13 @@ impl Network {
             _ => false,
         };
         let received_ns = (!is_cut).then_some(now);
-        state
-            .journal
-            .note(&Entry::of(&packet.message, &packet.text, packet.sent_ns, received_ns));
+        state.journal.note(&packet.entry(received_ns));
         if is_cut {
             state.stopped_by_cuts += 1;
             return;
         }
-        state.traffic.of(packet.is_of_client()).received += 1;
         if self.0.settings.logs_received {
-            say!("receive {}", shown(&packet.text));
+            say!("receive {}", clipped(&packet.text, PRINTED_CHARS_MAX));
         }
         match packet.to {
             Place::Client(client) => state.tell(client, packet),
@@ -470,15 +421,6 @@ impl Drop for GivenUp<'_> {
             if client.abandoned.len() > ABANDONED_MAX {
                 client.abandoned.pop_first();
             }
-        }
-    }
-}
-
-impl Traffic {
-    fn of(&mut self, is_of_client: bool) -> &mut Counted {
-        match is_of_client {
-            true => &mut self.clients,
-            false => &mut self.servers,
         }
     }
 }
@@ -554,14 +496,5 @@ impl State {
             }
             Some(_) => format!("{from} answered a request that no client had sent, by {kind}"),
         });
-    }
-}
-
-/// Shortens a message for a terminal.
-fn shown(text: &str) -> String {
-    const SHOWN_MAX: usize = 1_000;
-    match text.char_indices().nth(SHOWN_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use itertools::Itertools as _;
 use tribunal_history::operation::pair_without_values;
 use tribunal_history::report::{FunctionCounts, RunSummary, RunVerdict};
 use tribunal_history::{
@@ -19,6 +20,7 @@ use crate::campaign::judge::{counted, coverage, grouped, headline, property, saf
 use crate::campaign::outcome::{ExitPolicy, outcome};
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
+use crate::campaign::run_dir::RunDir;
 use crate::world::process::sha256_file;
 
 /// Name of the diagram in the run directory.
@@ -48,7 +50,7 @@ pub fn write_manifest(plan: &Plan, dir: &Path, started: &str) -> Result<(), RunE
 }
 
 /// Judges the recorded events, and returns the report.
-pub fn report(plan: &Plan, dir: &Path, started: &str, events: &[Event], seen: &Seen) -> Report {
+pub fn report(plan: &Plan, dir: &RunDir, started: &str, events: &[Event], seen: &Seen) -> Report {
     let operations = pair_without_values(events).unwrap_or_default();
     let counts = tribunal_reports::function_counts(&operations);
     let total: u64 = counts.iter().map(FunctionCounts::total).sum();
@@ -57,10 +59,7 @@ pub fn report(plan: &Plan, dir: &Path, started: &str, events: &[Event], seen: &S
         findings,
     } = match seen.has_begun && total > 0 {
         true => {
-            let reads = seen.last_reads.iter().flatten();
-            let unsettled = reads
-                .filter(|(_, how)| **how == LastReads::Unsettled)
-                .map(|(node, _)| *node);
+            let unsettled = seen.nodes_that_are(LastReads::Unsettled);
             judge::judge(plan.workload, events, &plan.models, &unsettled.collect())
         }
         false => Judged::default(),
@@ -98,15 +97,12 @@ pub fn report(plan: &Plan, dir: &Path, started: &str, events: &[Event], seen: &S
         commands.push(format!(
             "{} check {}",
             program(),
-            shell_word(&dir.display().to_string())
+            shell_word(&dir.path().display().to_string())
         ));
     }
     Report {
         run: RunSummary {
-            name: dir
-                .file_name()
-                .map(|name| name.to_string_lossy().into_owned())
-                .unwrap_or_default(),
+            name: dir.name().to_owned(),
             seed: Some(plan.seed),
             workload: plan.workload.to_string(),
             system: plan.program.display().to_string(),
@@ -153,27 +149,22 @@ pub fn draw_messages(dir: &Path, report: &Report) -> Result<(), RunError> {
 
 fn no_crash(seen: &Seen) -> Property {
     // Nodes of one program often exit for the same reason.
-    let mut alike: BTreeMap<(&str, &str), Vec<NodeId>> = BTreeMap::new();
-    for ended in &seen.ended {
-        alike
-            .entry((&ended.how, ended.log.trim()))
-            .or_default()
-            .push(ended.node);
-    }
-    let each = alike.into_iter().map(|((how, log), mut nodes)| {
-        nodes.sort_unstable();
-        let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    let ended = seen
+        .ended
+        .iter()
+        .map(|ended| ((&ended.how, ended.log.trim()), ended.node));
+    let mut each = ended.into_group_map().into_iter().sorted().map(|((how, log), nodes)| {
         let log = match log {
             "" => "no log".to_owned(),
             log => format!("the log ends with: {log}"),
         };
-        format!("{} stopped ({how}); {log}", names.join(", "))
+        format!("{} stopped ({how}); {log}", nodes.iter().sorted().join(", "))
     });
     let (verdict, detail) = match (seen.ended.is_empty(), seen.has_begun) {
         (true, _) => (Outcome::Pass, "none did".to_owned()),
-        (false, true) => (Outcome::Fail, each.collect::<Vec<_>>().join("; ")),
+        (false, true) => (Outcome::Fail, each.join("; ")),
         // A node that never started to work was not tested.
-        (false, false) => (Outcome::Error, each.collect::<Vec<_>>().join("; ")),
+        (false, false) => (Outcome::Error, each.join("; ")),
     };
     safety("no-crash", "No node stops by itself", verdict, detail)
 }
@@ -214,13 +205,7 @@ fn available(wanted: f64, counts: &[FunctionCounts]) -> Property {
 }
 
 fn last_reads(seen: &Seen) -> Property {
-    let nodes = |wanted| {
-        let reads = seen.last_reads.iter().flatten();
-        let names = reads
-            .filter(|(_, how)| **how == wanted)
-            .map(|(node, _)| node.to_string());
-        names.collect::<Vec<_>>().join(", ")
-    };
+    let nodes = |wanted| seen.nodes_that_are(wanted).join(", ");
     let (silent, unsettled) = (nodes(LastReads::Silent), nodes(LastReads::Unsettled));
     let (verdict, detail) = match &seen.last_reads {
         None => (Outcome::Vacuous, "the test ended before".to_owned()),
@@ -254,7 +239,7 @@ fn silent(operations: &[Operation]) -> String {
 
 /// Returns the property that operations of each function succeeded, with their counts and latencies.
 fn succeeded(counts: &[FunctionCounts], silent: &str) -> Property {
-    let each = counts.iter().map(|count| {
+    let mut each = counts.iter().map(|count| {
         let latency = count.latency_us.map_or_else(String::new, |latency| {
             let [median, late, most] = latency.map(|us| us as f64 / 1_000.0);
             format!(" in {median:.1} ms (median), {late:.1} ms (99 %), {most:.1} ms (most)")
@@ -262,14 +247,10 @@ fn succeeded(counts: &[FunctionCounts], silent: &str) -> Property {
         let total = grouped(count.total());
         format!("{}: {} of {total}{latency}", count.function, grouped(count.ok))
     });
-    let verdict = match (counts.is_empty(), counts.iter().all(|count| count.ok > 0)) {
-        (true, _) => Outcome::Vacuous,
-        (_, true) => Outcome::Pass,
-        (_, false) => Outcome::Fail,
-    };
-    let detail = match counts.is_empty() {
-        true => "no operation was sent".to_owned(),
-        false => each.collect::<Vec<_>>().join("; ") + silent,
+    let (verdict, detail) = match counts {
+        [] => (Outcome::Vacuous, "no operation was sent".to_owned()),
+        _ if counts.iter().all(|count| count.ok > 0) => (Outcome::Pass, each.join("; ") + silent),
+        _ => (Outcome::Fail, each.join("; ") + silent),
     };
     let title = "Each kind of operation succeeded";
     coverage("operations", title, verdict, detail)
@@ -293,10 +274,9 @@ fn partitions(seen: &Seen) -> Property {
 }
 
 fn network(seen: &Seen, operations: u64) -> Property {
-    let (clients, servers) = (seen.traffic.clients.sent, seen.traffic.servers.sent);
+    let (clients, servers) = (seen.traffic.clients, seen.traffic.servers);
     let while_working = seen.traffic_while_working;
-    let a_second =
-        (while_working.clients.sent + while_working.servers.sent) as f64 / seen.worked.as_secs_f64().max(0.001);
+    let a_second = (while_working.clients + while_working.servers) as f64 / seen.worked.as_secs_f64().max(0.001);
     let for_each = |messages: u64| messages as f64 / operations.max(1) as f64;
     let detail = format!(
         "{} with clients and {} between nodes, {a_second:.0} a second; for each operation {:.2}, {:.2} of them between nodes",
@@ -309,15 +289,9 @@ fn network(seen: &Seen, operations: u64) -> Property {
 }
 
 fn harness(seen: &Seen) -> Property {
-    let errors: Vec<&str> = seen
-        .start_error
-        .iter()
-        .chain(&seen.tool_errors)
-        .map(String::as_str)
-        .collect();
-    let (verdict, detail) = match errors.is_empty() {
+    let (verdict, detail) = match seen.errors.is_empty() {
         true => (Outcome::Pass, "nothing went wrong".to_owned()),
-        false => (Outcome::Error, errors.join("; ")),
+        false => (Outcome::Error, seen.errors.join("; ")),
     };
     property(
         "harness",

@@ -16,7 +16,7 @@ use tribunal_workload::{Completion, Recorder as _, Reply};
 
 use super::args::Plan;
 use super::journal::Journal;
-use super::network::{Network, NoAnswer, Traffic};
+use super::network::{Network, Traffic};
 use super::nodes::{Ended, Nodes};
 use super::partitions::{self, Active};
 use super::values::value;
@@ -50,10 +50,8 @@ const WRITE_EVERY: Duration = Duration::from_millis(100);
 pub struct Seen {
     /// True if clients began to work.
     pub has_begun: bool,
-    /// Why they could not begin, if known.
-    pub start_error: Option<String>,
-    /// Errors of this machine or of Tribunal.
-    pub tool_errors: Vec<String>,
+    /// Errors of starting the nodes, of this machine or of Tribunal.
+    pub errors: Vec<String>,
     /// Nodes that exited by themselves.
     pub ended: Vec<Ended>,
     /// Violations of the protocol by nodes, and how often each occurred.
@@ -70,6 +68,14 @@ pub struct Seen {
     pub traffic_while_working: Traffic,
     /// Counts of all messages.
     pub traffic: Traffic,
+}
+
+impl Seen {
+    /// Returns the nodes whose final reads had this result.
+    pub fn nodes_that_are(&self, wanted: LastReads) -> impl Iterator<Item = NodeId> {
+        let reads = self.last_reads.iter().flatten();
+        reads.filter(move |(_, how)| **how == wanted).map(|(node, _)| *node)
+    }
 }
 
 /// The result of the final reads of a node.
@@ -115,7 +121,7 @@ pub async fn run(
         () = interrupt => seen.is_interrupted = true,
         _ = ended.wait_for(|ended| !ended.is_empty()) => {}
         () = nodes.watch_logs(plan.logs_stderr) => {}
-        error = test.write() => seen.tool_errors.push(error),
+        error = test.write() => seen.errors.push(error),
     }
     active.heal(&network, recorder);
     // Other nodes may exit for the same reason a moment later.
@@ -133,7 +139,7 @@ pub async fn run(
         seen.worked = recorder.elapsed();
     }
     if let Err(error) = network.close_journal() {
-        seen.tool_errors.push(error.to_string());
+        seen.errors.push(error.to_string());
     }
     Ok(seen)
 }
@@ -151,7 +157,7 @@ impl Test<'_> {
     async fn phases(&self, seen: &mut Seen, active: &mut Active) {
         let plan = self.plan;
         if let Err(error) = self.greet().await {
-            seen.start_error = Some(error);
+            seen.errors.push(error);
             return;
         }
         seen.has_begun = true;
@@ -210,16 +216,12 @@ impl Test<'_> {
     async fn told(&self, node: NodeId, body: Body) -> Result<(), String> {
         let kind = body.kind().unwrap_or_default().to_owned();
         let client = self.recorder.new_process();
-        let line = self.network.ask(client, node, body, START_WITHIN).await;
-        let Ok(line) = line else {
+        let Some(answer) = self.network.ask(client, node, body, START_WITHIN).await else {
             return Err(format!(
                 "{node} did not answer `{kind}` within {} s; does it read its standard input, and flush its output?",
                 START_WITHIN.as_secs()
             ));
         };
-        let answer = value(&line)
-            .and_then(|message| message.get("body").cloned())
-            .unwrap_or_default();
         match answer.get("type").and_then(Value::as_text) {
             Some(answer) if answer == format!("{kind}_ok") => Ok(()),
             _ => Err(format!("{node} answered `{kind}` by {answer}, not by `{kind}_ok`")),
@@ -293,29 +295,26 @@ impl Test<'_> {
     }
 
     async fn perform(&self, worker: usize, process: ProcessId, node: NodeId, op: &Op) -> Completion {
-        self.recorder.invoked(process, node, op.function, &op.input);
+        self.recorder.invoked(process, node, op.function(), &op.input);
         let patience = self.plan.workload.patience(self.plan.network.latency.mean);
         let answer = self.network.ask(process, node, op.request.clone(), patience).await;
         let completion = match answer {
-            Ok(line) => self.understood(worker, node, op, &line),
-            Err(NoAnswer) => without_effect(op, CauseCode::Timeout, format!("no answer within {patience:?}")),
+            Some(answer) => self.interpret(worker, node, op, &answer),
+            None => without_effect(op, CauseCode::Timeout, format!("no answer within {patience:?}")),
         };
         self.recorder.completed(process, &completion);
         completion
     }
 
     /// Interprets an answer.
-    fn understood(&self, worker: usize, node: NodeId, op: &Op, line: &str) -> Completion {
-        let answer = value(line)
-            .and_then(|message| message.get("body").cloned())
-            .unwrap_or_default();
+    fn interpret(&self, worker: usize, node: NodeId, op: &Op, answer: &Value) -> Completion {
         let ok = |output| {
             Completion::Ok(Reply {
                 output,
                 ..Reply::default()
             })
         };
-        let asked = op.request.kind().unwrap_or_default();
+        let asked = op.function();
         let kind = answer.get("type").and_then(Value::as_text).unwrap_or_default();
         if kind == "error" {
             let code = answer
@@ -328,7 +327,10 @@ impl Test<'_> {
             let text = answer.get("text").and_then(Value::as_text).unwrap_or_default();
             let text = format!("error {code}: {text}");
             return match code.is_definite() {
-                true => Completion::Fail(cause(class(code), text)),
+                true => Completion::Fail(Cause {
+                    code: class(code),
+                    text,
+                }),
                 false => without_effect(op, class(code), text),
             };
         }
@@ -374,13 +376,9 @@ impl Test<'_> {
 /// A read has failed, since it cannot have changed anything.
 fn without_effect(op: &Op, code: CauseCode, text: String) -> Completion {
     match op.is_read {
-        true => Completion::Fail(cause(code, text)),
-        false => Completion::Info(cause(code, text)),
+        true => Completion::Fail(Cause { code, text }),
+        false => Completion::Info(Cause { code, text }),
     }
-}
-
-fn cause(code: CauseCode, text: String) -> Cause {
-    Cause { code, text }
 }
 
 fn class(code: ErrorCode) -> CauseCode {

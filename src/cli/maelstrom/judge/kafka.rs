@@ -13,6 +13,17 @@ use crate::campaign::judge::counted;
 
 const ID: &str = "kafka";
 
+/// A kind of violation: its name in the report, and the class of its findings.
+type Kind = (&'static str, AnomalyClass);
+
+const NOT_SENT: Kind = ("message that was not sent", AnomalyClass::PhantomValue);
+const TWO_MESSAGES: Kind = ("offset with two messages", AnomalyClass::WrongAnswer);
+const TWO_OFFSETS: Kind = ("message with two offsets", AnomalyClass::DuplicateElements);
+const LOST: Kind = ("lost message", AnomalyClass::LostWrite);
+const WENT_BACK: Kind = ("poll that went back", AnomalyClass::SessionGuarantee);
+const SKIPPED: Kind = ("poll that skipped", AnomalyClass::SessionGuarantee);
+const NOT_COMMITTED: Kind = ("offset that nobody committed", AnomalyClass::WrongAnswer);
+
 /// The log of a key, as far as the history shows it.
 #[derive(Default)]
 struct Log<'a> {
@@ -34,7 +45,7 @@ struct Wrong {
 
 impl Wrong {
     /// Adds a violation; only the first few of a kind become findings.
-    fn note(&mut self, kind: &'static str, class: AnomalyClass, sentence: String, operations: &[&Operation]) {
+    fn note(&mut self, (kind, class): Kind, sentence: String, operations: &[&Operation]) {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
         if *count <= FINDINGS_MAX {
@@ -167,12 +178,7 @@ fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'
                         }
                     );
                     let operations: Vec<&Operation> = send.into_iter().chain([poll]).collect();
-                    wrong.note(
-                        "message that was not sent",
-                        AnomalyClass::PhantomValue,
-                        sentence,
-                        &operations,
-                    );
+                    wrong.note(NOT_SENT, sentence, &operations);
                 }
             }
         }
@@ -188,12 +194,7 @@ fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'
                 brief(message),
                 by.node
             );
-            wrong.note(
-                "offset with two messages",
-                AnomalyClass::WrongAnswer,
-                sentence,
-                &[first, by],
-            );
+            wrong.note(TWO_MESSAGES, sentence, &[first, by]);
             continue;
         }
         let before = *log.offsets.entry(message).or_insert(offset);
@@ -203,12 +204,7 @@ fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'
                 "Message {} of key {key} has two offsets: {before} and {offset}.",
                 brief(message)
             );
-            wrong.note(
-                "message with two offsets",
-                AnomalyClass::DuplicateElements,
-                sentence,
-                &[first, by],
-            );
+            wrong.note(TWO_OFFSETS, sentence, &[first, by]);
         }
     }
     logs
@@ -229,10 +225,7 @@ fn lost(logs: &BTreeMap<&str, Log<'_>>, history: &History<'_>, wrong: &mut Wrong
                 found.any(|polled| polled.messages.iter().any(|(polled, _)| *polled > offset))
             };
             // Only violations that become findings need the poll that shows them.
-            let is_told = wrong
-                .counts
-                .get("lost message")
-                .is_none_or(|count| *count < FINDINGS_MAX);
+            let is_told = wrong.counts.get(LOST.0).is_none_or(|count| *count < FINDINGS_MAX);
             let polls = history.of("poll").filter(|poll| poll.ending == Ending::Ok);
             let shown = polls.filter(|_| is_told).find(has_later);
             let sentence = format!(
@@ -242,7 +235,7 @@ fn lost(logs: &BTreeMap<&str, Log<'_>>, history: &History<'_>, wrong: &mut Wrong
                 send.node
             );
             let operations: Vec<&Operation> = [*send].into_iter().chain(shown).collect();
-            wrong.note("lost message", AnomalyClass::LostWrite, sentence, &operations);
+            wrong.note(LOST, sentence, &operations);
         }
     }
 }
@@ -258,7 +251,7 @@ fn order(poll: &Operation, logs: &BTreeMap<&str, Log<'_>>, wrong: &mut Wrong) {
                     "{} went back: a poll of key {key} that was to go on at offset {next} has offset {offset}.",
                     poll.node
                 );
-                wrong.note("poll that went back", AnomalyClass::SessionGuarantee, sentence, &[poll]);
+                wrong.note(WENT_BACK, sentence, &[poll]);
             } else if let Some((skipped, (_, by))) = log.messages.range(next..offset).next()
                 && log.polled.contains(skipped)
             {
@@ -266,12 +259,7 @@ fn order(poll: &Operation, logs: &BTreeMap<&str, Log<'_>>, wrong: &mut Wrong) {
                     "{} skipped offset {skipped} of key {key}: a poll went on at offset {offset}.",
                     poll.node
                 );
-                wrong.note(
-                    "poll that skipped",
-                    AnomalyClass::SessionGuarantee,
-                    sentence,
-                    &[by, poll],
-                );
+                wrong.note(SKIPPED, sentence, &[by, poll]);
             }
             next = offset.saturating_add(1);
         }
@@ -300,12 +288,7 @@ fn committed(history: &History<'_>, wrong: &mut Wrong) {
                     "{} says that offset {offset} of key {key} was committed, but nobody had committed so much.",
                     list.node
                 );
-                wrong.note(
-                    "offset that nobody committed",
-                    AnomalyClass::WrongAnswer,
-                    sentence,
-                    &[list],
-                );
+                wrong.note(NOT_COMMITTED, sentence, &[list]);
             }
         }
     }

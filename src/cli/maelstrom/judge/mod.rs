@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_checker::explain::labelled;
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::operation::pair;
 use tribunal_history::{
@@ -13,6 +14,7 @@ use tribunal_history::{
     PropertyClass, Seq, Value,
 };
 
+use super::journal::clipped;
 use super::workload::Workload;
 use crate::campaign::judge::{consistent, counted, property, safety, strongest};
 
@@ -51,27 +53,22 @@ pub fn specification(workload: Workload) -> Option<&'static str> {
 /// Judges the events of a run; transactions by each of the models. Elements that the last reads of `unsettled` nodes
 /// lack may have been on their way, and prove nothing.
 pub fn judge(workload: Workload, events: &[Event], models: &[Consistency], unsettled: &BTreeSet<NodeId>) -> Judged {
-    let by_checker = |specification: &str, models: &[Option<Consistency>]| {
-        let mut judged = Judged::default();
-        for model in models {
-            let options = Options {
-                consistency: *model,
-                ..Options::default()
-            };
-            let judgement = tribunal_checker::judge(specification, events, &options);
-            let model = model.unwrap_or_else(|| strongest(specification));
-            judged
-                .properties
-                .push(consistent(model, judgement, &mut judged.findings));
-        }
-        judged
-    };
     if let Some(specification) = specification(workload) {
-        let models: Vec<_> = match workload {
+        let models = match workload {
             Workload::TxnListAppend | Workload::TxnRwRegister => models.iter().copied().map(Some).collect(),
             _ => vec![None],
         };
-        return by_checker(specification, &models);
+        let (mut properties, mut findings) = (Vec::new(), Vec::new());
+        for consistency in models {
+            let options = Options {
+                consistency,
+                ..Options::default()
+            };
+            let judgement = tribunal_checker::judge(specification, events, &options);
+            let model = consistency.unwrap_or_else(|| strongest(specification));
+            properties.push(consistent(model, judgement, &mut findings));
+        }
+        return Judged { properties, findings };
     }
     let operations = match pair(events) {
         Ok(operations) => operations,
@@ -166,7 +163,7 @@ fn finding(property: &str, class: AnomalyClass, sentence: String, operations: &[
     operations.dedup_by_key(|operation| operation.invoked);
     let drawn: Vec<DrawnOperation> = operations
         .iter()
-        .map(|operation| draw(operation, label(operation)))
+        .map(|operation| labelled(operation, label(operation)))
         .collect();
     let ends = operations.iter().filter_map(|operation| operation.completed_ns);
     Finding {
@@ -178,26 +175,6 @@ fn finding(property: &str, class: AnomalyClass, sentence: String, operations: &[
         },
         operations: drawn,
         ..Finding::new(property, class, sentence)
-    }
-}
-
-/// Converts an operation to its form in findings.
-pub fn draw(operation: &Operation, label: String) -> DrawnOperation {
-    DrawnOperation {
-        process: operation.process,
-        node: operation.node,
-        function: operation.function.clone(),
-        input: operation.input.clone(),
-        output: operation.output.clone(),
-        label,
-        ending: operation.ending,
-        cause: operation.cause.clone(),
-        invoked: operation.invoked,
-        invoked_ns: operation.invoked_ns,
-        completed: operation.completed,
-        completed_ns: operation.completed_ns,
-        revision: None,
-        term: None,
     }
 }
 
@@ -221,11 +198,7 @@ fn brief(value: &Value) -> String {
     if let Some(elements) = value.as_elements().filter(|elements| elements.len() > ELEMENTS_MAX) {
         return counted(elements.len(), "element");
     }
-    let text = value.to_string();
-    match text.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
+    clipped(&value.to_string(), CHARS_MAX)
 }
 
 #[cfg(test)]

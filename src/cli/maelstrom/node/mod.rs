@@ -41,14 +41,10 @@ trait Program {
     fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body>;
 
     /// Handles a message from another node.
-    fn hear(&mut self, node: &mut Node, message: &Message) {
-        let _ = (node, message);
-    }
+    fn hear(&mut self, _node: &mut Node, _message: &Message) {}
 
     /// Does regular work, called every [`TICK`].
-    fn tick(&mut self, node: &mut Node) {
-        let _ = node;
-    }
+    fn tick(&mut self, _node: &mut Node) {}
 }
 
 /// Runs `tribunal maelstrom node`, until standard input ends.
@@ -99,14 +95,9 @@ fn incoming() -> Receiver<Message> {
     std::thread::spawn(move || {
         let mut lines = Lines::default();
         let mut input = std::io::stdin().lock();
-        loop {
-            let length = match input.fill_buf() {
-                Ok(bytes) if !bytes.is_empty() => {
-                    lines.push(bytes);
-                    bytes.len()
-                }
-                _ => return,
-            };
+        while let Ok(bytes @ [_, ..]) = input.fill_buf() {
+            lines.push(bytes);
+            let length = bytes.len();
             input.consume(length);
             for message in lines.by_ref().flatten() {
                 if messages.send(message).is_err() {

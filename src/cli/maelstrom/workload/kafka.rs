@@ -58,12 +58,10 @@ fn recorded(offsets: &BTreeMap<String, i64>) -> Value {
 }
 
 fn poll(offsets: &BTreeMap<String, i64>) -> Op {
-    Op {
-        function: "poll",
-        input: Value::map([("offsets", recorded(offsets))]),
-        request: Body::of_type("poll").with("offsets", json!(offsets)),
-        is_read: true,
-    }
+    Op::read(
+        Value::map([("offsets", recorded(offsets))]),
+        Body::of_type("poll").with("offsets", json!(offsets)),
+    )
 }
 
 impl Load for Kafka {
@@ -71,24 +69,20 @@ impl Load for Kafka {
         let consumer = self.workers.entry(worker).or_default();
         if !consumer.read.is_empty() {
             let read = std::mem::take(&mut consumer.read);
-            return Op {
-                function: "commit_offsets",
-                input: Value::map([("offsets", recorded(&read))]),
-                request: Body::of_type("commit_offsets").with("offsets", json!(read)),
-                is_read: false,
-            };
+            return Op::update(
+                Value::map([("offsets", recorded(&read))]),
+                Body::of_type("commit_offsets").with("offsets", json!(read)),
+            );
         }
         match rng.random_range(0..16) {
             0..8 => {
                 let (key, message) = self.keys.fresh_value(rng);
                 let key = key.to_string();
                 self.used.insert(key.clone());
-                Op {
-                    function: "send",
-                    input: Value::map([("key", key.as_str().into()), ("message", message.into())]),
-                    request: Body::of_type("send").with("key", key).with("msg", message),
-                    is_read: false,
-                }
+                Op::update(
+                    Value::map([("key", key.as_str().into()), ("message", message.into())]),
+                    Body::of_type("send").with("key", key).with("msg", message),
+                )
             }
             8..15 if !consumer.next.is_empty() => poll(&consumer.next),
             _ => {
@@ -97,19 +91,17 @@ impl Load for Kafka {
                 let skipped = rng.random_range(0..=keys.len() - count);
                 let keys: Vec<String> = keys.into_iter().skip(skipped).take(count).collect();
                 let named = keys.iter().map(|key| key.as_str().into());
-                Op {
-                    function: "list_committed_offsets",
-                    input: Value::map([("keys", Value::List(named.collect()))]),
-                    request: Body::of_type("list_committed_offsets").with("keys", keys),
-                    is_read: true,
-                }
+                Op::read(
+                    Value::map([("keys", Value::List(named.collect()))]),
+                    Body::of_type("list_committed_offsets").with("keys", keys),
+                )
             }
         }
     }
 
     fn answered(&mut self, worker: usize, op: &Op, answer: &Value) -> Result<Value, &'static str> {
         let consumer = self.workers.entry(worker).or_default();
-        match op.function {
+        match op.function() {
             "send" => {
                 let offset = answer.get("offset").and_then(Value::as_int);
                 let offset = offset.ok_or("a whole number as `offset`")?;

@@ -63,8 +63,8 @@ impl Workload {
         match self {
             Self::Echo => Box::new(simple::Echo),
             Self::UniqueIds => Box::new(simple::UniqueIds),
-            Self::Broadcast => Box::new(simple::Growing::messages()),
-            Self::GSet => Box::new(simple::Growing::elements()),
+            Self::Broadcast => Box::new(simple::Growing::new("broadcast", "message", "messages")),
+            Self::GSet => Box::new(simple::Growing::new("add", "element", "value")),
             Self::GCounter => Box::new(simple::Counter::new(0)),
             Self::PnCounter => Box::new(simple::Counter::new(-5)),
             Self::LinKv => Box::new(register::Registers::new(shape)),
@@ -96,14 +96,35 @@ pub struct Shape {
 /// An operation that is about to be sent.
 #[derive(Clone, Debug)]
 pub struct Op {
-    /// Its name in the history.
-    pub function: &'static str,
     /// The input, as it is recorded.
     pub input: Value,
     /// The request.
     pub request: Body,
     /// True if it changes nothing, so that without an answer it counts as failed.
     pub is_read: bool,
+}
+
+impl Op {
+    fn read(input: Value, request: Body) -> Self {
+        Self {
+            input,
+            request,
+            is_read: true,
+        }
+    }
+
+    fn update(input: Value, request: Body) -> Self {
+        Self {
+            input,
+            request,
+            is_read: false,
+        }
+    }
+
+    /// Returns its name in the history, which is the type of its request.
+    pub fn function(&self) -> &str {
+        self.request.kind().unwrap_or_default()
+    }
 }
 
 /// Draws the operations of a workload, and interprets their answers.
@@ -118,15 +139,13 @@ pub trait Load: Send {
     fn answered(&mut self, worker: usize, op: &Op, answer: &Value) -> Result<Value, &'static str>;
 
     /// Returns the output of an error that is a valid answer, such as a comparison that failed or a key that is absent.
-    fn told_by(&self, op: &Op, error: ErrorCode) -> Option<Value> {
-        let _ = (op, error);
+    fn told_by(&self, _op: &Op, _error: ErrorCode) -> Option<Value> {
         None
     }
 
     /// Returns the next final read of a worker that has had `answers` answers since all faults ended, and the time to
     /// wait before it; none if the worker has read everything.
-    fn last(&mut self, worker: usize, answers: usize) -> Option<(Duration, Op)> {
-        let _ = (worker, answers);
+    fn last(&mut self, _worker: usize, _answers: usize) -> Option<(Duration, Op)> {
         None
     }
 }

@@ -30,64 +30,47 @@ impl Registers {
     }
 }
 
-fn key_of(op: &Op) -> Option<i64> {
-    op.request.get("key")?.as_i64()
-}
-
 impl Load for Registers {
     fn next(&mut self, _: usize, rng: &mut ChaCha8Rng) -> Op {
         let drawn = rng.random_range(0..3);
         if drawn == 0 {
             let key = self.keys.any(rng);
-            return Op {
-                function: "read",
-                input: Value::map([("key", key.to_string().into())]),
-                request: Body::of_type("read").with("key", key),
-                is_read: true,
-            };
+            return Op::read(
+                Value::map([("key", key.to_string().into())]),
+                Body::of_type("read").with("key", key),
+            );
         }
         let (key, value) = self.keys.fresh_value(rng);
         let name = key.to_string();
         match self.known.get(&key) {
-            Some(&expect) if drawn == 1 => Op {
-                function: "cas",
-                input: Value::map([("key", name.into()), ("expect", expect.into()), ("value", value.into())]),
-                request: Body::of_type("cas")
+            Some(&expect) if drawn == 1 => Op::update(
+                Value::map([("key", name.into()), ("expect", expect.into()), ("value", value.into())]),
+                Body::of_type("cas")
                     .with("key", key)
                     .with("from", expect)
                     .with("to", value),
-                is_read: false,
-            },
-            _ => Op {
-                function: "write",
-                input: Value::map([("key", name.into()), ("value", value.into())]),
-                request: Body::of_type("write").with("key", key).with("value", value),
-                is_read: false,
-            },
+            ),
+            _ => Op::update(
+                Value::map([("key", name.into()), ("value", value.into())]),
+                Body::of_type("write").with("key", key).with("value", value),
+            ),
         }
     }
 
     fn answered(&mut self, _: usize, op: &Op, answer: &Value) -> Result<Value, &'static str> {
-        let (output, holds) = match op.function {
-            "read" => {
-                let value = answer.get("value").cloned().ok_or("a `value`")?;
-                let holds = value.as_int();
-                (value, holds)
-            }
-            "cas" => (
-                Value::map([("swapped", true.into())]),
-                op.input.get("value").and_then(Value::as_int),
-            ),
-            _ => (Value::Null, op.input.get("value").and_then(Value::as_int)),
+        let output = match op.function() {
+            "read" => answer.get("value").cloned().ok_or("a `value`")?,
+            "cas" => Value::map([("swapped", true.into())]),
+            _ => Value::Null,
         };
-        if let (Some(key), Some(holds)) = (key_of(op), holds) {
-            self.known.insert(key, holds);
-        }
+        let key = op.request.get("key").and_then(|key| key.as_i64());
+        let value = op.input.get("value").unwrap_or(&output).as_int();
+        self.known.extend(key.zip(value));
         Ok(output)
     }
 
     fn told_by(&self, op: &Op, error: ErrorCode) -> Option<Value> {
-        match (op.function, error) {
+        match (op.function(), error) {
             ("read", ErrorCode::KEY_DOES_NOT_EXIST) => Some(Value::Null),
             ("cas", ErrorCode::KEY_DOES_NOT_EXIST) => {
                 Some(Value::map([("swapped", false.into()), ("actual", Value::Null)]))

@@ -16,12 +16,10 @@ pub struct Echo;
 impl Load for Echo {
     fn next(&mut self, _: usize, rng: &mut ChaCha8Rng) -> Op {
         let text = format!("Please echo {}", rng.random_range(0..128));
-        Op {
-            function: "echo",
-            input: Value::map([("value", text.as_str().into())]),
-            request: Body::of_type("echo").with("echo", text),
-            is_read: false,
-        }
+        Op::update(
+            Value::map([("value", text.as_str().into())]),
+            Body::of_type("echo").with("echo", text),
+        )
     }
 
     fn answered(&mut self, _: usize, _: &Op, answer: &Value) -> Result<Value, &'static str> {
@@ -34,12 +32,7 @@ pub struct UniqueIds;
 
 impl Load for UniqueIds {
     fn next(&mut self, _: usize, _: &mut ChaCha8Rng) -> Op {
-        Op {
-            function: "generate",
-            input: Value::Null,
-            request: Body::of_type("generate"),
-            is_read: false,
-        }
+        Op::update(Value::Null, Body::of_type("generate"))
     }
 
     fn answered(&mut self, _: usize, _: &Op, answer: &Value) -> Result<Value, &'static str> {
@@ -78,17 +71,8 @@ const UNCHANGED_MAX: usize = 3;
 const READ_MAX: usize = 5_000_000;
 
 impl Growing {
-    /// Creates a workload that broadcasts messages.
-    pub fn messages() -> Self {
-        Self::new("broadcast", "message", "messages")
-    }
-
-    /// Creates a workload that adds elements to a set.
-    pub fn elements() -> Self {
-        Self::new("add", "element", "value")
-    }
-
-    fn new(function: &'static str, element: &'static str, elements: &'static str) -> Self {
+    /// Creates a workload with these names for the function that adds, and for the fields of its messages.
+    pub fn new(function: &'static str, element: &'static str, elements: &'static str) -> Self {
         Self {
             function,
             element,
@@ -101,12 +85,7 @@ impl Growing {
 }
 
 fn read() -> Op {
-    Op {
-        function: "read",
-        input: Value::Null,
-        request: Body::of_type("read"),
-        is_read: true,
-    }
+    Op::read(Value::Null, Body::of_type("read"))
 }
 
 impl Load for Growing {
@@ -116,12 +95,10 @@ impl Load for Growing {
         }
         let element = self.added;
         self.added += 1;
-        Op {
-            function: self.function,
-            input: Value::map([("value", element.into())]),
-            request: Body::of_type(self.function).with(self.element, element),
-            is_read: false,
-        }
+        Op::update(
+            Value::map([("value", element.into())]),
+            Body::of_type(self.function).with(self.element, element),
+        )
     }
 
     fn answered(&mut self, worker: usize, op: &Op, answer: &Value) -> Result<Value, &'static str> {
@@ -180,12 +157,10 @@ impl Load for Counter {
             return read();
         }
         let delta = rng.random_range(self.least..5);
-        Op {
-            function: "add",
-            input: Value::map([("value", delta.into())]),
-            request: Body::of_type("add").with("delta", delta),
-            is_read: false,
-        }
+        Op::update(
+            Value::map([("value", delta.into())]),
+            Body::of_type("add").with("delta", delta),
+        )
     }
 
     fn answered(&mut self, worker: usize, op: &Op, answer: &Value) -> Result<Value, &'static str> {

@@ -45,7 +45,6 @@ impl Load for Transactions {
             .iter()
             .map(|&(function, key, value)| Value::List(vec![function.into(), key.into(), value.into()]));
         Op {
-            function: "txn",
             input: Value::List(recorded.collect()),
             request: Body::of_type("txn").with("txn", json!(steps)),
             is_read: steps.iter().all(|(function, ..)| *function == "r"),
