@@ -15,7 +15,7 @@ use tribunal_history::{FaultKind, Finding, Outcome, Property, PropertyClass, Rep
 use crate::{picture, words};
 
 /// Maximum length of a text, in characters.
-const TEXT_CHARS_MAX: usize = 10_000;
+pub(crate) const TEXT_CHARS_MAX: usize = 10_000;
 
 /// Maximum number of operations listed for a finding.
 const OPERATIONS_MAX: usize = 100;
@@ -42,19 +42,14 @@ pub fn junit(report: &Report) -> Result<String, JunitError> {
         suite.add_test_case(case);
     }
     if !reported && report.verdict.outcome != RunOutcome::Pass {
-        let mut status = TestCaseStatus::non_success(match report.verdict.outcome {
+        let kind = match report.verdict.outcome {
             RunOutcome::Violation | RunOutcome::InsufficientCoverage => NonSuccessKind::Failure,
             _ => NonSuccessKind::Error,
-        });
-        status
-            .set_type(
-                words::run_outcome(report.verdict.outcome)
-                    .to_lowercase()
-                    .replace(' ', "-"),
-            )
-            .set_message(clean(&report.verdict.headline))
-            .set_description(clean(&report.verdict.headline));
-        let mut case = TestCase::new("run", status);
+        };
+        let of_type = words::run_outcome(report.verdict.outcome)
+            .to_lowercase()
+            .replace(' ', "-");
+        let mut case = TestCase::new("run", not_passed(Some(kind), &of_type, &report.verdict.headline));
         case.set_classname(&classname);
         suite.add_test_case(case);
     }
@@ -93,37 +88,40 @@ fn nemesis(report: &Report) -> String {
     groups.join("-")
 }
 
-fn status(property: &Property, report: &Report) -> TestCaseStatus {
-    let detail = clean(&property.detail);
+/// Returns the status of a test that did not pass, with the reason. Without a kind, the test is skipped.
+pub(crate) fn not_passed(kind: Option<NonSuccessKind>, of_type: &str, why: &str) -> TestCaseStatus {
+    let mut status = kind.map_or_else(TestCaseStatus::skipped, TestCaseStatus::non_success);
+    status
+        .set_type(of_type)
+        .set_message(clean(why))
+        .set_description(clean(why));
+    status
+}
+
+/// Returns the status that follows from the verdict on a property.
+pub(crate) fn of_property(property: &Property) -> TestCaseStatus {
     let (kind, of_type) = match property.verdict {
         Outcome::Pass => return TestCaseStatus::success(),
-        Outcome::Vacuous => {
-            let mut status = TestCaseStatus::skipped();
-            status
-                .set_type("not-exercised")
-                .set_message(detail.clone())
-                .set_description(detail);
-            return status;
-        }
-        Outcome::Fail if property.class == PropertyClass::Harness => (NonSuccessKind::Error, "harness"),
-        Outcome::Fail => (NonSuccessKind::Failure, words::property_class(property.class)),
-        Outcome::Unknown => (NonSuccessKind::Error, "inconclusive"),
-        Outcome::Error => (NonSuccessKind::Error, "harness"),
+        Outcome::Vacuous => (None, "not-exercised"),
+        Outcome::Fail if property.class == PropertyClass::Harness => (Some(NonSuccessKind::Error), "harness"),
+        Outcome::Fail => (Some(NonSuccessKind::Failure), words::property_class(property.class)),
+        Outcome::Unknown => (Some(NonSuccessKind::Error), "inconclusive"),
+        Outcome::Error => (Some(NonSuccessKind::Error), "harness"),
     };
-    let mut status = TestCaseStatus::non_success(kind);
+    not_passed(kind, of_type, &property.detail)
+}
+
+fn status(property: &Property, report: &Report) -> TestCaseStatus {
+    let mut status = of_property(property);
     let findings: Vec<&Finding> = report
         .findings
         .iter()
         .filter(|finding| finding.property == property.id)
         .collect();
     let Some(first) = findings.first().filter(|_| property.verdict == Outcome::Fail) else {
-        status
-            .set_type(of_type)
-            .set_message(detail.clone())
-            .set_description(detail);
         return status;
     };
-    let mut text = format!("{detail}\n");
+    let mut text = clean(&property.detail) + "\n";
     for finding in &findings {
         describe(&mut text, finding);
     }
@@ -181,6 +179,7 @@ fn describe(text: &mut String, finding: &Finding) {
     }
 }
 
-fn clean(text: &str) -> String {
+/// Limits the length of a text from outside, and makes hidden characters visible.
+pub(crate) fn clean(text: &str) -> String {
     words::clip(&words::visible(text), TEXT_CHARS_MAX)
 }

@@ -66,13 +66,9 @@ pub(crate) fn join(blocks: impl Iterator<Item = String>, page: &str) -> String {
 
 fn heading(report: &Report) -> String {
     let sign = match report.verdict.outcome {
-        RunOutcome::Pass if report.run.defect.is_some() => "⚠️",
-        RunOutcome::Pass => "✅",
+        RunOutcome::Pass if report.run.defect.is_none() => "✅",
         RunOutcome::Violation => "❌",
-        RunOutcome::Inconclusive
-        | RunOutcome::InsufficientCoverage
-        | RunOutcome::HarnessError
-        | RunOutcome::Interrupted => "⚠️",
+        _ => "⚠️",
     };
     format!(
         "## {sign} {}: {}\n",
@@ -159,82 +155,65 @@ fn finding(index: usize, finding: &Finding) -> String {
             words::moment(drawn.invoked_ns),
         );
     }
-    more_rows(&mut text, finding.operations.len());
+    more_rows(&mut text, finding.operations.len(), ROWS_MAX);
+    text
+}
+
+/// Returns a table after its head; nothing if it has no rows.
+fn table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [String; N]) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let mut text = head.to_owned();
+    for row in rows.iter().take(ROWS_MAX) {
+        let _ = writeln!(text, "| {} |", cells(row).join(" | "));
+    }
+    more_rows(&mut text, rows.len(), ROWS_MAX);
     text
 }
 
 fn properties(properties: &[Property]) -> String {
-    if properties.is_empty() {
-        return String::new();
-    }
-    let mut text = "### Properties\n\n| property | verdict | what was counted |\n|---|---|---|\n".to_owned();
-    for property in properties.iter().take(ROWS_MAX) {
+    let head = "### Properties\n\n| property | verdict | what was counted |\n|---|---|---|\n";
+    table(head, properties, |property| {
         let verdict = words::outcome(property.verdict);
         let verdict = match property.verdict {
             Outcome::Pass | Outcome::Vacuous => verdict.to_owned(),
             Outcome::Fail | Outcome::Unknown | Outcome::Error => format!("**{verdict}**"),
         };
-        let _ = writeln!(
-            text,
-            "| {} | {verdict} | {} |",
-            escape(&property.title),
-            escape(&property.detail)
-        );
-    }
-    more_rows(&mut text, properties.len());
-    text
+        [escape(&property.title), verdict, escape(&property.detail)]
+    })
 }
 
 fn operations(counts: &[FunctionCounts]) -> String {
-    if counts.is_empty() {
-        return String::new();
-    }
-    let mut text = "### Operations\n\n| function | ok | failed | indeterminate | median | 99 % | max |\n\
-         |---|--:|--:|--:|--:|--:|--:|\n"
-        .to_owned();
-    for one in counts.iter().take(ROWS_MAX) {
+    let head = "### Operations\n\n| function | ok | failed | indeterminate | median | 99 % | max |\n\
+                |---|--:|--:|--:|--:|--:|--:|\n";
+    table(head, counts, |one| {
         let latency = match one.latency_us {
             Some(latency) => latency.map(|us| words::duration(us.saturating_mul(1_000))).join(" | "),
             None => "– | – | –".to_owned(),
         };
         let [ok, fail, info] = [one.ok, one.fail, one.info].map(words::grouped);
-        let _ = writeln!(
-            text,
-            "| {} | {ok} | {fail} | {info} | {latency} |",
-            escape(&one.function)
-        );
-    }
-    more_rows(&mut text, counts.len());
-    text
+        [escape(&one.function), ok, fail, info, latency]
+    })
 }
 
 fn faults(report: &Report) -> String {
-    let mut text = String::new();
-    if !report.faults.is_empty() {
-        text.push_str("### Faults\n\n| fault | from | to | effect | ok meanwhile |\n|---|---|---|---|--:|\n");
-        for fault in report.faults.iter().take(ROWS_MAX) {
-            let _ = writeln!(
-                text,
-                "| {} | {} | {} | {}: {} | {} |",
-                escape(&words::fault(fault)),
-                words::moment(fault.start_ns),
-                end(fault),
-                if fault.effective { "proved" } else { "**not proved**" },
-                escape(&fault.detail),
-                words::grouped(fault.ok_meanwhile),
-            );
-        }
-        more_rows(&mut text, report.faults.len());
-    }
+    let head = "### Faults\n\n| fault | from | to | effect | ok meanwhile |\n|---|---|---|---|--:|\n";
+    let mut text = table(head, &report.faults, |fault| {
+        let proved = if fault.effective { "proved" } else { "**not proved**" };
+        [
+            escape(&words::fault(fault)),
+            words::moment(fault.start_ns),
+            fault.stop_ns.map_or("end of the run".to_owned(), words::moment),
+            format!("{proved}: {}", escape(&fault.detail)),
+            words::grouped(fault.ok_meanwhile),
+        ]
+    });
     if !report.not_tried.is_empty() {
         let kinds: Vec<&str> = report.not_tried.iter().map(|kind| kind.name()).collect();
         let _ = writeln!(text, "\nNot tried in the time given: {}.", kinds.join(", "));
     }
     text
-}
-
-fn end(fault: &FaultSummary) -> String {
-    fault.stop_ns.map_or("end of the run".to_owned(), words::moment)
 }
 
 fn commands(commands: &[String]) -> String {
@@ -248,8 +227,9 @@ fn commands(commands: &[String]) -> String {
     format!("### Run it again\n\n{}", fenced("sh", &text.join("\n")))
 }
 
-fn more_rows(text: &mut String, rows: usize) {
-    if let Some(more) = words::left_out(rows, ROWS_MAX) {
+/// Notes the number of rows that a table leaves out.
+pub(crate) fn more_rows(text: &mut String, rows: usize, shown: usize) {
+    if let Some(more) = words::left_out(rows, shown) {
         let _ = writeln!(text, "\n{more}");
     }
 }

@@ -86,16 +86,9 @@ pub fn fault(fault: &FaultSummary) -> String {
         }
         return text;
     }
-    match fault.fault.select() {
-        Select::Nodes { .. } => {}
-        select @ (Select::Leader { .. }
-        | Select::Follower { .. }
-        | Select::Majority { .. }
-        | Select::Restarted { .. }
-        | Select::All
-        | Select::Spare) => {
-            let _ = write!(text, " ({select})");
-        }
+    let select = fault.fault.select();
+    if !matches!(select, Select::Nodes { .. }) {
+        let _ = write!(text, " ({select})");
     }
     text
 }

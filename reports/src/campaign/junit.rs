@@ -12,10 +12,8 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::{Outcome, Property, PropertyClass};
 
 use super::circumstances;
+use crate::junit::{TEXT_CHARS_MAX, clean, not_passed, of_property};
 use crate::{JunitError, words};
-
-/// Maximum length of a text, in characters.
-const TEXT_CHARS_MAX: usize = 10_000;
 
 /// Returns the campaign as JUnit XML.
 pub fn junit(summary: &CampaignSummary) -> Result<String, JunitError> {
@@ -43,32 +41,24 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
     }
     let here = |failure: &&SeenFailure| failure.examples.iter().any(|example| example.case == case.name);
     let failures: Vec<&SeenFailure> = summary.failures.iter().filter(here).collect();
-    let mut tests: Vec<(String, TestCaseStatus)> = case
-        .properties
-        .iter()
-        .map(|property| {
-            let own = failures
-                .iter()
-                .copied()
-                .filter(|failure| failure.property == property.id);
-            (
-                property.id.clone(),
-                status(summary, case, property, &own.collect::<Vec<_>>()),
-            )
-        })
-        .collect();
+    let mut tests = Vec::new();
+    for property in &case.properties {
+        let mut own = failures.clone();
+        own.retain(|failure| failure.property == property.id);
+        tests.push((&*property.id, status(summary, case, property, &own)));
+    }
     // A run without a report has no properties.
     for failure in &failures {
         if !tests.iter().any(|(name, _)| *name == failure.property) {
             tests.push((
-                failure.property.clone(),
+                &failure.property,
                 failed(summary, case, NonSuccessKind::Error, &[failure]),
             ));
         }
     }
     if tests.is_empty() {
         let why = "it did not fit into the budget, or was interrupted";
-        tests.push(("run".to_owned(), skipped("not-run", why)));
+        tests.push(("run", not_passed(None, "not-run", why)));
     }
     // All runs of a case test all of its properties; an equal share makes the times add up.
     let share = took / u32::try_from(tests.len()).unwrap_or(u32::MAX);
@@ -101,29 +91,16 @@ fn status(
             FailureStatus::Follows => "follows",
             _ => "known",
         };
-        return skipped(of_type, &format!("{}: {}", failure.id, circumstances(failure, summary)));
+        return not_passed(
+            None,
+            of_type,
+            &format!("{}: {}", failure.id, circumstances(failure, summary)),
+        );
     }
-    let (kind, of_type) = match property.verdict {
-        Outcome::Pass => return TestCaseStatus::success(),
-        Outcome::Fail if summary.shard.of == 1 => (NonSuccessKind::Failure, words::property_class(property.class)),
-        Outcome::Vacuous | Outcome::Fail => return skipped("not-exercised", &property.detail),
-        Outcome::Unknown => (NonSuccessKind::Error, "inconclusive"),
-        Outcome::Error => (NonSuccessKind::Error, "harness"),
-    };
-    let mut status = TestCaseStatus::non_success(kind);
-    status
-        .set_type(of_type)
-        .set_message(clean(&property.detail))
-        .set_description(clean(&property.detail));
-    status
-}
-
-/// Returns the status of a test that does not count, with the reason.
-fn skipped(of_type: &str, why: &str) -> TestCaseStatus {
-    let why = clean(why);
-    let mut status = TestCaseStatus::skipped();
-    status.set_type(of_type).set_message(why.clone()).set_description(why);
-    status
+    match property.verdict {
+        Outcome::Fail if summary.shard.of != 1 => not_passed(None, "not-exercised", &property.detail),
+        _ => of_property(property),
+    }
 }
 
 /// Returns the status of a failed test, with the commands that repeat it.
@@ -157,8 +134,4 @@ fn failed(
     }
     status.set_description(words::clip(&text, TEXT_CHARS_MAX * 5));
     status
-}
-
-fn clean(text: &str) -> String {
-    words::clip(&words::visible(text), TEXT_CHARS_MAX)
 }

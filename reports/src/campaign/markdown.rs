@@ -7,7 +7,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
 use super::{STATUSES, circumstances, extent, heading, of_status};
-use crate::summary::join;
+use crate::summary::{join, more_rows};
 use crate::text::markdown as escape;
 use crate::words;
 
@@ -40,13 +40,10 @@ pub fn markdown(summary: &CampaignSummary) -> String {
     }
     for status in STATUSES {
         let failures = of_status(summary, status);
-        for (index, failure) in failures.iter().enumerate().take(FAILURES_MAX) {
-            let heading = if index == 0 {
-                format!("### {}\n\n", heading(status))
-            } else {
-                String::new()
-            };
-            blocks.push(heading + &describe(failure, summary));
+        // The heading is part of the first block, so that it is never left alone.
+        let mut heading = format!("### {}\n\n", heading(status));
+        for failure in failures.iter().take(FAILURES_MAX) {
+            blocks.push(std::mem::take(&mut heading) + &describe(failure, summary));
         }
         blocks.extend(words::left_out(failures.len(), FAILURES_MAX).map(|more| format!("{more} in index.html\n")));
     }
@@ -87,9 +84,7 @@ fn cases(cases: &[CaseSummary]) -> String {
             escape(&not_holding(&case.properties))
         );
     }
-    if let Some(more) = words::left_out(cases.len(), ROWS_MAX) {
-        let _ = writeln!(text, "\n{more}");
-    }
+    more_rows(&mut text, cases.len(), ROWS_MAX);
     text
 }
 

@@ -5,7 +5,7 @@
 //! so that even a hole in the escaping would do no harm.
 
 use minijinja::value::Serde;
-use minijinja::{Environment, UndefinedBehavior, Value as Page};
+use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
 use tribunal_history::{Event, Report, Sequence};
 
 mod operations;
@@ -25,17 +25,20 @@ pub fn html(report: &Report, events: &[Event]) -> String {
 
 /// Returns the page of a run with the traces that led to its findings, as far as there are any.
 pub fn html_with(report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> String {
-    let mut environment = Environment::new();
-    environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    environment
-        .add_template("page.html", PAGE)
-        .expect("the template of the page is well formed");
-    let page = environment.get_template("page.html").expect("it was just added");
-    page.render(minijinja::context! {
+    let data = context! {
         style => Page::from_safe_string(format!("{STYLE}{}", crate::svg::STYLE)),
         script => Page::from_safe_string(SCRIPT.to_owned()),
         script_sha256 => Page::from_safe_string(SCRIPT_SHA256.to_owned()),
-        page => Page::from(Serde(view::view(report, events, ways))),
-    })
-    .expect("the template uses only what the view has")
+        page => view::view(report, events, ways),
+    };
+    render(PAGE, data)
+}
+
+/// Fills a template of ours. Texts are escaped unless they are marked as safe.
+pub(crate) fn render(template: &str, data: Page) -> String {
+    let mut environment = Environment::new();
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // The extension turns escaping on.
+    let page = environment.render_named_str("page.html", template, data);
+    page.expect("the template is well formed, and uses only what the view has")
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use minijinja::Value as Page;
+use minijinja::{Value as Page, context};
 use serde::Serialize;
 use tribunal_history::report::{FaultSummary, FunctionCounts, RunOutcome};
 use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Picture, Property, Report, Sequence};
@@ -26,176 +26,48 @@ const ROWS_MAX: usize = 400;
 /// Maximum length of a text, in characters.
 const TEXT_CHARS_MAX: usize = 4_000;
 
-/// The data of the template.
-#[derive(Serialize)]
-pub struct View {
-    title: String,
-    /// CSS class of the banner: pass, violation or doubt.
-    tone: &'static str,
-    outcome: &'static str,
-    headline: String,
-    chips: Vec<Chip>,
-    /// The section that replaces the findings if there are none.
-    explained: Option<Explained>,
-    findings: Vec<FindingView>,
-    findings_more: usize,
-    /// The suggested next steps after a failure.
-    next: Vec<Next>,
-    /// All operations around the first finding, as JSON for the script.
-    every_operation: Option<String>,
-    strip: strip::Strip,
-    properties: Vec<PropertyView>,
-    operations: Vec<FunctionView>,
-    faults: Vec<FaultView>,
-    faults_more: usize,
-    not_tried: Vec<&'static str>,
-    commands: Vec<String>,
-    files: Vec<String>,
-    started: Option<String>,
-    name: String,
-}
-
-/// A suggested next step: files to read, or a command to run in the run's folder.
-#[derive(Serialize)]
-struct Next {
-    what: &'static str,
-    links: Vec<Link>,
-    command: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Link {
-    text: String,
-    /// Made here, from plain characters only.
-    address: Page,
-}
-
-#[derive(Serialize)]
-struct Chip {
-    text: String,
-    /// The tooltip.
-    title: &'static str,
-}
-
-#[derive(Serialize)]
-struct Explained {
-    heading: &'static str,
-    /// True if the table of all properties is the explanation.
-    everything: bool,
-    lines: Vec<PropertyView>,
-}
-
-#[derive(Serialize)]
-struct FindingView {
-    heading: String,
-    sentence: String,
-    context: String,
-    drawing: Option<Page>,
-    table: Option<TableView>,
-    footnote: String,
-}
-
-/// The cluster state at the violation of an invariant.
-#[derive(Serialize)]
-struct TableView {
-    caption: String,
-    heads: Vec<&'static str>,
-    rows: Vec<RowView>,
-}
-
-#[derive(Serialize)]
-struct RowView {
-    cells: Vec<String>,
-    tone: &'static str,
-}
-
-#[derive(Clone, Serialize)]
-struct PropertyView {
-    title: String,
-    class: &'static str,
-    verdict: &'static str,
-    tone: &'static str,
-    detail: String,
-}
-
-#[derive(Serialize)]
-struct FunctionView {
-    function: String,
-    ok: String,
-    fail: String,
-    info: String,
-    latency: Option<[String; 3]>,
-}
-
-#[derive(Serialize)]
-struct FaultView {
-    name: String,
-    group: &'static str,
-    from: String,
-    to: String,
-    effective: bool,
-    detail: String,
-    ok_meanwhile: String,
-}
-
-/// Returns the view of a report.
-pub fn view(report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> View {
+/// Returns the data of the template for a report.
+pub fn view(report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> Page {
     let outcome = words::verdict(report);
-    let headline = words::clip(&clean(&report.verdict.headline), 160);
-    View {
-        title: format!(
-            "{outcome} · {} · {}",
-            clean(&report.run.name),
-            clean(&report.run.system)
-        ),
-        tone: match report.verdict.outcome {
+    let findings = report.findings.iter().take(FINDINGS_MAX).enumerate();
+    let findings = findings.map(|(index, one)| finding(index, one, report, ways.get(index).and_then(Option::as_ref)));
+    context! {
+        title => format!("{outcome} · {} · {}", clean(&report.run.name), clean(&report.run.system)),
+        tone => match report.verdict.outcome {
             RunOutcome::Pass if report.run.defect.is_none() => "pass",
             RunOutcome::Violation => "violation",
-            RunOutcome::Pass
-            | RunOutcome::Inconclusive
-            | RunOutcome::InsufficientCoverage
-            | RunOutcome::HarnessError
-            | RunOutcome::Interrupted => "doubt",
+            _ => "doubt",
         },
         outcome,
-        headline,
-        chips: chips(report),
-        explained: report.findings.is_empty().then(|| explained(report)),
-        findings: report
-            .findings
-            .iter()
-            .take(FINDINGS_MAX)
-            .enumerate()
-            .map(|(index, one)| finding(index, one, report, ways.get(index).and_then(Option::as_ref)))
-            .collect(),
-        findings_more: report.findings.len().saturating_sub(FINDINGS_MAX),
-        next: next(report),
-        every_operation: super::operations::operations(report, events),
-        strip: strip::draw(report, events),
-        properties: report.properties.iter().take(ROWS_MAX).map(property).collect(),
-        operations: report.operations.iter().take(ROWS_MAX).map(function).collect(),
-        faults: report.faults.iter().take(ROWS_MAX).map(fault).collect(),
-        faults_more: report.faults.len().saturating_sub(ROWS_MAX),
-        not_tried: report.not_tried.iter().map(|kind| kind.name()).collect(),
-        commands: report.commands.iter().map(|command| clean(command)).collect(),
-        files: report.files.iter().take(ROWS_MAX).map(|file| clean(file)).collect(),
-        started: report.run.started.as_deref().map(clean),
-        name: clean(&report.run.name),
+        headline => words::clip(&clean(&report.verdict.headline), 160),
+        chips => chips(report),
+        explained => report.findings.is_empty().then(|| explained(report)),
+        findings => Page::from_iter(findings),
+        findings_more => report.findings.len().saturating_sub(FINDINGS_MAX),
+        next => next(report),
+        every_operation => super::operations::operations(report, events),
+        strip => strip::draw(report, events),
+        properties => Page::from_iter(report.properties.iter().take(ROWS_MAX).map(property)),
+        operations => Page::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
+        faults => Page::from_iter(report.faults.iter().take(ROWS_MAX).map(fault)),
+        faults_more => report.faults.len().saturating_sub(ROWS_MAX),
+        not_tried => Page::from_iter(report.not_tried.iter().map(|kind| kind.name())),
+        commands => Page::from_iter(report.commands.iter().map(|command| clean(command))),
+        files => Page::from_iter(report.files.iter().take(ROWS_MAX).map(|file| clean(file))),
+        started => report.run.started.as_deref().map(clean),
+        name => clean(&report.run.name),
     }
 }
 
 /// Returns the next steps after a failure. Their commands are for the run's own folder, wherever it has been moved.
-fn next(report: &Report) -> Vec<Next> {
+fn next(report: &Report) -> Vec<Page> {
     if report.verdict.outcome != RunOutcome::Violation {
         return Vec::new();
     }
     let has = |name: &str| report.files.iter().any(|file| file == name);
     let program = program(report.commands.first().map_or("", String::as_str));
-    let command = |what, arguments| Next {
-        what,
-        links: Vec::new(),
-        command: Some(clean(&format!("{program} {arguments}"))),
-    };
+    let step = |what: &str, command: &str| context! { what, links => Vec::<Page>::new(), command => clean(command) };
+    let command = |what, arguments| step(what, &format!("{program} {arguments}"));
     let mut steps = Vec::new();
     if has("simulation.json") {
         steps.push(command("Replay it exactly", "replay -v ."));
@@ -207,49 +79,33 @@ fn next(report: &Report) -> Vec<Next> {
         // the run was started.
         let described = report.commands.first().filter(|command| command.contains(" --system "));
         steps.push(match described {
-            Some(typed) => Next {
-                what: WHAT,
-                links: Vec::new(),
-                command: Some(clean(typed)),
-            },
+            Some(typed) => step(WHAT, typed),
             None => command(WHAT, "run --from . --repeat 10"),
         });
     }
+    // The names of the files are made here, from plain characters only.
+    let link = |text: &str, file: &str| context! { text, address => Page::from_safe_string(format!("./{file}")) };
     let mut links = Vec::new();
     let has_operations = report
         .findings
         .first()
         .is_some_and(|finding| !finding.operations.is_empty());
     if has_operations && has("findings/1/minimal.jsonl") {
-        links.push(Link {
-            text: "the operations of the finding".to_owned(),
-            address: Page::from_safe_string("./findings/1/minimal.jsonl".to_owned()),
-        });
+        links.push(link("the operations of the finding", "findings/1/minimal.jsonl"));
     }
     if has(REPRODUCE) {
-        links.push(Link {
-            text: "how to see it with etcd and etcdctl alone".to_owned(),
-            address: Page::from_safe_string(format!("./{REPRODUCE}")),
-        });
+        links.push(link("how to see it with etcd and etcdctl alone", REPRODUCE));
     }
     if has("panics.txt") {
-        links.push(Link {
-            text: "the stacks of the panics".to_owned(),
-            address: Page::from_safe_string("./panics.txt".to_owned()),
-        });
+        links.push(link("the stacks of the panics", "panics.txt"));
     }
     let mut logs: Vec<u16> = report.files.iter().filter_map(|file| node_of_log(file)).collect();
     logs.sort_unstable();
-    links.extend(logs.into_iter().map(|node| Link {
-        address: Page::from_safe_string(format!("./nodes/n{node}/log")),
-        text: format!("log of n{node}"),
-    }));
+    for node in logs {
+        links.push(link(&format!("log of n{node}"), &format!("nodes/n{node}/log")));
+    }
     if !links.is_empty() {
-        steps.push(Next {
-            what: "Read",
-            links,
-            command: None,
-        });
+        steps.push(context! { what => "Read", links, command => () });
     }
     steps
 }
@@ -273,15 +129,10 @@ fn program(command: &str) -> &str {
     }
 }
 
-fn chips(report: &Report) -> Vec<Chip> {
+fn chips(report: &Report) -> Vec<Page> {
     let run = &report.run;
     let mut chips = Vec::new();
-    let mut add = |title, text: String| {
-        chips.push(Chip {
-            text: words::clip(&clean(&text), 120),
-            title,
-        });
-    };
+    let mut add = |title: &str, text: String| chips.push(context! { title, text => words::clip(&clean(&text), 120) });
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let length = (run.duration_ns > 0).then(|| words::duration(run.duration_ns));
     add(
@@ -369,48 +220,46 @@ fn joined(parts: [Option<String>; 3]) -> String {
 }
 
 /// Returns the explanation of a run without findings: the properties that were checked, or those that prevent a pass.
-fn explained(report: &Report) -> Explained {
+fn explained(report: &Report) -> Page {
     let heading = match report.verdict.outcome {
         RunOutcome::Pass => "What was shown",
         RunOutcome::Violation => "What went wrong",
         _ => "Why this is no pass",
     };
     let doubtful = |property: &&Property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
-    let lines: Vec<PropertyView> = report.properties.iter().filter(doubtful).map(property).collect();
-    Explained {
+    let lines: Vec<Page> = report.properties.iter().filter(doubtful).map(property).collect();
+    context! {
         heading,
-        everything: report.verdict.outcome == RunOutcome::Pass && lines.is_empty(),
+        everything => report.verdict.outcome == RunOutcome::Pass && lines.is_empty(),
         lines,
     }
 }
 
-fn finding(index: usize, finding: &Finding, report: &Report, way: Option<&Sequence>) -> FindingView {
+fn finding(index: usize, finding: &Finding, report: &Report, way: Option<&Sequence>) -> Page {
     let n = index + 1;
-    let on = finding
-        .key
-        .as_ref()
-        .map_or_else(String::new, |key| format!(" on {}", words::clip(key, 60)));
-    FindingView {
-        heading: clean(&format!("{n} · {}{on}", finding.class.title())),
-        sentence: clean(&finding.sentence),
+    let is_drawn = index < FINDINGS_DRAWN_MAX && (way.is_some() || !finding.operations.is_empty());
+    let name = format!("finding-{n}");
+    let drawing = is_drawn.then(|| match way {
+        Some(way) => sequence::inline(&name, way),
+        None => timeline::inline(&name, finding, &report.faults, &report.leaders),
+    });
+    context! {
+        heading => clean(&format!("{n} · {}{}", finding.class.title(), on_key(finding))),
+        sentence => clean(&finding.sentence),
         // With a drawing of the trace, no further description is needed.
-        context: match way {
-            Some(_) => String::new(),
-            None => clean(&[finding.context.as_str(), &answered(finding, report)].join(" ")),
-        },
-        drawing: (index < FINDINGS_DRAWN_MAX && (way.is_some() || !finding.operations.is_empty())).then(|| {
-            let name = format!("finding-{n}");
-            Page::from_safe_string(match way {
-                Some(way) => sequence::inline(&name, way),
-                None => timeline::inline(&name, finding, &report.faults, &report.leaders),
-            })
-        }),
-        table: finding.picture.as_ref().map(table),
-        footnote: match way {
-            Some(_) => "Steps have an order and no times. Green: who leads.".to_owned(),
+        context => way.is_none().then(|| clean(&format!("{} {}", finding.context, answered(finding, report)))),
+        drawing => drawing.map(Page::from_safe_string),
+        table => finding.picture.as_ref().map(table),
+        footnote => match way {
+            Some(_) => "Steps have an order and no times. Green: the leader.".to_owned(),
             None => footnote(finding),
         },
     }
+}
+
+fn on_key(finding: &Finding) -> String {
+    let key = finding.key.as_ref();
+    key.map_or_else(String::new, |key| format!(" on {}", words::clip(key, 60)))
 }
 
 /// Names the leader of the term in the response that cannot be linearized, even if another node led by then.
@@ -433,15 +282,17 @@ fn answered(finding: &Finding, report: &Report) -> String {
     )
 }
 
-fn table(drawn: &Picture) -> TableView {
-    let rows = drawn.members.iter().take(picture::MEMBERS_MAX).map(|member| RowView {
-        cells: picture::row(member).iter().map(|cell| clean(cell)).collect(),
-        tone: picture::tone(member.holds),
+fn table(drawn: &Picture) -> Page {
+    let rows = drawn.members.iter().take(picture::MEMBERS_MAX).map(|member| {
+        context! {
+            cells => picture::row(member).map(|cell| clean(&cell)),
+            tone => picture::tone(member.holds),
+        }
     });
-    TableView {
-        caption: clean(&picture::caption(drawn)),
-        heads: picture::HEADS.to_vec(),
-        rows: rows.collect(),
+    context! {
+        caption => clean(&picture::caption(drawn)),
+        heads => picture::HEADS.to_vec(),
+        rows => Page::from_iter(rows),
     }
 }
 
@@ -454,10 +305,7 @@ fn footnote(finding: &Finding) -> String {
         };
         return format!("Seen at {}{how}.", words::moment(finding.time_ns));
     }
-    let on = finding
-        .key
-        .as_ref()
-        .map_or_else(String::new, |key| format!(" on {}", words::clip(key, 60)));
+    let on = on_key(finding);
     let minimised = &finding.minimised;
     let proved = if minimised.proved_again {
         "; proved again by another search"
@@ -484,42 +332,42 @@ fn footnote(finding: &Finding) -> String {
     ))
 }
 
-fn property(property: &Property) -> PropertyView {
-    PropertyView {
-        title: clean(&property.title),
-        class: words::property_class(property.class),
-        verdict: words::outcome(property.verdict),
-        tone: match property.verdict {
+fn property(property: &Property) -> Page {
+    context! {
+        title => clean(&property.title),
+        class => words::property_class(property.class),
+        verdict => words::outcome(property.verdict),
+        tone => match property.verdict {
             Outcome::Pass => "good",
             Outcome::Fail => "bad",
             Outcome::Unknown | Outcome::Error => "unsure",
             Outcome::Vacuous => "none",
         },
-        detail: clean(&property.detail),
+        detail => clean(&property.detail),
     }
 }
 
-fn function(counts: &FunctionCounts) -> FunctionView {
-    FunctionView {
-        function: clean(&counts.function),
-        ok: words::grouped(counts.ok),
-        fail: words::grouped(counts.fail),
-        info: words::grouped(counts.info),
-        latency: counts
+fn function(counts: &FunctionCounts) -> Page {
+    context! {
+        function => clean(&counts.function),
+        ok => words::grouped(counts.ok),
+        fail => words::grouped(counts.fail),
+        info => words::grouped(counts.info),
+        latency => counts
             .latency_us
             .map(|latency| latency.map(|us| words::duration(us.saturating_mul(1_000)))),
     }
 }
 
-fn fault(fault: &FaultSummary) -> FaultView {
-    FaultView {
-        name: words::fault(fault),
-        group: fault.kind.group(),
-        from: words::moment(fault.start_ns),
-        to: fault.stop_ns.map_or("end of the run".to_owned(), words::moment),
-        effective: fault.effective,
-        detail: clean(&fault.detail),
-        ok_meanwhile: words::grouped(fault.ok_meanwhile),
+fn fault(fault: &FaultSummary) -> Page {
+    context! {
+        name => words::fault(fault),
+        group => fault.kind.group(),
+        from => words::moment(fault.start_ns),
+        to => fault.stop_ns.map_or("end of the run".to_owned(), words::moment),
+        effective => fault.effective,
+        detail => clean(&fault.detail),
+        ok_meanwhile => words::grouped(fault.ok_meanwhile),
     }
 }
 

@@ -85,14 +85,14 @@ impl Picture {
         for [x, y] in points {
             let _ = write!(path, "M{} {}h0", number(x), number(y));
         }
-        if !path.is_empty() {
-            self.path(class, &path);
-        }
+        self.path(class, &path);
     }
 
-    /// Adds a path; the numbers in `data` must come from [`number`].
+    /// Adds a path, unless it is empty; the numbers in `data` must come from [`number`].
     pub fn path(&mut self, class: &str, data: &str) {
-        let _ = write!(self.body, r#"<path class="{class}" d="{data}"/>"#);
+        if !data.is_empty() {
+            let _ = write!(self.body, r#"<path class="{class}" d="{data}"/>"#);
+        }
     }
 
     /// Adds a circle.
@@ -147,19 +147,10 @@ impl Picture {
         let (name, body) = (&self.name, &self.body);
         let label = escape(label);
         format!(
-            concat!(
-                r#"<svg class="drawing" id="{name}" xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" "#,
-                r#"role="img" aria-label="{label}">{style}<defs><pattern id="hatch-{name}" width="6" height="6" "#,
-                r#"patternUnits="userSpaceOnUse" patternTransform="rotate(45)"><path class="hatch" d="M0 0V6"/></pattern>"#,
-                r#"</defs>{ground}{body}</svg>"#
-            ),
-            name = name,
-            width = width,
-            height = height,
-            label = label,
-            style = style,
-            ground = ground,
-            body = body
+            "<svg class=\"drawing\" id=\"{name}\" xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
+             role=\"img\" aria-label=\"{label}\">{style}<defs><pattern id=\"hatch-{name}\" width=\"6\" height=\"6\" \
+             patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\"><path class=\"hatch\" d=\"M0 0V6\"/>\
+             </pattern></defs>{ground}{body}</svg>"
         )
     }
 }

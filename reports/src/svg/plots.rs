@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{Ending, Operation};
 
+use super::number;
 use super::scale::nice_step;
 use super::strip::{DOTS_MAX, Drawing, LATENCY, LEFT, OUTCOME_ROW, RATE, RIGHT};
 use crate::words;
@@ -36,17 +37,9 @@ impl Drawing {
                 .collect();
             let path: String = columns
                 .into_iter()
-                .map(|column| {
-                    format!(
-                        "M{} {}v9",
-                        super::number(f64::from(column) / 2.0),
-                        super::number(y + 2.0)
-                    )
-                })
+                .map(|column| format!("M{} {}v9", number(f64::from(column) / 2.0), number(y + 2.0)))
                 .collect();
-            if !path.is_empty() {
-                self.picture.path(class, &path);
-            }
+            self.picture.path(class, &path);
         }
     }
 
@@ -91,13 +84,11 @@ impl Drawing {
                     .iter()
                     .filter(|(_, number)| (from..=to).contains(*number))
                     .map(|((x, y), _)| {
-                        let [x, y] = [x, y].map(|cell| super::number(f64::from(*cell) * CELL));
+                        let [x, y] = [x, y].map(|cell| number(f64::from(*cell) * CELL));
                         format!("M{x} {y}h{CELL}")
                     })
                     .collect();
-                if !path.is_empty() {
-                    self.picture.path(class, &path);
-                }
+                self.picture.path(class, &path);
             }
         }
     }

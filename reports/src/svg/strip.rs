@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minijinja::Value as Page;
+use minijinja::{Value as Page, context};
 use serde::Serialize;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::{UNTIMED_NS, is_time};
@@ -39,22 +39,8 @@ pub const DOTS_MAX: usize = 20_000;
 /// Maximum number of faults, of state changes of a node, and of leaders.
 const SPANS_MAX: usize = 600;
 
-/// The drawing with its legend and notes.
-#[derive(Serialize)]
-pub struct Strip {
-    drawing: Option<Page>,
-    legend: Vec<Key>,
-    note: String,
-}
-
-#[derive(Serialize)]
-struct Key {
-    tone: &'static str,
-    text: &'static str,
-}
-
-/// Draws the overview of a run.
-pub fn draw(report: &Report, events: &[Event]) -> Strip {
+/// Returns the overview of a run for the page, as `drawing` and `note`; none if there is nothing to draw.
+pub fn draw(report: &Report, events: &[Event]) -> Option<Page> {
     let end_ns = events
         .iter()
         .map(Event::time_ns)
@@ -73,11 +59,7 @@ pub fn draw(report: &Report, events: &[Event]) -> Strip {
     // Runs of the model explorer have neither clients nor times.
     let is_timeless = report.run.clients == 0 && events.is_empty() && report.faults.is_empty();
     if end_ns <= begin_ns || is_timeless {
-        return Strip {
-            drawing: None,
-            legend: Vec::new(),
-            note: String::new(),
-        };
+        return None;
     }
     let mut notes = Vec::new();
     let operations = operation::pair(events).unwrap_or_else(|error| {
@@ -111,21 +93,8 @@ pub fn draw(report: &Report, events: &[Event]) -> Strip {
         Some(ns) => format!("the run over time; first violation at {}", words::moment(ns)),
         None => "the run over time".to_owned(),
     };
-    Strip {
-        drawing: Some(Page::from_safe_string(strip.picture.inline(height, &label))),
-        legend: vec![
-            Key { tone: "ok", text: "ok" },
-            Key {
-                tone: "info",
-                text: "indeterminate",
-            },
-            Key {
-                tone: "fail",
-                text: "failed",
-            },
-        ],
-        note: notes.join(" "),
-    }
+    let drawing = Page::from_safe_string(strip.picture.inline(height, &label));
+    Some(context! { drawing, note => notes.join(" ") })
 }
 
 /// A drawing under construction.

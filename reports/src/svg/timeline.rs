@@ -213,6 +213,14 @@ impl<'a> Drawing<'a> {
             .map(|blocked| blocked.why.as_str())
     }
 
+    /// Returns the position at which a span starts: the left edge if it began before the first operation.
+    fn start(&self, ns: u64) -> f64 {
+        match ns < self.axis.first_ns() {
+            true => LEFT,
+            false => self.axis.x(ns),
+        }
+    }
+
     /// Returns the left and right end of a bar.
     fn bar(&self, operation: &DrawnOperation) -> (f64, f64) {
         let left = self.axis.x(operation.invoked_ns);
@@ -228,29 +236,21 @@ impl<'a> Drawing<'a> {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
-            let (index, x, row) = (*index, self.axis.x(operation.invoked_ns), 0);
+            let note = |text, width, then| Note {
+                index: *index,
+                x: self.axis.x(operation.invoked_ns),
+                width,
+                row: 0,
+                text,
+                then,
+            };
             let then = meta(operation);
             let text = operation.label.as_str();
             let width = text_width(&clean(text, LABEL_CHARS_MAX), 13.0, true) + 8.0 + text_width(&then, 11.0, false);
-            labels.push(Note {
-                index,
-                x,
-                width,
-                row,
-                text,
-                then,
-            });
-            if let Some(text) = self.blocked(index) {
+            labels.push(note(text, width, then));
+            if let Some(text) = self.blocked(*index) {
                 let width = text_width(&clean(text, REASON_CHARS_MAX), 12.5, false);
-                let then = String::new();
-                reasons.push(Note {
-                    index,
-                    x,
-                    width,
-                    row,
-                    text,
-                    then,
-                });
+                reasons.push(note(text, width, String::new()));
             }
         }
         Texts {
@@ -270,11 +270,7 @@ impl<'a> Drawing<'a> {
         let mut rows = Rows::default();
         let mut bands = Vec::new();
         for fault in active {
-            let left = if fault.start_ns < from {
-                LEFT
-            } else {
-                self.axis.x(fault.start_ns)
-            };
+            let left = self.start(fault.start_ns);
             let right = match fault.stop_ns {
                 Some(stop) if stop <= to => self.axis.x(stop),
                 _ => OPEN_END,
@@ -328,11 +324,7 @@ impl<'a> Drawing<'a> {
         for span in leaders.iter().filter(|span| span.start_ns <= to && span.end_ns >= from) {
             let text = format!("{} leads term {}", span.node, span.term);
             let width = text_width(&text, 12.0, false);
-            let x = if span.start_ns < from {
-                LEFT
-            } else {
-                self.axis.x(span.start_ns)
-            };
+            let x = self.start(span.start_ns);
             let text_x = (x + 4.0).min(OPEN_END - width);
             changes.push(Change {
                 x,
