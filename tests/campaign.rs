@@ -198,7 +198,7 @@ fn a_campaign_goes_on_where_it_stopped_and_takes_no_other_folder() {
 }
 
 #[test]
-fn a_mistake_in_a_file_is_told_where_it_stands_before_anything_starts() {
+fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
     let folder = tempfile::tempdir().expect("a folder");
     for (text, expected) in [
         ("[[runs]]\nworkload = \"regster\"\n", "c.toml:2:12: "),

@@ -543,19 +543,19 @@ fn a_history_of_texts_is_followed_to_its_end() {
     std::fs::write(&path, LOST).expect("writes");
     let output = tribunal(&["check", "--follow", "--spec", "kv", &path]);
     assert_eq!(code(&output), 1, "{}", text(&output.stderr));
-    let told = text(&output.stdout);
+    let printed = text(&output.stdout);
     assert!(
-        told.starts_with("VIOLATED at 0.007 s, event 8: get k1 → \"\": "),
-        "{told}"
+        printed.starts_with("VIOLATED at 0.007 s, event 8: get k1 → \"\": "),
+        "{printed}"
     );
     assert!(
-        told.contains("violated: 3 operations on 1 key, 1 of them observed a value"),
-        "{told}"
+        printed.contains("violated: 3 operations on 1 key, 1 of them observed a value"),
+        "{printed}"
     );
     let output = tribunal(&["check", "--follow", "--spec", "list-append", &path]);
     assert_eq!(code(&output), 64);
-    let told = text(&output.stderr);
-    assert!(told.contains("judged at their end"), "{told}");
+    let printed = text(&output.stderr);
+    assert!(printed.contains("judged at their end"), "{printed}");
 }
 
 #[test]

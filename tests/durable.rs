@@ -210,29 +210,33 @@ fn the_reader_agrees_with_the_stores_own_recovery() {
             move |env| write_at_random(env, Arc::clone(&progress))
         }));
         let mut log = DurableLog::default();
-        for life in 0..8 {
+        for incarnation in 0..8 {
             for step in 0..20 {
                 simulation.run_for(Duration::from_millis(5)).expect("runs");
                 look(&world, &mut log);
                 if step % 5 == 0 {
-                    same_as_from_nothing(&world, &log, &format!("seed {seed}, life {life}, step {step}"));
+                    same_as_from_nothing(
+                        &world,
+                        &log,
+                        &format!("seed {seed}, incarnation {incarnation}, step {step}"),
+                    );
                 }
             }
             assert_eq!(world.findings().1, 0, "{:?}", world.findings());
             assert!(world.crash(N1, Crash::MACHINE));
             look(&world, &mut log);
-            let case = format!("seed {seed}, after life {life}");
+            let case = format!("seed {seed}, after incarnation {incarnation}");
             same_as_from_nothing(&world, &log, &case);
-            let lives = progress.lock().expect("unpoisoned").recovered.len();
+            let recoveries = progress.lock().expect("unpoisoned").recovered.len();
             assert!(world.restart(N1));
             // Until the node has recovered, and not much longer.
             let mut before = DurableLog::default();
             look(&world, &mut before);
-            while progress.lock().expect("unpoisoned").recovered.len() == lives {
+            while progress.lock().expect("unpoisoned").recovered.len() == recoveries {
                 simulation.run_for(Duration::from_micros(50)).expect("runs");
             }
             let progress = progress.lock().expect("unpoisoned");
-            same_as_recovered(&before, &progress.recovered[lives], &case);
+            same_as_recovered(&before, &progress.recovered[recoveries], &case);
         }
         let progress = progress.lock().expect("unpoisoned");
         work.0 += progress

@@ -64,7 +64,7 @@ const STALE_LIST: &str = "{:index 0, :type :invoke, :f :txn, :process 0, :time 1
 {:index 5, :type :ok, :f :txn, :process 2, :time 6, :value [[:r 5 [1]] [:r 6 [1]]]}";
 
 #[test]
-fn transactions_are_recognised_and_judged_by_the_model_that_is_asked_for() {
+fn transactions_are_recognised_and_judged_by_the_model_that_is_requested() {
     let folder = tempfile::tempdir().expect("a folder");
     let (code, output) = check(folder.path(), &["--json"], STALE_LIST);
     assert_eq!(code, 1, "{}", String::from_utf8_lossy(&output.stderr));
@@ -93,7 +93,7 @@ fn transactions_are_recognised_and_judged_by_the_model_that_is_asked_for() {
 }
 
 #[test]
-fn a_specification_that_is_not_told_is_asked_for() {
+fn a_specification_that_is_not_inferred_must_be_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let queue = "{:process 0, :type :invoke, :f :enqueue, :value 1}\n{:process 0, :type :ok, :f :enqueue, :value 1}
 {:process 0, :type :invoke, :f :dequeue, :value nil}\n{:process 0, :type :ok, :f :dequeue, :value 1}";
@@ -146,7 +146,7 @@ fn several_registers_are_recognised() {
 }
 
 #[test]
-fn what_was_there_before_a_history_can_be_told() {
+fn what_was_there_before_a_history_can_be_given() {
     let folder = tempfile::tempdir().expect("a folder");
     let reads = "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value 0}";
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], reads);

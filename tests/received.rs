@@ -389,12 +389,12 @@ fn change_and_run(seed: u64, words: &[&str]) {
         .map(|_| change(&place, &folder, rng))
         .collect();
     let ended = tribunal(place.path(), words);
-    let told = format!("seed {seed}: {words:?} after {changes:#?}: {}", ended.said);
+    let printed = format!("seed {seed}: {words:?} after {changes:#?}: {}", ended.said);
     assert!(
         ended.code.is_some_and(|code| code != 101) && !ended.said.contains("panicked"),
-        "{told}"
+        "{printed}"
     );
-    assert_eq!(place.own_files(), own, "{told}");
+    assert_eq!(place.own_files(), own, "{printed}");
 }
 
 /// Changes one file of the folder, and describes the change.

@@ -87,7 +87,7 @@ fn run(more: &[&str]) -> Report {
 }
 
 #[test]
-fn members_that_come_to_differ_are_told_with_the_request_that_did_it() {
+fn members_that_come_to_differ_are_reported_with_the_request_that_did_it() {
     let report = run(&["--defect=refused-by-one-member"]);
     let first = report.findings.first().expect("it is found");
     assert_eq!(first.class, AnomalyClass::MembersDiffer, "{}", first.sentence);
@@ -96,9 +96,9 @@ fn members_that_come_to_differ_are_told_with_the_request_that_did_it() {
         "{} operations are left",
         first.operations.len()
     );
-    let told = ["refused txn(", " applied it: ", " through n"];
+    let parts = ["refused txn(", " applied it: ", " through n"];
     assert!(
-        told.iter().all(|part| first.sentence.contains(part)),
+        parts.iter().all(|part| first.sentence.contains(part)),
         "{}",
         first.sentence
     );

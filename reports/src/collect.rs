@@ -131,7 +131,7 @@ fn quantiles(values: &[u64]) -> Option<[u64; 3]> {
     Some([quantile(0.5), quantile(0.99), max])
 }
 
-/// Returns who was seen to lead, and for how long: until another leader was seen, its process ended, or `end_ns`, in
+/// Returns the leaders that were seen, and for how long: until another leader was seen, its process ended, or `end_ns`, in
 /// nanoseconds since the start of the run. A leader that restarts begins as a follower (Raft §5.2), so a span never
 /// continues after a restart. A claim to lead an older term than one already seen comes from a deposed leader, and is
 /// left out.
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_told_from_its_start_to_its_end() {
+    fn a_fault_is_reported_from_its_start_to_its_end() {
         use NemesisAction::{Effective, Error, NoEffect, Start, Stop};
         let events = [
             ok(5),

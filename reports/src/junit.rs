@@ -150,10 +150,7 @@ fn describe(text: &mut String, finding: &Finding) {
         }
     }
     for (index, operation) in finding.operations.iter().enumerate().take(OPERATIONS_MAX) {
-        let order = finding
-            .longest_legal
-            .iter()
-            .position(|placed| placed.operation == index);
+        let order = finding.longest_legal.iter().position(|step| step.operation == index);
         let blocked = finding.blocked.iter().find(|blocked| blocked.operation == index);
         let sign = match (blocked, order) {
             (Some(_), _) => "✗".to_owned(),

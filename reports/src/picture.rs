@@ -67,7 +67,7 @@ pub fn row(member: &MemberPicture) -> [String; 8] {
 /// Returns the caption, with the entry in question.
 pub fn caption(picture: &Picture) -> String {
     let Some(entry) = picture.entry else {
-        return "Who had what at that instant".to_owned();
+        return "Cluster state at that instant".to_owned();
     };
     let of_term = picture
         .term

@@ -135,7 +135,7 @@ fn finding(index: usize, finding: &Finding) -> String {
         let order = finding
             .longest_legal
             .iter()
-            .position(|placed| placed.operation == operation);
+            .position(|step| step.operation == operation);
         let blocked = finding.blocked.iter().find(|blocked| blocked.operation == operation);
         let (sign, remark) = match (order, blocked) {
             (_, Some(blocked)) => ("✗".to_owned(), escape(&blocked.why)),

@@ -29,15 +29,20 @@ pub fn write(dir: &Path, report: &Report, events: &[Event]) -> io::Result<Vec<St
 /// operations, and stored in the findings' folders.
 ///
 /// Returns the same errors as [`write()`].
-pub fn write_with(dir: &Path, report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> io::Result<Vec<String>> {
+pub fn write_with(
+    dir: &Path,
+    report: &Report,
+    events: &[Event],
+    traces: &[Option<Sequence>],
+) -> io::Result<Vec<String>> {
     let mut report = report.clone();
     let mut names: Vec<String> = ["report.json", "report.html", "junit.xml", "summary.md"]
         .map(str::to_owned)
         .to_vec();
     for n in 1..=report.findings.len() {
         names.extend(FINDING_FILES.map(|name| format!("findings/{n}/{name}")));
-        if let Some(Some(_)) = ways.get(n - 1) {
-            names.extend(WAY_FILES.map(|name| format!("findings/{n}/{name}")));
+        if let Some(Some(_)) = traces.get(n - 1) {
+            names.extend(TRACE_FILES.map(|name| format!("findings/{n}/{name}")));
         }
     }
     for name in &names {
@@ -48,13 +53,16 @@ pub fn write_with(dir: &Path, report: &Report, events: &[Event], ways: &[Option<
     for (index, finding) in report.findings.iter().enumerate() {
         let folder = finding_dir(dir, index + 1);
         write_finding(&folder, finding, &report)?;
-        if let Some(Some(way)) = ways.get(index) {
-            put(&folder.join(WAY_FILES[0]), way.to_json().as_bytes())?;
-            put(&folder.join(WAY_FILES[1]), svg::sequence::standalone(way).as_bytes())?;
+        if let Some(Some(trace)) = traces.get(index) {
+            put(&folder.join(TRACE_FILES[0]), trace.to_json().as_bytes())?;
+            put(
+                &folder.join(TRACE_FILES[1]),
+                svg::sequence::standalone(trace).as_bytes(),
+            )?;
         }
     }
     remove_findings_from(dir, report.findings.len() + 1)?;
-    write_pages(dir, &report, events, ways).map_err(|error| match error {
+    write_pages(dir, &report, events, traces).map_err(|error| match error {
         RebuildError::Write(error) => error,
         error => io::Error::other(error),
     })?;
@@ -76,12 +84,12 @@ pub fn rebuild(dir: &Path) -> Result<Vec<String>, RebuildError> {
         None if report.run.clients == 0 => Vec::new(),
         None => jsonl::read(&dir.join("history.jsonl"))?,
     };
-    let way = |n: usize| match Sequence::load_within(dir, format!("findings/{n}/{}", WAY_FILES[0])) {
+    let trace = |n: usize| match Sequence::load_within(dir, format!("findings/{n}/{}", TRACE_FILES[0])) {
         Err(RecordError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
     };
-    let ways = (1..=report.findings.len()).map(way).collect::<Result<Vec<_>, _>>()?;
-    write_pages(dir, &report, &events, &ways)?;
+    let traces = (1..=report.findings.len()).map(trace).collect::<Result<Vec<_>, _>>()?;
+    write_pages(dir, &report, &events, &traces)?;
     Ok(["report.html", "junit.xml", "summary.md"].map(str::to_owned).to_vec())
 }
 
@@ -116,8 +124,8 @@ fn causes(error: &RecordError) -> String {
     text
 }
 
-fn write_pages(dir: &Path, report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> Result<(), RebuildError> {
-    put(&dir.join("report.html"), html_with(report, events, ways).as_bytes())?;
+fn write_pages(dir: &Path, report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> Result<(), RebuildError> {
+    put(&dir.join("report.html"), html_with(report, events, traces).as_bytes())?;
     put(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
     put(&dir.join("summary.md"), summary(report).as_bytes())?;
     Ok(())
@@ -136,7 +144,7 @@ fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
 const FINDING_FILES: [&str; 4] = ["finding.json", "minimal.jsonl", "timeline.svg", "repro.sh"];
 
 /// The additional files of a finding with a trace.
-const WAY_FILES: [&str; 2] = ["sequence.json", "sequence.svg"];
+const TRACE_FILES: [&str; 2] = ["sequence.json", "sequence.svg"];
 
 fn finding_dir(dir: &Path, n: usize) -> PathBuf {
     dir.join("findings").join(n.to_string())
@@ -160,7 +168,7 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
         if !dir.join("finding.json").exists() {
             break;
         }
-        for name in FINDING_FILES.into_iter().chain(WAY_FILES) {
+        for name in FINDING_FILES.into_iter().chain(TRACE_FILES) {
             match fs::remove_file(dir.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}

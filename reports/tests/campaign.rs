@@ -83,20 +83,20 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
 
 #[test]
 fn text_stays_text_in_every_form() {
-    let told = summary(vec![failure("linearizable/x", FailureStatus::New, HOSTILE)]);
-    let page = page(&told);
+    let campaign = summary(vec![failure("linearizable/x", FailureStatus::New, HOSTILE)]);
+    let page = page(&campaign);
     assert!(!page.contains("<script") && !page.contains("::error::mine\n"), "{page}");
     assert!(
         page.contains("href=\"./runs/etcd.register/javascript%3Ax-4711/report.html\""),
         "{page}"
     );
-    assert!(!markdown(&told).contains("<script") && !markdown(&told).contains("@you"));
-    let xml = junit(&told).expect("it is written");
+    assert!(!markdown(&campaign).contains("<script") && !markdown(&campaign).contains("@you"));
+    let xml = junit(&campaign).expect("it is written");
     assert!(
         !xml.contains("<script") && !xml.contains('\u{1b}') && !xml.contains("]]>"),
         "{xml}"
     );
-    for text in [annotations(&told), last_lines(&told, "out")] {
+    for text in [annotations(&campaign), last_lines(&campaign, "out")] {
         assert!(!text.contains("##[") && !text.contains('\u{1b}'), "{text}");
         let own = text.lines().filter(|line| line.trim_start().starts_with("::"));
         assert!(
@@ -105,19 +105,19 @@ fn text_stays_text_in_every_form() {
             "{text}"
         );
     }
-    assert_eq!(annotations(&told).lines().count(), 1);
+    assert_eq!(annotations(&campaign).lines().count(), 1);
 }
 
 #[test]
 fn the_news_come_first_and_what_is_accepted_is_skipped() {
     use FailureStatus::{Accepted, Gone, Known, New};
-    let told = summary(vec![
+    let campaign = summary(vec![
         failure("linearizable/a", New, "new one"),
         failure("linearizable/b", Known, "known one"),
         failure("linearizable/c", Accepted, "accepted one"),
         failure("linearizable/d", Gone, "gone one"),
     ]);
-    for text in [page(&told), markdown(&told), last_lines(&told, "out")] {
+    for text in [page(&campaign), markdown(&campaign), last_lines(&campaign, "out")] {
         let text = text.replace("&#x2f;", "/");
         let places: Vec<usize> = ["linearizable/a", "linearizable/b", "linearizable/c", "linearizable/d"]
             .iter()
@@ -126,7 +126,7 @@ fn the_news_come_first_and_what_is_accepted_is_skipped() {
         assert!(places.is_sorted(), "{places:?}");
         assert!(text.contains("accepted until 2027-03-31: issue 7"), "{text}");
     }
-    let lines = annotations(&told);
+    let lines = annotations(&campaign);
     let levels: Vec<&str> = lines.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(levels, ["::error", "::warning"]);
 
@@ -146,8 +146,8 @@ fn the_news_come_first_and_what_is_accepted_is_skipped() {
 
 #[test]
 fn names_of_tests_are_free_of_seeds_and_reasons_are_content() {
-    let told = summary(vec![failure("linearizable/a", FailureStatus::New, "a stale read")]);
-    let xml = junit(&told).expect("it is written");
+    let campaign = summary(vec![failure("linearizable/a", FailureStatus::New, "a stale read")]);
+    let xml = junit(&campaign).expect("it is written");
     let test = xml.split("<testcase ").nth(1).expect("a test");
     let (names, content) = test.split_once('>').expect("an element");
     assert!(
@@ -164,14 +164,14 @@ fn names_of_tests_are_free_of_seeds_and_reasons_are_content() {
 /// If two cases have the same failure, each shows its own run.
 #[test]
 fn the_message_of_a_test_is_about_its_own_case() {
-    let mut told = summary(vec![failure("linearizable/a", FailureStatus::New, "k1 of register")]);
-    let mut append = told.cases[0].clone();
+    let mut campaign = summary(vec![failure("linearizable/a", FailureStatus::New, "k1 of register")]);
+    let mut append = campaign.cases[0].clone();
     append.name = "etcd.append".to_owned();
-    told.cases.push(append);
-    let mut example = told.failures[0].examples[0].clone();
+    campaign.cases.push(append);
+    let mut example = campaign.failures[0].examples[0].clone();
     (example.case, example.sentence) = ("etcd.append".to_owned(), "k2 of append".to_owned());
-    told.failures[0].examples.push(example);
-    let xml = junit(&told).expect("it is written");
+    campaign.failures[0].examples.push(example);
+    let xml = junit(&campaign).expect("it is written");
     let (register, append) = xml.split_once("<testsuite name=\"etcd.append\"").expect("two suites");
     assert!(register.contains("message=\"k1 of register\""), "{register}");
     assert!(
@@ -184,8 +184,8 @@ fn the_message_of_a_test_is_about_its_own_case() {
 fn a_great_many_failures_stay_within_the_limits_of_ci_services() {
     let long = "x".repeat(5_000);
     let many = (0..500).map(|number| failure(&format!("linearizable/{number}"), FailureStatus::New, &long));
-    let told = summary(many.collect());
-    assert!(markdown(&told).len() < tribunal_reports::SUMMARY_BYTES_MAX);
-    assert_eq!(annotations(&told).lines().count(), 10);
-    assert!(annotations(&told).len() < 64_000);
+    let campaign = summary(many.collect());
+    assert!(markdown(&campaign).len() < tribunal_reports::SUMMARY_BYTES_MAX);
+    assert_eq!(annotations(&campaign).lines().count(), 10);
+    assert!(annotations(&campaign).len() < 64_000);
 }

@@ -161,7 +161,7 @@ fn way() -> Sequence {
 fn the_way_to_a_finding_is_drawn_and_goes_with_it() {
     let (mut report, _) = support::failing();
     report.run.clients = 0;
-    report.findings = vec![support::broken_promise(), support::broken_promise()];
+    report.findings = vec![support::violated_invariant(), support::violated_invariant()];
     let dir = tempfile::tempdir().expect("a folder");
     let names = write_with(dir.path(), &report, &[], &[Some(way())]).expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));

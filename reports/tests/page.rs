@@ -12,12 +12,12 @@ fn runs() -> Vec<(&'static str, (Report, Vec<Event>))> {
     let mut three = support::failing();
     three.0.findings.push(support::lost_write());
     three.0.findings.push(support::lost_write());
-    let mut promise = support::failing();
-    promise.0.findings = vec![support::broken_promise()];
+    let mut violation = support::failing();
+    violation.0.findings = vec![support::violated_invariant()];
     vec![
         ("failing", support::failing()),
         ("three findings", three),
-        ("broken promise", promise),
+        ("broken promise", violation),
         ("passing", support::passing()),
         ("hostile", support::hostile()),
         ("empty", support::empty()),
@@ -222,9 +222,9 @@ fn the_same_run_has_the_same_page() {
 
 /// The cluster state is shown as a table next to the sentence; there are no operations to draw.
 #[test]
-fn a_broken_promise_shows_who_had_what() {
+fn a_violated_invariant_shows_the_cluster_state() {
     let (mut report, events) = support::failing();
-    report.findings = vec![support::broken_promise()];
+    report.findings = vec![support::violated_invariant()];
     let page = html(&report, &events);
     for text in [
         "Who had entry 41 of term 2, chain 27432252 at that instant",
@@ -280,7 +280,7 @@ fn a_planted_bug_that_did_not_show_is_no_green_pass() {
 #[test]
 fn members_that_differ_are_seen_when_they_are_compared() {
     let (mut report, events) = support::failing();
-    let mut finding = support::broken_promise();
+    let mut finding = support::violated_invariant();
     assert!(html(&report_of(&report, &finding), &events).contains("at the step that broke it"));
     finding.class = AnomalyClass::MembersDiffer;
     report.files.push("reproduce.md".to_owned());

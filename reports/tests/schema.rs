@@ -130,7 +130,7 @@ impl Walk {
 fn full() -> Report {
     let (mut report, _) = support::failing();
     report.findings.push(support::lost_write());
-    report.findings.push(support::broken_promise());
+    report.findings.push(support::violated_invariant());
     let fault = report.faults[0].clone();
     let selects = [
         Select::Nodes { nodes: vec![NodeId(1)] },

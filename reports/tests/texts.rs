@@ -102,7 +102,7 @@ fn junit_tells_kinds_of_trouble_apart() {
     })
     .to_vec();
     let text = junit(&report).expect("it is XML");
-    let told: Vec<&str> = text
+    let printed: Vec<&str> = text
         .lines()
         .map(str::trim)
         .filter(|line| {
@@ -112,8 +112,8 @@ fn junit_tells_kinds_of_trouble_apart() {
         })
         .collect();
     let types = ["coverage", "harness", "inconclusive", "harness", "not-exercised"];
-    assert_eq!(told.len(), types.len(), "{text}");
-    for ((line, of_type), sign) in told
+    assert_eq!(printed.len(), types.len(), "{text}");
+    for ((line, of_type), sign) in printed
         .iter()
         .zip(types)
         .zip(["<failure", "<error", "<error", "<error", "<skipped"])

@@ -60,12 +60,12 @@ pub struct Difference {
     /// The revision at which the members were compared.
     pub revision: i64,
     /// The contents of each member at that revision.
-    pub held: BTreeMap<NodeId, Held>,
+    pub held: BTreeMap<NodeId, MemberContents>,
 }
 
 /// The contents of a member.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Held {
+pub struct MemberContents {
     /// Its newest revision.
     pub newest: i64,
     /// The revision up to which the member has compacted, if it was asked for hashes; 0 for none.
@@ -74,13 +74,17 @@ pub struct Held {
     pub kvs: Vec<KeyValue>,
 }
 
+/// Former name of [`MemberContents`].
+#[deprecated(note = "renamed to `MemberContents`")]
+pub type Held = MemberContents;
+
 /// The result of comparing members at a revision.
 enum Compared {
     Same,
     /// The members hold different keys or values.
-    Differ(BTreeMap<NodeId, Held>),
+    Differ(BTreeMap<NodeId, MemberContents>),
     /// The members hold the same keys, and have compacted up to different revisions.
-    CompactedDifferently(BTreeMap<NodeId, Held>),
+    CompactedDifferently(BTreeMap<NodeId, MemberContents>),
 }
 
 /// A client for each member.
@@ -140,7 +144,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the contents of each member at a revision; 0 for the newest.
-    async fn held(&mut self, revision: i64) -> BTreeMap<NodeId, Held> {
+    async fn held(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
         let everything = pb::RangeRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -154,7 +158,7 @@ impl<C: Client> Members<C> {
             let Ok(Response::Range(range)) = client.call(Call::Range(everything.clone()), within).await else {
                 return None;
             };
-            let contents = Held {
+            let contents = MemberContents {
                 newest: range.header.map_or(0, |header| header.revision),
                 compacted: 0,
                 kvs: range.kvs,
@@ -181,7 +185,7 @@ impl<C: Client> Members<C> {
             held.compacted = hashes.get(node).map_or(0, |(compacted, _)| *compacted);
         }
         let first = held.values().next().filter(|_| held.len() > 1)?;
-        let is_same = |same: fn(&Held, &Held) -> bool| held.values().all(|held| same(held, first));
+        let is_same = |same: fn(&MemberContents, &MemberContents) -> bool| held.values().all(|held| same(held, first));
         Some(match is_same(|one, other| one.kvs == other.kvs) {
             false => Compared::Differ(held),
             true if is_same(|one, other| one.compacted == other.compacted) => Compared::Same,
@@ -400,20 +404,20 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
 mod tests {
     use super::*;
 
-    fn held(newest: i64, kvs: &[(&'static str, &'static str)]) -> Held {
+    fn held(newest: i64, kvs: &[(&'static str, &'static str)]) -> MemberContents {
         let kv = |(key, value): &(&'static str, &'static str)| KeyValue {
             key: Bytes::from_static(key.as_bytes()),
             value: Bytes::from_static(value.as_bytes()),
             ..KeyValue::default()
         };
-        Held {
+        MemberContents {
             newest,
             compacted: 0,
             kvs: kvs.iter().map(kv).collect(),
         }
     }
 
-    fn difference(held: [Held; 3]) -> Difference {
+    fn difference(held: [MemberContents; 3]) -> Difference {
         Difference {
             seen: Duration::ZERO,
             revision: 7,
@@ -433,7 +437,7 @@ mod tests {
         let expected =
             "the members have applied the same log, and n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
         assert_eq!(found.sentence(), expected);
-        let compacted = |compacted| Held {
+        let compacted = |compacted| MemberContents {
             compacted,
             ..held(7, &[("k0", "1")])
         };

@@ -17,9 +17,9 @@ pub const ACKNOWLEDGED: &str = "acknowledged-writes-proved";
 /// Checks that each acknowledged write was committed before the acknowledgement and durable on a majority, by the
 /// evidence of the nodes and by the disks that they left. `dir` is the run directory; its nodes have ended.
 pub fn acknowledged(dir: &Path) -> Property {
-    let (verdict, detail) = match lives(&dir.join("evidence")) {
+    let (verdict, detail) = match read_folder(&dir.join("evidence")) {
         Err(why) => (Outcome::Unknown, format!("not checked: {why}")),
-        Ok(Lives { lives, .. }) => summary(&prove(&lives, &disks(&dir.join("nodes")))),
+        Ok(RunEvidence { lives, .. }) => summary(&prove(&lives, &disks(&dir.join("nodes")))),
     };
     safety(
         ACKNOWLEDGED,
@@ -65,20 +65,30 @@ fn summary(proof: &Proof) -> (Outcome, String) {
 
 /// The evidence of a run on processes.
 #[derive(Clone, Debug, Default)]
-pub struct Lives {
+pub struct RunEvidence {
     /// The evidence of each incarnation of each node, in order.
     pub lives: Vec<Life>,
     /// Files that end in the middle of an event, after a crash or because they were truncated.
     pub cut: Vec<String>,
 }
 
+/// Former name of [`RunEvidence`].
+#[deprecated(note = "renamed to `RunEvidence`")]
+pub type Lives = RunEvidence;
+
+/// Former name of [`read_folder`].
+#[deprecated(note = "renamed to `read_folder`")]
+pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
+    read_folder(folder)
+}
+
 /// Reads the evidence in a folder.
 ///
 /// # Errors
 /// If a file is missing, damaged or of another run; the message is for people.
-pub fn lives(folder: &Path) -> Result<Lives, String> {
+pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
     let unreadable = |error| format!("{} cannot be read: {error}", folder.display());
-    let mut lives: BTreeMap<(NodeId, Incarnation), Life> = BTreeMap::new();
+    let mut by_node: BTreeMap<(NodeId, Incarnation), Life> = BTreeMap::new();
     let mut cut = Vec::new();
     for file in fs::read_dir(folder).map_err(unreadable)? {
         let path = file.map_err(unreadable)?.path();
@@ -99,7 +109,7 @@ pub fn lives(folder: &Path) -> Result<Lives, String> {
         if is_cut {
             cut.push(name);
         }
-        lives.insert(
+        by_node.insert(
             (node, incarnation),
             Life {
                 node,
@@ -109,32 +119,32 @@ pub fn lives(folder: &Path) -> Result<Lives, String> {
         );
     }
     let mut before: Option<&Life> = None;
-    for life in lives.values() {
-        let last = before.filter(|last| last.node == life.node);
+    for log in by_node.values() {
+        let last = before.filter(|last| last.node == log.node);
         let expected = last.map_or(0, |last| last.incarnation.0 + 1);
-        if life.incarnation.0 != expected {
-            return Err(format!("{}-{expected}.bin is missing", life.node));
+        if log.incarnation.0 != expected {
+            return Err(format!("{}-{expected}.bin is missing", log.node));
         }
         let ended = last
             .and_then(|last| last.events.last())
             .map_or(0, |event| event.time_ns);
-        let begun = life.events.first().map_or(u64::MAX, |event| event.time_ns);
+        let begun = log.events.first().map_or(u64::MAX, |event| event.time_ns);
         // The clock continues between incarnations, to within 20 ms.
         if begun.saturating_add(20_000_000) < ended {
             return Err(format!(
-                "{}-{}.bin begins before the life before it ended: it is of another run",
-                life.node, life.incarnation
+                "{}-{}.bin begins before the previous incarnation ended: it is of another run",
+                log.node, log.incarnation
             ));
         }
-        before = Some(life);
+        before = Some(log);
     }
-    if lives.is_empty() {
+    if by_node.is_empty() {
         return Err("no node left any evidence".to_owned());
     }
     cut.sort();
-    Ok(Lives {
+    Ok(RunEvidence {
         // A node that was killed while it started has no events.
-        lives: lives.into_values().filter(|life| !life.events.is_empty()).collect(),
+        lives: by_node.into_values().filter(|log| !log.events.is_empty()).collect(),
         cut,
     })
 }
@@ -276,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_by_what_is_missing() {
+    fn a_failure_is_reported_by_what_is_missing() {
         let proof = |proved, on_disks| Proof {
             acknowledged: 1_856,
             proved,
@@ -325,7 +335,10 @@ mod tests {
         assert_eq!(acknowledged(healthy.path()).verdict, Outcome::Vacuous);
         let killed_at_once = healthy.path().join("evidence/n1-2.bin");
         fs::write(killed_at_once, evidence::MAGIC).expect("written");
-        assert_eq!(lives(&healthy.path().join("evidence")).expect("read").lives.len(), 2);
+        assert_eq!(
+            read_folder(&healthy.path().join("evidence")).expect("read").lives.len(),
+            2
+        );
         fs::write(healthy.path().join("evidence/n1-1.bin"), "no evidence").expect("written");
         assert!(
             acknowledged(healthy.path())
@@ -335,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_of_all_lives_is_counted_and_what_cannot_be_read_is_not() {
+    fn evidence_of_all_incarnations_is_counted_and_what_cannot_be_read_is_not() {
         let dir = tempfile::tempdir().expect("a folder");
         let folder = dir.path().join("evidence");
         assert_eq!(Snapshots::count(dir.path()), Snapshots::default());

@@ -15,7 +15,7 @@ use super::outcome::ExitPolicy;
 use super::recorder::{Closed, Recorder};
 use super::run_dir::RunDir;
 use super::streamed::{self, EVENTS_HELD_MAX, Followed};
-use super::{Defendant, Plan, Progress, RunError, Stage, record, reproduce, write_report};
+use super::{Plan, Progress, RunError, Stage, SystemUnderTest, record, reproduce, write_report};
 use crate::world::process::{System, own_executable, sha256_file};
 
 /// Makes the run directory, and saves the plan before anything is started.
@@ -74,7 +74,7 @@ impl Digests {
         let Self(taking, path) = self;
         let taken = taking.join();
         taken
-            .unwrap_or_else(|_| Err(io::Error::other("what took the digests panicked")))
+            .unwrap_or_else(|_| Err(io::Error::other("the thread that computes the digests panicked")))
             .map_err(RunError::write(path))
     }
 }
@@ -162,7 +162,7 @@ fn write_panics(dir: &RunDir, seen: &Observed) -> Result<(), RunError> {
 
 /// Writes how to reproduce the first finding without Tribunal, if etcd and etcdctl are enough for that.
 fn write_reproduction(plan: &Plan, dir: &RunDir, report: &Report, seen: &Observed) -> Result<(), RunError> {
-    let Defendant::Process(system @ System::Etcd(_)) = &plan.defendant else {
+    let SystemUnderTest::Process(system @ System::Etcd(_)) = &plan.defendant else {
         return Ok(());
     };
     let name = format!("etcd {}", system.version());

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_is_told_by_the_acknowledged_elements_that_it_lacks() {
+    fn each_node_is_reported_by_the_acknowledged_elements_that_it_lacks() {
         let lines = r#"{"format":"tribunal-history","version":3}
             {"type":"invoke","seq":0,"time_ns":1,"process":0,"node":"n1","function":"add","input":{"value":1}}
             {"type":"ok","seq":1,"time_ns":2,"process":0,"output":null}

@@ -143,7 +143,7 @@ pub fn report(
         properties.iter_mut().for_each(inconclusive_for_stalls);
     }
     if let Some(audited) = &seen.audited {
-        properties.extend(audited.judged.iter().map(promise));
+        properties.extend(audited.judged.iter().map(invariant));
         // The earliest finding comes first. The checker's findings stay in their order, the clearest first.
         let first = |findings: &[Finding]| findings.iter().map(|finding| finding.time_ns).min();
         let is_later = !findings.is_empty() && first(&audited.findings) > first(&findings);
@@ -170,7 +170,7 @@ pub fn report(
     properties.push(no_crash(seen));
     properties.extend(seen.faulty_code.as_deref().map(no_panic));
     let mut at_the_end = final_reads(seen);
-    at_the_end.detail.extend(held(plan.workload, events));
+    at_the_end.detail.extend(set_sizes(plan.workload, events));
     let lacking = seen.holdings.as_ref().filter(|_| plan.workload == Workload::Set);
     at_the_end
         .detail
@@ -348,10 +348,10 @@ pub fn consistent(
 }
 
 /// Returns the property for an invariant of the protocol.
-fn promise(judged: &Judged) -> Property {
+fn invariant(judged: &Judged) -> Property {
     let times = plural(judged.judged, "time");
     let detail = match judged.outcome {
-        Outcome::Vacuous => "nothing happened that it is about".to_owned(),
+        Outcome::Vacuous => "no event occurred that it applies to".to_owned(),
         Outcome::Fail => format!("violated {} of {times}; the first is a finding", grouped(judged.broken)),
         _ => format!("judged {times}, against the durable bytes of the disks at each step"),
     };
@@ -400,21 +400,21 @@ fn final_reads(seen: &Observed) -> Property {
 }
 
 /// Describes how much of a set each node returned at the end, which shows replicas that differ after a failover.
-fn held(workload: Workload, events: &[Event]) -> Option<String> {
+fn set_sizes(workload: Workload, events: &[Event]) -> Option<String> {
     if workload != Workload::Set {
         return None;
     }
     let is_final = |event: &&Event| matches!(event, Event::Phase(phase) if phase.phase == Phase::FinalReads);
     let begins = events.iter().find(is_final)?.seq();
     let operations = tribunal_history::operation::pair(events).ok()?;
-    let mut held = BTreeMap::new();
+    let mut set_sizes = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.invoked > begins) {
         if let Value::List(elements) = &operation.output {
-            held.insert(operation.node, grouped(elements.len() as u64));
+            set_sizes.insert(operation.node, grouped(elements.len() as u64));
         }
     }
-    let mut each = held.iter().map(|(node, held)| format!("{held} through {node}"));
-    (!held.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
+    let mut each = set_sizes.iter().map(|(node, size)| format!("{size} through {node}"));
+    (!set_sizes.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
 }
 
 fn no_crash(seen: &Observed) -> Property {
@@ -471,7 +471,7 @@ fn leader_change(plan: &Plan, schedule: &Schedule, leaders: usize) -> Property {
         // The system decides when another leader takes over, so a change is not required.
         (0, Some(file)) if file.leader.is_none() => (
             Outcome::Vacuous,
-            "the system's file does not say how to find out who leads",
+            "the system's file does not say how to find the leader",
         ),
         (0, Some(_)) => (Outcome::Vacuous, "no leader changed"),
         (0, None) if schedule.steps.iter().any(deposing) => {
@@ -523,7 +523,7 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
 fn clients(seen: &Observed) -> Property {
     let (verdict, detail) = match seen.troubles.first_key_value() {
-        None => (Outcome::Pass, "every answer was one".to_owned()),
+        None => (Outcome::Pass, "every answer was well formed".to_owned()),
         Some(_) => (Outcome::Unknown, troubles(&seen.troubles)),
     };
     property(
@@ -674,9 +674,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
-        let said = held(Workload::Set, &events);
+        let said = set_sizes(Workload::Set, &events);
         assert_eq!(said.as_deref(), Some("; elements: 2 through n1, 0 through n2"));
-        assert_eq!(held(Workload::Set, &[]), None);
+        assert_eq!(set_sizes(Workload::Set, &[]), None);
     }
 
     #[test]

@@ -31,7 +31,9 @@ use std::time::Duration;
 use tribunal_checker::online::Violation;
 use tribunal_history::{Event, Report, Sequence};
 
-pub use plan::{Defendant, Plan};
+#[expect(deprecated, reason = "the former name stays available")]
+pub use plan::Defendant;
+pub use plan::{Plan, SystemUnderTest};
 
 use recorder::Counts;
 use run_dir::{RunDir, RunDirError};
@@ -128,10 +130,10 @@ pub(crate) fn write_report(
     report: &mut Report,
     dir: &RunDir,
     events: &[Event],
-    ways: &[Option<Sequence>],
+    traces: &[Option<Sequence>],
 ) -> Result<(), RunError> {
     report.files = dir.files();
-    let own = tribunal_reports::write_with(dir.path(), report, events, ways).map_err(RunError::write(dir.path()))?;
+    let own = tribunal_reports::write_with(dir.path(), report, events, traces).map_err(RunError::write(dir.path()))?;
     report.files.extend(own);
     Ok(())
 }

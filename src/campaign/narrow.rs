@@ -77,13 +77,13 @@ pub async fn narrow(system: &System, dir: &Path, events: &[Event], agreement: &A
     narrow_with(system, dir, events, agreement, &|_, _| {}).await
 }
 
-/// Like [`narrow`]; calls `tell` with the number of each request that is sent again, and with how many there are.
+/// Like [`narrow`]; calls `progress` with the number of each request that is sent again, and with how many there are.
 pub async fn narrow_with(
     system: &System,
     dir: &Path,
     events: &[Event],
     agreement: &Agreement,
-    tell: &(dyn Fn(usize, usize) + Sync),
+    progress: &(dyn Fn(usize, usize) + Sync),
 ) -> Option<Small> {
     let difference = agreement.difference.as_ref()?;
     let candidates = candidates(events, agreement.agreed, difference);
@@ -94,7 +94,7 @@ pub async fn narrow_with(
         until: env.clock().monotonic() + TIME_MAX,
         env,
         started: 0,
-        tell,
+        progress,
     };
     let mut small = again.narrow(&candidates).await.ok().flatten()?;
     // The difference was seen during the run, and the requests sent since have no time on the run's clock.
@@ -132,7 +132,7 @@ struct Again<'a> {
     /// The deadline, by the clock of `env`.
     until: Duration,
     started: u32,
-    tell: &'a (dyn Fn(usize, usize) + Sync),
+    progress: &'a (dyn Fn(usize, usize) + Sync),
 }
 
 impl Again<'_> {
@@ -151,9 +151,9 @@ impl Again<'_> {
         let Some(request) = request else {
             return Ok(None);
         };
-        let mut trial = Trial::start(self).await?;
-        let shown = trial.show(&request, candidates.len()).await;
-        trial.cluster.shutdown().await?;
+        let mut fresh = FreshCluster::start(self).await?;
+        let shown = fresh.show(&request, candidates.len()).await;
+        fresh.cluster.shutdown().await?;
         Ok(shown.map(|finding| Small {
             asked: request,
             finding,
@@ -165,23 +165,23 @@ impl Again<'_> {
         &mut self,
         requests: impl Iterator<Item = NodeRequest>,
     ) -> Result<Option<NodeRequest>, WorldError> {
-        let mut trial = Trial::start(self).await?;
+        let mut fresh = FreshCluster::start(self).await?;
         let mut found = None;
         let requests: Vec<NodeRequest> = requests.collect();
         let of = requests.len();
         for (index, request) in requests.into_iter().enumerate() {
-            (self.tell)(index + 1, of);
+            (self.progress)(index + 1, of);
             if self.env.clock().monotonic() > self.until {
                 break;
             }
             // The comparison shows its effect, whether it was answered or refused.
-            let _ = trial.ask(&request).await;
-            if trial.difference().await.is_some() {
+            let _ = fresh.ask(&request).await;
+            if fresh.difference().await.is_some() {
                 found = Some(request);
                 break;
             }
         }
-        trial.cluster.shutdown().await?;
+        fresh.cluster.shutdown().await?;
         Ok(found)
     }
 }
@@ -240,7 +240,7 @@ fn collect(txn: &pb::TxnRequest, leaves: &mut Vec<Request>) {
 }
 
 /// A fresh cluster that gets one request after the other.
-struct Trial {
+struct FreshCluster {
     cluster: Cluster,
     env: ToolEnv,
     clients: BTreeMap<NodeId, TonicClient>,
@@ -249,7 +249,7 @@ struct Trial {
     seq: u64,
 }
 
-impl Trial {
+impl FreshCluster {
     async fn start(again: &mut Again<'_>) -> Result<Self, WorldError> {
         again.started += 1;
         let dir = again.dir.join(again.started.to_string());
@@ -260,15 +260,15 @@ impl Trial {
         let client = |node| world.pinned(node);
         let clients = cluster.nodes().into_iter().map(|node| (node, client(node))).collect();
         let members = Members::new(cluster.nodes().into_iter().map(client), ANSWER_WITHIN);
-        let mut trial = Self {
+        let mut fresh = Self {
             clients,
             members,
             env,
             cluster,
             seq: 0,
         };
-        trial.compact_a_past().await;
-        Ok(trial)
+        fresh.compact_a_past().await;
+        Ok(fresh)
     }
 
     /// Compacts the first revisions, so that some cannot be read, as during the run: a new store has only revision 1,
@@ -392,7 +392,7 @@ impl Trial {
         Some(Finding {
             key: Some(key),
             context: format!(
-                "Made small by asking again on a fresh cluster without any fault, one request after the other; {} came into \
+                "Minimised by repeating requests on a fresh cluster without any fault, one request after the other; {} came into \
                  question.",
                 counted(from, "request")
             ),

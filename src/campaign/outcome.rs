@@ -27,8 +27,8 @@ pub const EXIT_USAGE: u8 = 64;
 /// Returns the worst outcome of the properties.
 pub fn outcome(properties: &[Property], interrupted: bool) -> RunOutcome {
     let any = |wanted: &dyn Fn(&Property) -> bool| properties.iter().any(wanted);
-    let lives = |class| matches!(class, PropertyClass::Safety | PropertyClass::Liveness);
-    if any(&|property| property.verdict == Outcome::Fail && lives(property.class)) {
+    let is_of_system = |class| matches!(class, PropertyClass::Safety | PropertyClass::Liveness);
+    if any(&|property| property.verdict == Outcome::Fail && is_of_system(property.class)) {
         RunOutcome::Violation
     } else if any(&|property| {
         property.verdict == Outcome::Error

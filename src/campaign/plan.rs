@@ -33,7 +33,7 @@ pub struct Plan {
     /// The seed, from which everything random derives.
     pub seed: u64,
     /// The system under test, in its world.
-    pub defendant: Defendant,
+    pub defendant: SystemUnderTest,
     /// Number of nodes that the cluster starts with.
     pub nodes: u16,
     /// The workload of the clients.
@@ -92,12 +92,16 @@ pub struct Plan {
 
 /// The system under test and its world.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Defendant {
+pub enum SystemUnderTest {
     /// A system whose nodes are real processes.
     Process(System),
     /// The bundled store in virtual time.
     Simulation(Box<Simulated>),
 }
+
+/// Former name of [`SystemUnderTest`].
+#[deprecated(note = "renamed to `SystemUnderTest`")]
+pub type Defendant = SystemUnderTest;
 
 /// The settings that only simulated runs have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +118,7 @@ pub struct Simulated {
     pub is_drawn: bool,
 }
 
-impl Defendant {
+impl SystemUnderTest {
     /// Returns the name and version of the system, for people.
     pub fn title(&self) -> String {
         match self {
@@ -185,9 +189,9 @@ impl Plan {
     /// Returns how many nodes can become members besides the first ones.
     pub fn spares(&self) -> u16 {
         match self.defendant {
-            Defendant::Simulation(_) => swarm::spares(self.seed, self.nodes),
-            Defendant::Process(_) if !self.kinds.contains(&FaultKind::MemberGrow) => 0,
-            Defendant::Process(_) => match GROWN_TO.saturating_sub(self.nodes) {
+            SystemUnderTest::Simulation(_) => swarm::spares(self.seed, self.nodes),
+            SystemUnderTest::Process(_) if !self.kinds.contains(&FaultKind::MemberGrow) => 0,
+            SystemUnderTest::Process(_) => match GROWN_TO.saturating_sub(self.nodes) {
                 0 => SPARES_MIN,
                 spares => spares,
             },
@@ -196,7 +200,7 @@ impl Plan {
 
     /// Returns true if the nodes make snapshots and purge their logs in this run.
     pub fn shortens_logs(&self) -> bool {
-        let is_ours = matches!(self.defendant, Defendant::Process(System::Builtin(_)));
+        let is_ours = matches!(self.defendant, SystemUnderTest::Process(System::Builtin(_)));
         is_ours && (self.snapshots.count.is_some() || self.kinds.contains(&FaultKind::Snapshot))
     }
 
@@ -208,8 +212,8 @@ impl Plan {
     /// Returns the settings that only simulated runs have.
     pub fn simulated(&self) -> Option<&Simulated> {
         match &self.defendant {
-            Defendant::Simulation(simulated) => Some(simulated),
-            Defendant::Process(_) => None,
+            SystemUnderTest::Simulation(simulated) => Some(simulated),
+            SystemUnderTest::Process(_) => None,
         }
     }
 
@@ -217,7 +221,7 @@ impl Plan {
     /// of its own.
     pub fn generator(&self, settings: &RegisterSettings, lane: Lane) -> Box<dyn Generator> {
         let file = match &self.defendant {
-            Defendant::Process(System::File(file)) => file,
+            SystemUnderTest::Process(System::File(file)) => file,
             _ => return self.workload.generator(settings, lane),
         };
         let functions = file.functions().get(&self.workload).cloned();

@@ -12,7 +12,7 @@ use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
 use super::Plan;
-use super::plan::{Defendant, Simulated};
+use super::plan::{Simulated, SystemUnderTest};
 
 /// Name of the plan's file in a run directory.
 pub const PLAN_FILE: &str = "simulation.json";
@@ -86,7 +86,7 @@ pub fn apply(record: &SimulatedPlan, plan: &mut Plan) -> anyhow::Result<()> {
     plan.election = Duration::from_millis(record.election_ms);
     plan.liveness_bound = Duration::from_millis(record.liveness_bound_ms);
     plan.ok_min = record.ok_min;
-    plan.defendant = Defendant::Simulation(Box::new(Simulated {
+    plan.defendant = SystemUnderTest::Simulation(Box::new(Simulated {
         defects,
         weather: record.weather.clone(),
         kept: record.kept.clone(),

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_told_once_and_while_the_run_goes_on() {
+    fn a_violation_is_reported_once_and_while_the_run_goes_on() {
         let recorder = Recorder::in_memory(Box::new(Ticks(AtomicU64::new(0))), 2);
         recorder.follow("register");
         let key = || Value::map([("key", "k".into())]);

@@ -71,7 +71,7 @@ fn detail(found: &Sensitivity) -> String {
         ));
     }
     if parts.is_empty() {
-        parts.push("there was no place to put a defect in".to_owned());
+        parts.push("no error could be injected".to_owned());
     }
     match found.unread_after_heal.as_deref() {
         None => {}

@@ -230,7 +230,7 @@ fn simulate<P: Progress + ?Sized>(
     let stop = Arc::new(AtomicBool::new(false));
     shown.stage(Stage::Start);
     let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), heard);
-    let trial = async {
+    let running = async {
         let mut seen = Observed::default();
         match world.ready().await {
             Ok(()) => {
@@ -248,7 +248,7 @@ fn simulate<P: Progress + ?Sized>(
         }
         seen
     };
-    let mut trial = pin!(trial);
+    let mut running = pin!(running);
     let limit = plan.time_limit + plan.liveness_bound * 2 + SLACK;
     let mut seen = loop {
         let slice = match reseed {
@@ -260,7 +260,7 @@ fn simulate<P: Progress + ?Sized>(
             Some((at, _)) => SLICE.min(at - simulator.now()),
             None => SLICE,
         };
-        let stopped = match simulation.run_until(slice, trial.as_mut()) {
+        let stopped = match simulation.run_until(slice, running.as_mut()) {
             Ok(seen) => break seen,
             Err(stopped) => stopped,
         };

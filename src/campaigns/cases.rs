@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_told_apart_or_counted_is_refused() {
+    fn what_cannot_be_distinguished_or_counted_is_refused() {
         let twice = plan("[[runs]]\nrate = 1\n[[runs]]\nrate = 2", 1, Shard::WHOLE);
         let error = twice.expect_err("two of one name").to_string();
         assert!(

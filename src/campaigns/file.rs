@@ -306,7 +306,7 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
         DeValue::Integer(_) => Ok(integer(value)?.to_string()),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Boolean(true) => Ok(String::new()),
-        DeValue::Boolean(false) => Err((value.span(), "leave the line out: it is off by itself".to_owned())),
+        DeValue::Boolean(false) => Err((value.span(), "leave the line out: it is off by default".to_owned())),
         other => Err((
             value.span(),
             format!(
@@ -349,7 +349,7 @@ fn duration(value: &Spanned<DeValue<'_>>) -> Result<Duration, Wrong> {
     let text = string(value)?;
     match humantime::parse_duration(&text) {
         Ok(duration) if !duration.is_zero() => Ok(duration),
-        Ok(_) => Err((value.span(), "it must be longer than nothing".to_owned())),
+        Ok(_) => Err((value.span(), "it must be longer than zero".to_owned())),
         Err(error) => Err((value.span(), format!("{error}; write it as \"15m\" or \"8h\""))),
     }
 }
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_place_and_the_remedy() {
+    fn a_mistake_is_reported_with_its_place_and_the_remedy() {
         let begin = "[[runs]]\nworkload = \"register\"\n";
         for (text, expected) in [
             ("", "nightly.toml:1:1: nothing is to be run; add a table [[runs]]"),

@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn new_is_told_from_known_and_what_is_gone_is_remembered() {
+    fn new_is_distinguished_from_known_and_what_is_gone_is_remembered() {
         use FailureStatus::{Gone, Known, New};
         let plan = plan(&[]);
         let first = summary(

@@ -52,7 +52,7 @@ pub struct Bare<'a> {
     /// The violations that were found.
     pub findings: Vec<Finding>,
     /// The steps that led to each finding, as far as they are known.
-    pub ways: Vec<Option<Sequence>>,
+    pub traces: Vec<Option<Sequence>>,
     /// True if it was interrupted.
     pub is_interrupted: bool,
     /// Returns the headline for an outcome.
@@ -89,7 +89,7 @@ impl Bare<'_> {
             commands: vec![self.command],
             files: Vec::new(),
         };
-        write_report(&mut report, &dir, &[], &self.ways)?;
+        write_report(&mut report, &dir, &[], &self.traces)?;
         output::report(&report, dir.path(), self.report.json);
         Ok(report.verdict.exit_code)
     }

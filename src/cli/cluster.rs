@@ -143,7 +143,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
             tokio::select! {
                 () = interrupted() => {}
                 Err(error) = control::serve(cluster.target(), dir.path()) => {
-                    say!("nothing can be asked of this cluster: {error}");
+                    say!("this cluster cannot receive commands: {error}");
                     interrupted().await;
                 }
             }
@@ -158,17 +158,17 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
 async fn misbehave(mut target: ClusterTarget, plan: &tribunal_nemesis::Plan, stop: &AtomicBool) {
     let schedule = tribunal_nemesis::draw(plan);
     let env = ToolEnv::new(plan.seed);
-    let told = Told { began: Instant::now() };
-    tribunal_nemesis::drive(&env, &mut target, &told, &schedule, plan.time_limit, stop).await;
+    let printer = FaultPrinter { began: Instant::now() };
+    tribunal_nemesis::drive(&env, &mut target, &printer, &schedule, plan.time_limit, stop).await;
 }
 
 /// Prints the actions of the nemesis.
 #[derive(Clone)]
-struct Told {
+struct FaultPrinter {
     began: Instant,
 }
 
-impl NemesisRecorder for Told {
+impl NemesisRecorder for FaultPrinter {
     fn nemesis(&self, _: u32, action: NemesisAction, fault: &Fault, nodes: &[NodeId], detail: &str) {
         let word = match action {
             NemesisAction::Start => "begins",

@@ -4,6 +4,7 @@
 //! Each step needs the ones before it, so the steps that a failure prevents are left out. Every write has a key or an
 //! element of its own, so a value that is read later identifies its write.
 
+#[expect(deprecated, reason = "uses the former name of `SystemUnderTest`")]
 mod host;
 
 use std::collections::BTreeSet;
@@ -93,10 +94,10 @@ async fn examine(args: &DoctorArgs, file: Arc<SystemFile>) -> anyhow::Result<u32
         exam.workload(*workload).await;
     }
     for (trouble, times) in cluster.troubles().all() {
-        exam.tell(Err(format!("{trouble} ({times} times)")), "");
+        exam.report(Err(format!("{trouble} ({times} times)")), "");
     }
     for exit in cluster.unexpected_exits() {
-        exam.tell(Err(exit.to_string()), "");
+        exam.report(Err(exit.to_string()), "");
     }
     let wrong = exam.wrong;
     cluster.shutdown().await?;
@@ -108,40 +109,40 @@ async fn examine(args: &DoctorArgs, file: Arc<SystemFile>) -> anyhow::Result<u32
 
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq)]
-enum Said {
+enum Answer {
     Done(Value),
     Refused(String),
     Unknown(String),
 }
 
 /// A client and its requests.
-struct Asker {
+struct Probe {
     client: ProcessClient,
     messages: Messages,
     within: Duration,
 }
 
-impl Asker {
-    async fn perform(&mut self, op: &Op) -> Said {
+impl Probe {
+    async fn perform(&mut self, op: &Op) -> Answer {
         let deadline = Instant::now() + CLIENT_WITHIN;
         let mut failed = 0;
         while let Err(failure) = self.client.connect(self.within).await {
             // A client that only needs more time has not failed.
             failed += u32::from(!matches!(failure, Failure::NotSent(_)));
             if Instant::now() > deadline || failed >= TRIES {
-                return Said::Unknown(words(&failure));
+                return Answer::Unknown(words(&failure));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let response = match self.client.call(op.call.clone(), self.within).await {
             Ok(response) => response,
-            Err(failure) => return Said::Unknown(words(&failure)),
+            Err(failure) => return Answer::Unknown(words(&failure)),
         };
         match self.messages.proceed(op, &[response]) {
-            Ok(Next::Done(output)) => Said::Done(output),
-            Ok(Next::Failed(cause)) => Said::Refused(cause.text),
-            Ok(Next::Ask(..)) => Said::Unknown("it would take another request".to_owned()),
-            Err(bad) => Said::Unknown(bad.to_string()),
+            Ok(Next::Done(output)) => Answer::Done(output),
+            Ok(Next::Failed(cause)) => Answer::Refused(cause.text),
+            Ok(Next::Ask(..)) => Answer::Unknown("it would take another request".to_owned()),
+            Err(bad) => Answer::Unknown(bad.to_string()),
         }
     }
 
@@ -150,8 +151,8 @@ impl Asker {
         let deadline = Instant::now() + RECOVERS_WITHIN;
         loop {
             match self.perform(op).await {
-                Said::Done(output) => return Ok(output),
-                Said::Refused(why) | Said::Unknown(why) if Instant::now() > deadline => return Err(why),
+                Answer::Done(output) => return Ok(output),
+                Answer::Refused(why) | Answer::Unknown(why) if Instant::now() > deadline => return Err(why),
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
@@ -177,7 +178,7 @@ struct Exam<'a> {
 }
 
 impl Exam<'_> {
-    fn tell(&mut self, result: Result<(), String>, what: &str) -> bool {
+    fn report(&mut self, result: Result<(), String>, what: &str) -> bool {
         match &result {
             Ok(()) => answer!("ok     {what}"),
             Err(wrong) if what.is_empty() => answer!("wrong  {wrong}"),
@@ -187,13 +188,13 @@ impl Exam<'_> {
         result.is_ok()
     }
 
-    fn asker(&mut self, workload: Workload, node: NodeId) -> Asker {
+    fn probe(&mut self, workload: Workload, node: NodeId) -> Probe {
         let lane = Lane {
             index: self.clients,
             count: 1_000,
         };
         self.clients += 1;
-        Asker {
+        Probe {
             client: self.world.honest_client(lane.index, node),
             messages: Messages::new(workload, MessageSettings::default(), lane),
             within: self.within,
@@ -207,9 +208,9 @@ impl Exam<'_> {
             return;
         }
         for node in &nodes {
-            let mut asker = self.asker(workload, *node);
-            let result = functions(&mut asker, workload, self.file, *node).await;
-            if !self.tell(result, &format!("{workload} through {node}")) {
+            let mut probe = self.probe(workload, *node);
+            let result = functions(&mut probe, workload, self.file, *node).await;
+            if !self.report(result, &format!("{workload} through {node}")) {
                 // The next nodes would mostly show the same problem.
                 return;
             }
@@ -222,12 +223,12 @@ impl Exam<'_> {
             return;
         };
         let result = self.refusals(workload, &nodes).await;
-        if self.tell(
+        if self.report(
             result,
             &format!("{workload} while a node is paused: what is refused is not done"),
         ) {
             let result = self.restart(workload, &nodes).await;
-            self.tell(
+            self.report(
                 result,
                 &format!("{workload} after all nodes were killed and started again"),
             );
@@ -245,20 +246,20 @@ impl Exam<'_> {
             let started = target.start(&pause, &[*paused]).await;
             let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
             for node in through {
-                let mut asker = self.asker(workload, node);
+                let mut probe = self.probe(workload, node);
                 let key = format!("paused-{paused}-{node}");
-                let write = asker.messages.write(&key);
-                if let Said::Refused(why) = asker.perform(&write).await {
+                let write = probe.messages.write(&key);
+                if let Answer::Refused(why) = probe.perform(&write).await {
                     refused.push((key, write, why));
                 }
             }
             let stopped = target.stop(&pause, &[*paused]).await;
             started.and(stopped).map_err(|error| error.to_string())?;
         }
-        let mut asker = self.asker(workload, nodes[0]);
+        let mut probe = self.probe(workload, nodes[0]);
         for (key, write, why) in refused {
-            let read = asker.messages.read(&key);
-            let output = asker.eventually(&read).await?;
+            let read = probe.messages.read(&key);
+            let output = probe.eventually(&read).await?;
             if shows(&output, value_of(&write)) {
                 return Err(format!(
                     "{} was answered by {why:?}, a definite error, and took effect all the same; answer with code 0 unless it is \
@@ -271,9 +272,9 @@ impl Exam<'_> {
     }
 
     async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> Result<(), String> {
-        let mut asker = self.asker(workload, nodes[0]);
-        let write = asker.messages.write("restarted");
-        asker.eventually(&write).await?;
+        let mut probe = self.probe(workload, nodes[0]);
+        let write = probe.messages.write("restarted");
+        probe.eventually(&write).await?;
         let kill = Fault::Kill {
             select: Select::Nodes { nodes: nodes.to_vec() },
         };
@@ -284,9 +285,9 @@ impl Exam<'_> {
         let ready = target.wait_until_ready(RECOVERS_WITHIN).await;
         ready.map_err(|error| error.to_string())?;
         for node in nodes {
-            let mut asker = self.asker(workload, *node);
-            let read = asker.messages.read("restarted");
-            let output = asker
+            let mut probe = self.probe(workload, *node);
+            let read = probe.messages.read("restarted");
+            let output = probe
                 .eventually(&read)
                 .await
                 .map_err(|why| format!("{node} does not serve: {why}"))?;
@@ -313,27 +314,27 @@ fn shows(output: &Value, value: &Value) -> bool {
 }
 
 /// Tests each function of a workload through one node, without concurrent requests.
-async fn functions(asker: &mut Asker, workload: Workload, file: &SystemFile, node: NodeId) -> Result<(), String> {
+async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, node: NodeId) -> Result<(), String> {
     let key = format!("doctor-{node}");
-    let done = |op: &Op, said: Said| match said {
-        Said::Done(output) => Ok(output),
-        Said::Refused(why) | Said::Unknown(why) => Err(format!("{} was not done: {why}", op.function)),
+    let done = |op: &Op, answer: Answer| match answer {
+        Answer::Done(output) => Ok(output),
+        Answer::Refused(why) | Answer::Unknown(why) => Err(format!("{} was not done: {why}", op.function)),
     };
     let has = |name: &str| {
         file.functions()
             .get(&workload)
             .is_some_and(|functions| functions.contains(name))
     };
-    let read = asker.messages.read(&key);
-    let before = done(&read, asker.perform(&read).await)?;
+    let read = probe.messages.read(&key);
+    let before = done(&read, probe.perform(&read).await)?;
     if workload == Workload::Register && !before.is_null() {
         return Err(format!(
             "a key that was never written holds {before}; answer with error 20 or the value null"
         ));
     }
-    let write = asker.messages.write(&key);
-    done(&write, asker.perform(&write).await)?;
-    let after = done(&read, asker.perform(&read).await)?;
+    let write = probe.messages.write(&key);
+    done(&write, probe.perform(&write).await)?;
+    let after = done(&read, probe.perform(&read).await)?;
     let (value, number) = (value_of(&write), |value: &Value| value.as_int().unwrap_or_default());
     let is_right = match workload {
         Workload::Counter => number(&after) == number(&before) + 1,
@@ -357,19 +358,19 @@ async fn functions(asker: &mut Asker, workload: Workload, file: &SystemFile, nod
         return Ok(());
     }
     let expect = number(value);
-    let swap = asker.messages.swap(&key, expect);
-    done(&swap, asker.perform(&swap).await)?;
+    let swap = probe.messages.swap(&key, expect);
+    done(&swap, probe.perform(&swap).await)?;
     // The register holds another value after the first swap, so the same comparison must fail.
-    let again = asker.messages.swap(&key, expect);
-    match asker.perform(&again).await {
-        Said::Refused(_) => {}
-        said => {
+    let again = probe.messages.swap(&key, expect);
+    match probe.perform(&again).await {
+        Answer::Refused(_) => {}
+        answer => {
             return Err(format!(
-                "a cas whose `from` is not the value must be answered by error 22, not {said:?}"
+                "a cas whose `from` is not the value must be answered by error 22, not {answer:?}"
             ));
         }
     }
-    let held = done(&read, asker.perform(&read).await)?;
+    let held = done(&read, probe.perform(&read).await)?;
     match held == *value_of(&swap) {
         true => Ok(()),
         false => Err(format!("read answered {held} after a cas to {}", value_of(&swap))),

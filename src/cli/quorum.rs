@@ -103,7 +103,7 @@ pub fn run(args: &QuorumArgs) -> Exit {
             format!("with {counted} each majority alone knows what was acknowledged")
         }
         RunOutcome::Interrupted => "interrupted; nothing was found until then".to_owned(),
-        _ if args.recall => "not every majority is known to know what was acknowledged".to_owned(),
+        _ if args.recall => "not every majority was shown to have all acknowledged writes".to_owned(),
         RunOutcome::Pass => format!("with {counted} a write needs a majority, and no more"),
         _ => "a write needs another number of nodes than a majority".to_owned(),
     };
@@ -124,7 +124,7 @@ pub fn run(args: &QuorumArgs) -> Exit {
         ),
         properties,
         findings: Vec::new(),
-        ways: Vec::new(),
+        traces: Vec::new(),
         is_interrupted: ended.is_none(),
         headline: &headline,
     }

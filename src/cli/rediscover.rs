@@ -18,7 +18,7 @@ use super::exit::{Exit, usage};
 use super::run::{RunArgs, interrupted, on_processes, with_progress};
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, complain, progress};
-use crate::campaign::Defendant;
+use crate::campaign::SystemUnderTest;
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use crate::campaign::program::program;
 

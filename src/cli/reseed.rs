@@ -9,7 +9,7 @@ use tribunal_history::{Event, Finding};
 
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::reseed::{Point, curve, step};
-use crate::campaign::shrink::{chosen, first_finding, ways};
+use crate::campaign::shrink::{chosen, failure_modes, first_finding};
 use crate::campaign::{Plan, Quiet, simulated};
 use crate::threads::cores;
 
@@ -33,14 +33,14 @@ pub fn run(
     let deadline = Instant::now() + budget;
     let policy = ExitPolicy::default();
     let first = simulated::look(plan, &policy, &Quiet, interrupted, false);
-    let Some(way) = chosen(&first.report) else {
+    let Some(mode) = chosen(&first.report) else {
         say!(
             "error: the run does not fail, so nothing became inevitable: {}",
             first.report.verdict.headline
         );
         return Ok(EXIT_USAGE);
     };
-    let found = first_finding(&first.report, way.property);
+    let found = first_finding(&first.report, mode.property);
     let end = Duration::from_nanos(found.map_or(first.report.run.duration_ns, |finding| finding.time_ns));
     answer!("it fails: {}", first.report.verdict.headline);
     say!("runs go on from many instants with other delays, losses and orders of tasks");
@@ -48,8 +48,10 @@ pub fn run(
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }
-        let looked = simulated::look_reseeded(plan, way.property, (at, seed), interrupted);
-        let fails = ways(&looked.report).iter().any(|other| other.property == way.property);
+        let looked = simulated::look_reseeded(plan, mode.property, (at, seed), interrupted);
+        let fails = failure_modes(&looked.report)
+            .iter()
+            .any(|other| other.property == mode.property);
         (!interrupted.load(Ordering::SeqCst)).then_some(fails)
     });
     for point in &points {

@@ -19,7 +19,7 @@ use crate::campaign::judge::counted;
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
-use crate::campaign::shrink::{Shrunk, Size, Tried, chosen, shrink, ways};
+use crate::campaign::shrink::{Shrunk, Size, Tried, chosen, failure_modes, shrink};
 use crate::campaign::simulated::Looked;
 use crate::campaign::{Plan, Quiet, record, run_dir, simulated};
 
@@ -67,7 +67,7 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
     };
     let original = record::of(&plan, &plan.schedule()).context("it is a run on processes")?;
     let first = tried(simulated::look(&plan, &policy, &Quiet, &interrupted, false));
-    let Some(way) = chosen(&first.report) else {
+    let Some(mode) = chosen(&first.report) else {
         say!(
             "error: the run does not fail, so there is nothing to shrink: {}",
             first.report.verdict.headline
@@ -75,7 +75,7 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         return Ok(EXIT_USAGE);
     };
     say!("it fails: {}", first.report.verdict.headline);
-    say!("what is to stay is that {} is violated", way.property);
+    say!("what is to stay is that {} is violated", mode.property);
     let shrunk = shrink(&original, &first, |smaller: &SimulatedPlan, property: &str| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
@@ -92,7 +92,10 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
     plan.name = FOLDER.to_owned();
     plan.argv = std::env::args().collect();
     let (report, dir, _) = simulated::run(&plan, &policy, &Quiet, &interrupted, false)?;
-    if ways(&report).iter().all(|other| other.property != way.property) {
+    if failure_modes(&report)
+        .iter()
+        .all(|other| other.property != mode.property)
+    {
         bail!(
             "the smaller run in {} does not fail in the same way; this is a bug of the tool",
             dir.display()

@@ -24,14 +24,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn consistency(text: &str) -> Result<Consistency, String> {
     Consistency::named(text).ok_or_else(|| {
         let known: Vec<&str> = Consistency::ALL.iter().map(|model| model.name()).collect();
-        format!("no model is called so; there are: {}", known.join(", "))
+        format!("unknown model; expected one of: {}", known.join(", "))
     })
 }
 
 /// Parses a positive duration.
 pub fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("it must be longer than nothing".to_owned()),
+        Duration::ZERO => Err("it must be longer than zero".to_owned()),
         longer => Ok(longer),
     }
 }

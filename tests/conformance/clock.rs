@@ -16,7 +16,7 @@ in_every_world! {
         the_clock_never_goes_back,
         a_sleep_is_as_long_as_it_says,
         the_wall_shows_a_time_of_our_days,
-        random_streams_follow_their_labels_and_the_life,
+        random_streams_follow_their_labels_and_the_incarnation,
         what_is_settled_outlives_its_process,
         no_point_acts_by_itself,
     ]
@@ -66,7 +66,7 @@ fn the_wall_shows_a_time_of_our_days<W: World>() {
     });
 }
 
-fn random_streams_follow_their_labels_and_the_life<W: World>() {
+fn random_streams_follow_their_labels_and_the_incarnation<W: World>() {
     W::run(async |world| {
         let draw = |env: &W::Env, purpose, a| env.rng(Stream { purpose, a, b: 0 }).next_u64();
         let env = world.here();
@@ -77,7 +77,7 @@ fn random_streams_follow_their_labels_and_the_life<W: World>() {
         assert_ne!(first, draw(&env, Purpose::Workload, 1));
         drop(env);
         world.restart_here();
-        assert_ne!(first, draw(&world.here(), Purpose::Test, 1), "another life");
+        assert_ne!(first, draw(&world.here(), Purpose::Test, 1), "another incarnation");
     });
 }
 

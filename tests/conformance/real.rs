@@ -31,7 +31,7 @@ pub struct Volatile(Process);
 pub struct Process {
     disk: DiskKind,
     folder: TempDir,
-    life: Mutex<RealEnv>,
+    env: Mutex<RealEnv>,
     incarnation: AtomicU32,
     there: SocketAddr,
     down: SocketAddr,
@@ -57,11 +57,11 @@ impl Process {
             let down = reserved.local_addr().expect("an address");
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("an address");
             let there = listener.local_addr().expect("an address");
-            let life = live(disk, folder.path(), 0, there, down);
+            let env = live(disk, folder.path(), 0, there, down);
             let process = Self {
                 disk,
                 folder,
-                life: Mutex::new(life),
+                env: Mutex::new(env),
                 incarnation: AtomicU32::new(0),
                 there,
                 down,
@@ -78,7 +78,7 @@ impl Process {
 
     fn restart(&self) {
         let incarnation = self.incarnation.fetch_add(1, Ordering::Relaxed) + 1;
-        *lock(&self.life) = live(self.disk, self.folder.path(), incarnation, self.there, self.down);
+        *lock(&self.env) = live(self.disk, self.folder.path(), incarnation, self.there, self.down);
     }
 
     fn serve(&self, listener: TcpListener, serves_streams: bool) {
@@ -192,7 +192,7 @@ macro_rules! world_of_a_process {
             }
 
             fn here(&self) -> RealEnv {
-                lock(&self.0.life).clone()
+                lock(&self.0.env).clone()
             }
 
             fn restart_here(&self) {

@@ -21,9 +21,9 @@ in_every_world! {
         large_messages_pass,
         calls_under_way_at_once_keep_their_answers,
         a_call_that_is_refused_was_not_executed,
-        a_failed_call_is_in_doubt,
+        a_failed_call_is_indeterminate,
         a_call_without_an_answer_is_given_up_and_executed_once,
-        a_call_to_a_member_that_dies_is_in_doubt,
+        a_call_to_a_member_that_dies_is_indeterminate,
         a_member_that_is_back_answers,
         a_stream_keeps_its_order_in_both_directions,
         a_stream_closed_here_ends_there_after_its_last_message,
@@ -105,7 +105,7 @@ fn a_call_that_is_refused_was_not_executed<W: World>() {
     });
 }
 
-fn a_failed_call_is_in_doubt<W: World>() {
+fn a_failed_call_is_indeterminate<W: World>() {
     W::run(async |world| {
         let failed = call(world, THERE, "fail", b"").await;
         assert!(
@@ -140,7 +140,7 @@ fn a_call_without_an_answer_is_given_up_and_executed_once<W: World>() {
     });
 }
 
-fn a_call_to_a_member_that_dies_is_in_doubt<W: World>() {
+fn a_call_to_a_member_that_dies_is_indeterminate<W: World>() {
     W::run(async |world| {
         let transport = world.here().transport().clone();
         let answer =

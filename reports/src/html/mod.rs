@@ -24,12 +24,12 @@ pub fn html(report: &Report, events: &[Event]) -> String {
 }
 
 /// Returns the page of a run with the traces that led to its findings, as far as there are any.
-pub fn html_with(report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> String {
+pub fn html_with(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> String {
     let data = context! {
         style => Page::from_safe_string(format!("{STYLE}{}", crate::svg::STYLE)),
         script => Page::from_safe_string(SCRIPT.to_owned()),
         script_sha256 => Page::from_safe_string(SCRIPT_SHA256.to_owned()),
-        page => view::view(report, events, ways),
+        page => view::view(report, events, traces),
     };
     render(PAGE, data)
 }

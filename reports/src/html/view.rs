@@ -27,10 +27,10 @@ const ROWS_MAX: usize = 400;
 const TEXT_CHARS_MAX: usize = 4_000;
 
 /// Returns the data of the template for a report.
-pub fn view(report: &Report, events: &[Event], ways: &[Option<Sequence>]) -> Page {
+pub fn view(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> Page {
     let outcome = words::verdict(report);
     let findings = report.findings.iter().take(FINDINGS_MAX).enumerate();
-    let findings = findings.map(|(index, one)| finding(index, one, report, ways.get(index).and_then(Option::as_ref)));
+    let findings = findings.map(|(index, one)| finding(index, one, report, traces.get(index).and_then(Option::as_ref)));
     context! {
         title => format!("{outcome} · {} · {}", clean(&report.run.name), clean(&report.run.system)),
         tone => match report.verdict.outcome {
@@ -235,22 +235,22 @@ fn explained(report: &Report) -> Page {
     }
 }
 
-fn finding(index: usize, finding: &Finding, report: &Report, way: Option<&Sequence>) -> Page {
+fn finding(index: usize, finding: &Finding, report: &Report, trace: Option<&Sequence>) -> Page {
     let n = index + 1;
-    let is_drawn = index < FINDINGS_DRAWN_MAX && (way.is_some() || !finding.operations.is_empty());
+    let is_drawn = index < FINDINGS_DRAWN_MAX && (trace.is_some() || !finding.operations.is_empty());
     let name = format!("finding-{n}");
-    let drawing = is_drawn.then(|| match way {
-        Some(way) => sequence::inline(&name, way),
+    let drawing = is_drawn.then(|| match trace {
+        Some(trace) => sequence::inline(&name, trace),
         None => timeline::inline(&name, finding, &report.faults, &report.leaders),
     });
     context! {
         heading => clean(&format!("{n} · {}{}", finding.class.title(), on_key(finding))),
         sentence => clean(&finding.sentence),
         // With a drawing of the trace, no further description is needed.
-        context => way.is_none().then(|| clean(&format!("{} {}", finding.context, answered(finding, report)))),
+        context => trace.is_none().then(|| clean(&format!("{} {}", finding.context, answered(finding, report)))),
         drawing => drawing.map(Page::from_safe_string),
         table => finding.picture.as_ref().map(table),
-        footnote => match way {
+        footnote => match trace {
             Some(_) => "Steps have an order and no times. Green: the leader.".to_owned(),
             None => footnote(finding),
         },

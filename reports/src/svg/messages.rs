@@ -1,7 +1,7 @@
 //! A diagram of the messages between nodes: a vertical line for each node, with time downwards. Each sending and each
 //! arrival has a row of its own, so distances show the order and not the duration; the times are given at the side.
 
-use super::{Picture, number};
+use super::{Canvas, number};
 use crate::words::clip;
 
 /// A message between two nodes.
@@ -44,7 +44,7 @@ pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
     let shown = &messages[messages.len().saturating_sub(MESSAGES_MAX)..];
     let names = names(shown);
     let width = (LEFT + LANE * names.len() as f64).max(640.0);
-    let mut picture = Picture::new("messages", width);
+    let mut canvas = Canvas::new("messages", width);
     let lane = |name: &str| names.iter().position(|known| *known == name).unwrap_or_default();
     let x = |name: &str| LEFT + LANE * lane(name) as f64;
 
@@ -56,21 +56,21 @@ pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
     }
     ends.sort_unstable();
     let bottom = HEAD + ROW * (ends.len() as f64 + 1.0);
-    picture.text("quiet", [8.0, 16.0], heading);
+    canvas.text("quiet", [8.0, 16.0], heading);
     for name in &names {
-        picture.text("name middle", [x(name), HEAD - 14.0], &clip(name, NAME_CHARS_MAX));
-        picture.line("axis", [x(name), HEAD - 8.0], [x(name), bottom]);
+        canvas.text("name middle", [x(name), HEAD - 14.0], &clip(name, NAME_CHARS_MAX));
+        canvas.line("axis", [x(name), HEAD - 8.0], [x(name), bottom]);
     }
     let mut rows = vec![[None; 2]; shown.len()];
-    let mut told_ns = None;
+    let mut shown_us = None;
     for (row, (ns, is_arrival, index)) in ends.iter().enumerate() {
         let y = HEAD + ROW * (row as f64 + 0.5);
         rows[*index][usize::from(*is_arrival)] = Some(y);
         // Times are shown in microseconds, the precision of a pipe.
-        if told_ns != Some(ns / 1_000) {
+        if shown_us != Some(ns / 1_000) {
             let time = format!("{:.3} ms", *ns as f64 / 1e6);
-            picture.text("tick end", [88.0, y + 4.0], &time);
-            told_ns = Some(ns / 1_000);
+            canvas.text("tick end", [88.0, y + 4.0], &time);
+            shown_us = Some(ns / 1_000);
         }
     }
     for (message, [sent, received]) in shown.iter().zip(rows) {
@@ -78,18 +78,18 @@ pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
         let from = [x(&message.from), from_y];
         let to = [x(&message.to), received.unwrap_or(from_y + ROW)];
         let tone = if message.is_marked { " wrong" } else { "" };
-        picture.titled(&message.text, |picture| {
+        canvas.titled(&message.text, |canvas| {
             match received {
-                Some(_) => arrow(picture, tone, from, to),
-                None => lost(picture, tone, from, to),
+                Some(_) => arrow(canvas, tone, from, to),
+                None => lost(canvas, tone, from, to),
             }
             let goes_left = to[0] < from[0];
             let (class, beside) = if goes_left { ("meta end", -8.0) } else { ("meta", 8.0) };
             let kind = clip(&message.kind, KIND_CHARS_MAX);
-            picture.text(class, [from[0] + beside, from_y - 2.0], &kind);
+            canvas.text(class, [from[0] + beside, from_y - 2.0], &kind);
         });
     }
-    picture.standalone(bottom + 10.0, "Messages between the nodes")
+    canvas.standalone(bottom + 10.0, "Messages between the nodes")
 }
 
 /// Returns the names of clients, nodes and services, in this order, each by number.
@@ -107,27 +107,27 @@ fn names(messages: &[SentMessage]) -> Vec<&str> {
     names
 }
 
-fn arrow(picture: &mut Picture, tone: &str, from: [f64; 2], to: [f64; 2]) {
+fn arrow(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
     let [dx, dy] = [to[0] - from[0], to[1] - from[1]];
     let length = dx.hypot(dy).max(1.0);
     let [dx, dy] = [dx / length, dy / length];
     let back = [to[0] - 8.0 * dx, to[1] - 8.0 * dy];
-    picture.line(&format!("message{tone}"), from, back);
+    canvas.line(&format!("message{tone}"), from, back);
     let corners = [
         to,
         [back[0] - 3.5 * dy, back[1] + 3.5 * dx],
         [back[0] + 3.5 * dy, back[1] - 3.5 * dx],
     ];
     let [a, b, c] = corners.map(|[x, y]| format!("{} {}", number(x), number(y)));
-    picture.path(&format!("at{tone}"), &format!("M{a}L{b}L{c}Z"));
+    canvas.path(&format!("at{tone}"), &format!("M{a}L{b}L{c}Z"));
 }
 
 /// Draws half of the way, with a cross at its end.
-fn lost(picture: &mut Picture, tone: &str, from: [f64; 2], to: [f64; 2]) {
+fn lost(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
     let [x, y] = [(from[0] + to[0]) / 2.0, (from[1] + to[1]) / 2.0];
-    picture.line(&format!("message{tone}"), from, [x, y]);
+    canvas.line(&format!("message{tone}"), from, [x, y]);
     let [left, right, top, bottom] = [x - 5.0, x + 5.0, y - 5.0, y + 5.0].map(number);
-    picture.path(
+    canvas.path(
         "lost",
         &format!("M{left} {top}L{right} {bottom}M{left} {bottom}L{right} {top}"),
     );

@@ -1,6 +1,6 @@
 //! Drawings as SVG.
 //!
-//! A [`Picture`] writes the few elements that the drawings need. Colours come from `style.css`, so that a drawing
+//! A [`Canvas`] writes the few elements that the drawings need. Colours come from `style.css`, so that a drawing
 //! follows the reader's light or dark mode. Text is escaped here and nowhere else. A coordinate that is not finite is a
 //! bug and causes a panic instead of a wrong drawing.
 
@@ -21,13 +21,13 @@ pub mod timeline;
 pub const STYLE: &str = include_str!("style.css");
 
 /// A drawing under construction; its unit is about one CSS pixel.
-pub struct Picture {
+pub struct Canvas {
     name: String,
     width: f64,
     body: String,
 }
 
-impl Picture {
+impl Canvas {
     /// Creates an empty drawing. The name must be unique on a page.
     pub fn new(name: &str, width: f64) -> Self {
         Self {
@@ -138,8 +138,8 @@ impl Picture {
     pub fn standalone(self, height: f64, label: &str) -> String {
         let style = format!("<style>{STYLE}</style>");
         let ground = r#"<rect class="ground" width="100%" height="100%"/>"#;
-        let picture = self.finish(height, label, &style, ground);
-        format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{picture}\n")
+        let canvas = self.finish(height, label, &style, ground);
+        format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{canvas}\n")
     }
 
     fn finish(self, height: f64, label: &str, style: &str, ground: &str) -> String {

@@ -26,8 +26,8 @@ impl Drawing {
         .enumerate()
         {
             let y = top + OUTCOME_ROW * row as f64;
-            self.picture.text("tick end", [LEFT - 8.0, y + 10.5], name);
-            self.picture
+            self.canvas.text("tick end", [LEFT - 8.0, y + 10.5], name);
+            self.canvas
                 .line("lane", [LEFT, y + OUTCOME_ROW - 1.5], [RIGHT, y + OUTCOME_ROW - 1.5]);
             // One mark for all operations at the same half unit.
             let columns: BTreeSet<u32> = operations
@@ -39,7 +39,7 @@ impl Drawing {
                 .into_iter()
                 .map(|column| format!("M{} {}v9", number(f64::from(column) / 2.0), number(y + 2.0)))
                 .collect();
-            self.picture.path(class, &path);
+            self.canvas.path(class, &path);
         }
     }
 
@@ -53,15 +53,15 @@ impl Drawing {
                 Some((operation.invoked_ns, took.max(1)))
             })
             .collect();
-        self.picture.text("name", [8.0, top + LATENCY / 2.0 + 4.0], "latency");
+        self.canvas.text("name", [8.0, top + LATENCY / 2.0 + 4.0], "latency");
         let low = points.iter().map(|point| point.1).min().unwrap_or(1_000_000).ilog10();
         let high = (points.iter().map(|point| point.1).max().unwrap_or(9_000_000).ilog10() + 1).max(low + 1);
         let decades = f64::from(high - low);
         let y = |ns: u64| top + LATENCY * (1.0 - ((ns as f64).log10() - f64::from(low)) / decades).clamp(0.0, 1.0);
         for decade in low..=high {
             let ns = 10_u64.saturating_pow(decade);
-            self.picture.line("lane", [LEFT, y(ns)], [RIGHT, y(ns)]);
-            self.picture
+            self.canvas.line("lane", [LEFT, y(ns)], [RIGHT, y(ns)]);
+            self.canvas
                 .text("tick end", [LEFT - 8.0, y(ns) + 4.0], &words::duration(ns));
         }
         let centres = points.iter().map(|(at_ns, took_ns)| [self.axis.x(*at_ns), y(*took_ns)]);
@@ -72,7 +72,7 @@ impl Drawing {
                 layers[index % 4].push(point);
             }
             for layer in layers {
-                self.picture.dots("dot", layer);
+                self.canvas.dots("dot", layer);
             }
         } else {
             let mut cells: BTreeMap<(u32, u32), u32> = BTreeMap::new();
@@ -88,14 +88,14 @@ impl Drawing {
                         format!("M{x} {y}h{CELL}")
                     })
                     .collect();
-                self.picture.path(class, &path);
+                self.canvas.path(class, &path);
             }
         }
     }
 
     /// Draws the completions per second, by result.
     pub(super) fn rates(&mut self, operations: &[Operation], top: f64) {
-        self.picture.text("name", [8.0, top + RATE / 2.0 + 4.0], "ops/s");
+        self.canvas.text("name", [8.0, top + RATE / 2.0 + 4.0], "ops/s");
         let bucket_ns = nice_step((self.end_ns / BUCKETS_MAX).max(1));
         let buckets = (self.end_ns / bucket_ns + 1) as usize;
         let mut counts: BTreeMap<Ending, Vec<u64>> = BTreeMap::new();
@@ -114,8 +114,8 @@ impl Drawing {
         let most = nice_top(most);
         let y = |rate: f64| top + RATE * (1.0 - rate / most);
         for (rate, text) in [(0.0, "0".to_owned()), (most, words::grouped(most as u64))] {
-            self.picture.line("lane", [LEFT, y(rate)], [RIGHT, y(rate)]);
-            self.picture.text("tick end", [LEFT - 8.0, y(rate) + 4.0], &text);
+            self.canvas.line("lane", [LEFT, y(rate)], [RIGHT, y(rate)]);
+            self.canvas.text("tick end", [LEFT - 8.0, y(rate) + 4.0], &text);
         }
         for (ending, class) in [
             (Ending::Fail, "rate fail"),
@@ -131,7 +131,7 @@ impl Drawing {
                     [self.axis.x(middle_ns), y(rate(bucket, *count))]
                 })
                 .collect();
-            self.picture.polyline(class, points);
+            self.canvas.polyline(class, points);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use tribunal_history::{NodeId, Sequence};
 
-use super::{Picture, text_width};
+use super::{Canvas, text_width};
 use crate::words;
 
 const WIDTH: f64 = 1180.0;
@@ -32,20 +32,20 @@ const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns the drawing as a separate file.
 pub fn standalone(sequence: &Sequence) -> String {
-    let (picture, height) = draw("sequence", sequence);
-    picture.standalone(height, LABEL)
+    let (canvas, height) = draw("sequence", sequence);
+    canvas.standalone(height, LABEL)
 }
 
 /// Returns the drawing for a page; the name must be unique on it.
 pub fn inline(name: &str, sequence: &Sequence) -> String {
-    let (picture, height) = draw(name, sequence);
-    picture.inline(height, LABEL)
+    let (canvas, height) = draw(name, sequence);
+    canvas.inline(height, LABEL)
 }
 
 const LABEL: &str = "What the nodes did, step after step";
 
-fn draw(name: &str, sequence: &Sequence) -> (Picture, f64) {
-    let mut picture = Picture::new(name, WIDTH);
+fn draw(name: &str, sequence: &Sequence) -> (Canvas, f64) {
+    let mut canvas = Canvas::new(name, WIDTH);
     let nodes = &sequence.nodes[..sequence.nodes.len().min(NODES_MAX)];
     let lane = |node: NodeId| {
         let index = nodes.iter().position(|known| *known == node)?;
@@ -64,8 +64,8 @@ fn draw(name: &str, sequence: &Sequence) -> (Picture, f64) {
     let bottom = HEAD + heights.iter().sum::<f64>() + 6.0;
     for node in nodes {
         let Some(x) = lane(*node) else { continue };
-        picture.text("name middle", [x, 16.0], &node.to_string());
-        picture.line("axis", [x, HEAD - 8.0], [x, bottom]);
+        canvas.text("name middle", [x, 16.0], &node.to_string());
+        canvas.line("axis", [x, HEAD - 8.0], [x, bottom]);
     }
     let mut y = HEAD + ROW / 2.0;
     let mut led: Vec<NodeId> = Vec::new();
@@ -75,40 +75,40 @@ fn draw(name: &str, sequence: &Sequence) -> (Picture, f64) {
         for node in &step.leaders {
             if let Some(x) = lane(*node) {
                 let from = if led.contains(node) { y - ROW / 2.0 } else { y };
-                picture.line("leads", [x, from], [x, y - ROW / 2.0 + height]);
+                canvas.line("leads", [x, from], [x, y - ROW / 2.0 + height]);
             }
         }
         led.clone_from(&step.leaders);
         let tone = if is_last { " wrong" } else { "" };
         match (lane(step.from), step.to.and_then(lane)) {
-            (Some(from), Some(to)) => arrow(&mut picture, tone, [from, to], y),
+            (Some(from), Some(to)) => arrow(&mut canvas, tone, [from, to], y),
             (Some(x), None) if step.is_crash => {
                 let cross = format!("M{0} {2}L{1} {3}M{0} {3}L{1} {2}", x - 6.0, x + 6.0, y - 6.0, y + 6.0);
-                picture.path("lost", &cross);
+                canvas.path("lost", &cross);
             }
-            (Some(x), None) => picture.circle(&format!("at{tone}"), [x, y], 4.5),
+            (Some(x), None) => canvas.circle(&format!("at{tone}"), [x, y], 4.5),
             (None, _) => {}
         }
-        picture.text("tick end", [26.0, y + 4.0], &(index + 1).to_string());
+        canvas.text("tick end", [26.0, y + 4.0], &(index + 1).to_string());
         for (line, text) in lines.iter().enumerate() {
-            picture.text(&format!("told{tone}"), [beside, y + 4.0 + LINE * line as f64], text);
+            canvas.text(&format!("told{tone}"), [beside, y + 4.0 + LINE * line as f64], text);
         }
         y += height;
     }
     let mut height = bottom + 4.0;
     if let Some(more) = words::left_out(sequence.steps.len(), STEPS_MAX) {
-        picture.text("quiet", [8.0, height + 12.0], &format!("{more} in sequence.json"));
+        canvas.text("quiet", [8.0, height + 12.0], &format!("{more} in sequence.json"));
         height += 18.0;
     }
-    (picture, height)
+    (canvas, height)
 }
 
 /// Draws a message between two nodes.
-fn arrow(picture: &mut Picture, tone: &str, [from, to]: [f64; 2], y: f64) {
+fn arrow(canvas: &mut Canvas, tone: &str, [from, to]: [f64; 2], y: f64) {
     let back = if to > from { -7.0 } else { 7.0 };
-    picture.line(&format!("message{tone}"), [from, y], [to + back, y]);
+    canvas.line(&format!("message{tone}"), [from, y], [to + back, y]);
     let head = format!("M{to} {y}L{0} {1}V{2}Z", to + back, y - 4.0, y + 4.0);
-    picture.path(&format!("at{tone}"), &head);
+    canvas.path(&format!("at{tone}"), &head);
 }
 
 /// Breaks a text into lines between words.

@@ -3,7 +3,7 @@
 use tribunal_history::Finding;
 
 use super::timeline::{LEFT, OPEN_END};
-use super::{Picture, text_width};
+use super::{Canvas, text_width};
 use crate::words;
 
 const APART: f64 = 18.0;
@@ -16,7 +16,7 @@ const STEPS_MAX: usize = 80;
 /// Draws the states from `top` on, each under the number of its operation if there is room, and otherwise in rows.
 /// `centres` has the position of each operation, by its index in the finding. Returns the lower end. Transactions have
 /// no state.
-pub fn draw(picture: &mut Picture, finding: &Finding, centres: &[Option<[f64; 2]>], top: f64) -> f64 {
+pub fn draw(canvas: &mut Canvas, finding: &Finding, centres: &[Option<[f64; 2]>], top: f64) -> f64 {
     if finding.longest_legal.is_empty() && finding.state_before.is_null() {
         return top;
     }
@@ -25,21 +25,21 @@ pub fn draw(picture: &mut Picture, finding: &Finding, centres: &[Option<[f64; 2]
         .as_ref()
         .map_or_else(String::new, |key| format!(" of {key}"));
     let name = words::clip(&words::visible(&format!("state{of}")), 16);
-    picture.text("name", [8.0, top + 16.0], &name);
+    canvas.text("name", [8.0, top + 16.0], &name);
     let mut chips = vec![Chip::new(None, &finding.state_before.to_string(), LEFT)];
-    for (index, placed) in finding.longest_legal.iter().enumerate().take(STEPS_MAX) {
-        let under = centres.get(placed.operation).copied().flatten();
+    for (index, step) in finding.longest_legal.iter().enumerate().take(STEPS_MAX) {
+        let under = centres.get(step.operation).copied().flatten();
         let x = under.map_or(LEFT, |[x, _]| x - 11.0);
-        chips.push(Chip::new(Some(index + 1), &placed.state.to_string(), x));
+        chips.push(Chip::new(Some(index + 1), &step.state.to_string(), x));
     }
     let mut y = top;
     if chips.iter().map(|chip| chip.width + APART).sum::<f64>() <= OPEN_END - LEFT {
         spread(&mut chips);
         for pair in chips.windows(2) {
-            arrow(picture, pair[0].x + pair[0].width, pair[1].x, y);
+            arrow(canvas, pair[0].x + pair[0].width, pair[1].x, y);
         }
         for chip in &chips {
-            chip.draw(picture, [chip.x, y]);
+            chip.draw(canvas, [chip.x, y]);
         }
     } else {
         let mut x = LEFT;
@@ -49,17 +49,17 @@ pub fn draw(picture: &mut Picture, finding: &Finding, centres: &[Option<[f64; 2]
                 y += ROW;
             }
             if x > LEFT {
-                arrow(picture, x - APART, x, y);
+                arrow(canvas, x - APART, x, y);
             }
-            chip.draw(picture, [x, y]);
+            chip.draw(canvas, [x, y]);
             x += chip.width + APART;
         }
     }
     y + ROW + 4.0
 }
 
-fn arrow(picture: &mut Picture, from: f64, to: f64, y: f64) {
-    picture.line("then", [from + 3.0, y + 12.0], [to - 3.0, y + 12.0]);
+fn arrow(canvas: &mut Canvas, from: f64, to: f64, y: f64) {
+    canvas.line("then", [from + 3.0, y + 12.0], [to - 3.0, y + 12.0]);
 }
 
 /// The state of the object, as drawn.
@@ -91,16 +91,16 @@ impl Chip {
         }
     }
 
-    fn draw(&self, picture: &mut Picture, [x, y]: [f64; 2]) {
-        picture.titled(&self.title, |picture| {
-            picture.rect("chip", [x, y], [self.width, 24.0], 12.0);
+    fn draw(&self, canvas: &mut Canvas, [x, y]: [f64; 2]) {
+        canvas.titled(&self.title, |canvas| {
+            canvas.rect("chip", [x, y], [self.width, 24.0], 12.0);
             match self.step {
                 Some(step) => {
-                    picture.circle("placed", [x + 12.0, y + 12.0], 8.0);
-                    picture.text("sign small middle", [x + 12.0, y + 15.5], &step.to_string());
-                    picture.text("state", [x + 25.0, y + 16.0], &self.text);
+                    canvas.circle("placed", [x + 12.0, y + 12.0], 8.0);
+                    canvas.text("sign small middle", [x + 12.0, y + 15.5], &step.to_string());
+                    canvas.text("state", [x + 25.0, y + 16.0], &self.text);
                 }
-                None => picture.text_with("quiet", [x + 11.0, y + 16.0], "before", "state", &self.text),
+                None => canvas.text_with("quiet", [x + 11.0, y + 16.0], "before", "state", &self.text),
             }
         });
     }

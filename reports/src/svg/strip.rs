@@ -16,7 +16,7 @@ use tribunal_history::{Ending, Event, NodeId, NodeState, Operation, Phase, Repor
 
 use super::rows::Rows;
 use super::scale::{Linear, nice_step};
-use super::{Picture, text_width};
+use super::{Canvas, text_width};
 use crate::words;
 
 const WIDTH: f64 = 1180.0;
@@ -69,7 +69,7 @@ pub fn draw(report: &Report, events: &[Event]) -> Option<Page> {
         Vec::new()
     });
     let mut strip = Drawing {
-        picture: Picture::new("run", WIDTH),
+        canvas: Canvas::new("run", WIDTH),
         axis: Linear::new(begin_ns, end_ns, LEFT, RIGHT),
         begin_ns,
         end_ns,
@@ -93,13 +93,13 @@ pub fn draw(report: &Report, events: &[Event]) -> Option<Page> {
         Some(ns) => format!("the run over time; first violation at {}", words::moment(ns)),
         None => "the run over time".to_owned(),
     };
-    let drawing = Page::from_safe_string(strip.picture.inline(height, &label));
+    let drawing = Page::from_safe_string(strip.canvas.inline(height, &label));
     Some(context! { drawing, note => notes.join(" ") })
 }
 
 /// A drawing under construction.
 pub struct Drawing {
-    pub(super) picture: Picture,
+    pub(super) canvas: Canvas,
     pub(super) axis: Linear,
     pub(super) begin_ns: u64,
     pub(super) end_ns: u64,
@@ -115,20 +115,20 @@ impl Drawing {
         let latency = top + 2.0 * OUTCOME_ROW + APART;
         let rate = latency + LATENCY + APART + 6.0;
         let is_timed = is_time(self.begin_ns);
-        let lives = if is_timed { rate + RATE + APART } else { latency };
-        let leaders = lives + NODE_ROW * nodes.len() as f64 + if nodes.is_empty() { 0.0 } else { 6.0 };
+        let states = if is_timed { rate + RATE + APART } else { latency };
+        let leaders = states + NODE_ROW * nodes.len() as f64 + if nodes.is_empty() { 0.0 } else { 6.0 };
         let bottom = leaders + if report.leaders.is_empty() { 0.0 } else { LEADER + 4.0 };
         self.bands(faults, top - 3.0, bottom);
         for (x, row, class, text) in names {
-            self.picture.text(&class, [x, 12.0 + NAME_ROW * row as f64], &text);
+            self.canvas.text(&class, [x, 12.0 + NAME_ROW * row as f64], &text);
         }
         self.outcomes(operations, top);
         if is_timed {
             self.latencies(operations, latency);
             self.rates(operations, rate);
         }
-        self.lives(&nodes, events, lives);
-        self.cuts(&nodes, faults, lives);
+        self.states(&nodes, events, states);
+        self.cuts(&nodes, faults, states);
         self.leaders(report, leaders);
         self.time(events, bottom);
         if let Some(ns) = violation_ns {
@@ -168,31 +168,31 @@ impl Drawing {
                 words::plural(fault.ok_meanwhile, "operation"),
             );
             let class = format!("band {}", fault.kind.group());
-            self.picture.titled(&title, |picture| {
-                picture.rect(&class, at, size, 0.0);
+            self.canvas.titled(&title, |canvas| {
+                canvas.rect(&class, at, size, 0.0);
                 if !fault.effective {
-                    picture.hatched(at, size);
+                    canvas.hatched(at, size);
                 }
             });
         }
     }
 
     /// Draws the states of each node: up, starting, paused, down.
-    fn lives(&mut self, nodes: &BTreeSet<NodeId>, events: &[Event], top: f64) {
-        let mut lives: BTreeMap<NodeId, Vec<(u64, NodeState)>> = BTreeMap::new();
+    fn states(&mut self, nodes: &BTreeSet<NodeId>, events: &[Event], top: f64) {
+        let mut states: BTreeMap<NodeId, Vec<(u64, NodeState)>> = BTreeMap::new();
         for event in events {
             if let Event::Node(change) = event {
-                let life = lives.entry(change.node).or_default();
-                if life.len() < SPANS_MAX {
-                    life.push((change.time_ns, change.state));
+                let changes = states.entry(change.node).or_default();
+                if changes.len() < SPANS_MAX {
+                    changes.push((change.time_ns, change.state));
                 }
             }
         }
         for (row, node) in nodes.iter().enumerate() {
             let y = top + NODE_ROW * row as f64;
-            self.picture
+            self.canvas
                 .text("tick end", [LEFT - 8.0, y + NODE_ROW - 3.0], &node.to_string());
-            let changes = lives.get(node).map_or(&[][..], Vec::as_slice);
+            let changes = states.get(node).map_or(&[][..], Vec::as_slice);
             for (index, (from_ns, state)) in changes.iter().enumerate() {
                 let to_ns = changes.get(index + 1).map_or(self.end_ns, |next| next.0);
                 let (left, right) = (self.axis.x(*from_ns), self.axis.x(to_ns.max(*from_ns)));
@@ -208,13 +208,13 @@ impl Drawing {
                     words::moment(*from_ns),
                     words::moment(to_ns)
                 );
-                self.picture.titled(&title, |picture| {
-                    picture.rect(class, [left, y + 2.0], [right - left, NODE_ROW - 4.0], 0.0);
+                self.canvas.titled(&title, |canvas| {
+                    canvas.rect(class, [left, y + 2.0], [right - left, NODE_ROW - 4.0], 0.0);
                     let word = said.split(':').next().unwrap_or(said);
                     if !matches!(class, "life up" | "life starting")
                         && right - left > text_width(word, 9.0, false) + 6.0
                     {
-                        picture.text("life-name", [left + 4.0, y + NODE_ROW - 3.6], word);
+                        canvas.text("life-name", [left + 4.0, y + NODE_ROW - 3.6], word);
                     }
                 });
             }
@@ -229,16 +229,16 @@ impl Drawing {
                 let left = self.axis.x(fault.start_ns);
                 let right = self.axis.x(fault.stop_ns.unwrap_or(self.end_ns)).max(left);
                 let word = fault.kind.name();
-                self.picture
-                    .titled(&format!("{node}: {}", words::clip(&fault.detail, 300)), |picture| {
+                self.canvas
+                    .titled(&format!("{node}: {}", words::clip(&fault.detail, 300)), |canvas| {
                         let class = if fault.effective {
                             "life cut"
                         } else {
                             "life cut unproved"
                         };
-                        picture.rect(class, [left, y + 2.0], [right - left, NODE_ROW - 4.0], 0.0);
+                        canvas.rect(class, [left, y + 2.0], [right - left, NODE_ROW - 4.0], 0.0);
                         if right - left > text_width(word, 9.0, false) + 6.0 {
-                            picture.text("life-name", [left + 4.0, y + NODE_ROW - 3.6], word);
+                            canvas.text("life-name", [left + 4.0, y + NODE_ROW - 3.6], word);
                         }
                     });
             }
@@ -249,8 +249,8 @@ impl Drawing {
         if report.leaders.is_empty() {
             return;
         }
-        self.picture.text("name", [8.0, top + 14.0], "raft leader");
-        self.picture.rect("nobody", [LEFT, top], [RIGHT - LEFT, LEADER], 0.0);
+        self.canvas.text("name", [8.0, top + 14.0], "raft leader");
+        self.canvas.rect("nobody", [LEFT, top], [RIGHT - LEFT, LEADER], 0.0);
         for leader in report.leaders.iter().take(SPANS_MAX) {
             let left = self.axis.x(leader.start_ns);
             let width = self.axis.x(leader.end_ns).max(left) - left;
@@ -264,13 +264,13 @@ impl Drawing {
             );
             let long = format!("{} · term {}", leader.node, leader.term);
             let short = leader.node.to_string();
-            self.picture.titled(&title, |picture| {
-                picture.rect(&class, [left, top], [width, LEADER], 0.0);
+            self.canvas.titled(&title, |canvas| {
+                canvas.rect(&class, [left, top], [width, LEADER], 0.0);
                 let text = [long, short]
                     .into_iter()
                     .find(|text| text_width(text, 11.0, false) + 8.0 < width);
                 if let Some(text) = text {
-                    picture.text("leader-name", [left + 5.0, top + 13.5], &text);
+                    canvas.text("leader-name", [left + 5.0, top + 13.5], &text);
                 }
             });
         }
@@ -278,19 +278,19 @@ impl Drawing {
 
     /// Draws the time axis, with the start of each phase.
     fn time(&mut self, events: &[Event], bottom: f64) {
-        self.picture.line("axis", [LEFT, bottom], [RIGHT, bottom]);
+        self.canvas.line("axis", [LEFT, bottom], [RIGHT, bottom]);
         let length_ns = self.end_ns - self.begin_ns;
         let step_ns = nice_step((length_ns / 13).max(1_000));
         for ns in (0..=length_ns / step_ns).map(|step| step * step_ns) {
             let x = self.axis.x(self.begin_ns + ns);
-            self.picture.line("axis", [x, bottom], [x, bottom + 4.0]);
+            self.canvas.line("axis", [x, bottom], [x, bottom + 4.0]);
             let text = match ns {
                 _ if !is_time(self.begin_ns) => words::moment(self.begin_ns + ns),
                 0 => "0".to_owned(),
                 _ if step_ns < 1_000_000_000 => words::duration(ns),
                 _ => format!("{} s", ns / 1_000_000_000),
             };
-            self.picture.text("tick middle", [x, bottom + 16.0], &text);
+            self.canvas.text("tick middle", [x, bottom + 16.0], &text);
         }
         let mut free_from = LEFT;
         for event in events {
@@ -312,8 +312,8 @@ impl Drawing {
             };
             // A phase that starts right after another has no label.
             if at >= free_from {
-                self.picture.line("phase", [x, bottom + 20.0], [x, bottom + 30.0]);
-                self.picture.text("tick", [at, bottom + 29.0], name);
+                self.canvas.line("phase", [x, bottom + 20.0], [x, bottom + 30.0]);
+                self.canvas.text("tick", [at, bottom + 29.0], name);
                 free_from = at + width + 14.0;
             }
         }
@@ -321,13 +321,13 @@ impl Drawing {
 
     fn violation(&mut self, ns: u64, top: f64, bottom: f64) {
         let x = self.axis.x(ns);
-        self.picture.line("violation", [x, top], [x, bottom]);
+        self.canvas.line("violation", [x, top], [x, bottom]);
         let text = format!("first violation {}", words::moment(ns));
         let width = text_width(&text, 12.0, false) + 8.0;
         if x + width < WIDTH {
-            self.picture.text("violation-name", [x + 5.0, top + 9.0], &text);
+            self.canvas.text("violation-name", [x + 5.0, top + 9.0], &text);
         } else {
-            self.picture.text("violation-name end", [x - 5.0, top + 9.0], &text);
+            self.canvas.text("violation-name end", [x - 5.0, top + 9.0], &text);
         }
     }
 }

@@ -14,7 +14,7 @@ use tribunal_history::{DrawnOperation, Ending, Finding, NodeId, ProcessId};
 
 use super::rows::Rows;
 use super::scale::{Broken, nice_step};
-use super::{Picture, states, text_width};
+use super::{Canvas, states, text_width};
 use crate::words;
 
 const WIDTH: f64 = 1180.0;
@@ -46,14 +46,14 @@ pub fn timeline_svg(finding: &Finding, faults: &[FaultSummary]) -> String {
 
 /// Like [`timeline_svg`], with the changes of leadership at the time.
 pub fn standalone(finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> String {
-    let (picture, height) = draw("timeline", finding, faults, leaders);
-    picture.standalone(height, &label(finding))
+    let (canvas, height) = draw("timeline", finding, faults, leaders);
+    canvas.standalone(height, &label(finding))
 }
 
 /// Returns the drawing of a finding for a page; the name must be unique on it.
 pub fn inline(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> String {
-    let (picture, height) = draw(name, finding, faults, leaders);
-    picture.inline(height, &label(finding))
+    let (canvas, height) = draw(name, finding, faults, leaders);
+    canvas.inline(height, &label(finding))
 }
 
 fn label(finding: &Finding) -> String {
@@ -91,7 +91,7 @@ fn in_rows(mut notes: Vec<Note<'_>>) -> Vec<Note<'_>> {
     notes
 }
 
-fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> (Picture, f64) {
+fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> (Canvas, f64) {
     let shown = &finding.operations[..finding.operations.len().min(OPERATIONS_MAX)];
     let intervals: Vec<(u64, Option<u64>)> = shown
         .iter()
@@ -104,7 +104,7 @@ fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[Leade
         .collect();
     let axis = Broken::new(&intervals, LEFT + 12.0, RIGHT);
     let mut drawing = Drawing {
-        picture: Picture::new(name, WIDTH),
+        canvas: Canvas::new(name, WIDTH),
         finding,
         axis,
         centres: vec![None; finding.operations.len()],
@@ -132,13 +132,13 @@ fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[Leade
         drawing.draw_texts(lane, y, texts);
         y += texts.height();
     }
-    let mut height = states::draw(&mut drawing.picture, finding, &drawing.centres, bottom + 34.0);
+    let mut height = states::draw(&mut drawing.canvas, finding, &drawing.centres, bottom + 34.0);
     if let Some(more) = words::left_out(finding.operations.len(), OPERATIONS_MAX) {
         let text = format!("{more} in finding.json");
-        drawing.picture.text("quiet", [8.0, height + 12.0], &text);
+        drawing.canvas.text("quiet", [8.0, height + 12.0], &text);
         height += ROW;
     }
-    (drawing.picture, height)
+    (drawing.canvas, height)
 }
 
 /// Returns the lanes of the clients, in order of their first operation.
@@ -197,7 +197,7 @@ struct Change {
 }
 
 struct Drawing<'a> {
-    picture: Picture,
+    canvas: Canvas,
     finding: &'a Finding,
     axis: Broken,
     /// The position of each operation's number.
@@ -305,14 +305,14 @@ impl<'a> Drawing<'a> {
                 [band.left, y + ROW - 3.0],
                 [band.right - band.left, bottom - y - ROW + 3.0],
             );
-            self.picture.titled(&band.fault.detail, |picture| {
-                picture.rect(&class, at, size, 0.0);
+            self.canvas.titled(&band.fault.detail, |canvas| {
+                canvas.rect(&class, at, size, 0.0);
                 if !band.fault.effective {
-                    picture.hatched(at, size);
+                    canvas.hatched(at, size);
                 }
             });
             let class = format!("band-name {}", band.fault.kind.group());
-            self.picture.text(&class, [band.text_x, y + 10.0], &band.text);
+            self.canvas.text(&class, [band.text_x, y + 10.0], &band.text);
         }
     }
 
@@ -339,9 +339,8 @@ impl<'a> Drawing<'a> {
     fn draw_changes(&mut self, changes: &[Change], top: f64, bottom: f64) {
         for change in changes {
             let y = top + ROW * change.row as f64;
-            self.picture.line("leader", [change.x, y], [change.x, bottom]);
-            self.picture
-                .text("leader-name", [change.text_x, y + 11.0], &change.text);
+            self.canvas.line("leader", [change.x, y], [change.x, bottom]);
+            self.canvas.text("leader-name", [change.text_x, y + 11.0], &change.text);
         }
     }
 
@@ -353,13 +352,13 @@ impl<'a> Drawing<'a> {
         nodes.retain(|node| *node != NodeId::UNKNOWN);
         let client = format!("client {}", lane.process);
         if nodes.is_empty() {
-            self.picture.text("name", [8.0, middle + 4.0], &client);
+            self.canvas.text("name", [8.0, middle + 4.0], &client);
         } else {
             let nodes = format!("→ {}", words::clip(&words::nodes(&nodes), 8));
-            self.picture
+            self.canvas
                 .text_with("name", [8.0, middle + 4.0], &client, "quiet", &nodes);
         }
-        self.picture.line("lane", [LEFT, middle], [OPEN_END, middle]);
+        self.canvas.line("lane", [LEFT, middle], [OPEN_END, middle]);
         for (index, operation) in &lane.operations {
             let (left, right) = self.bar(operation);
             let blocked = self.blocked(*index).is_some();
@@ -373,15 +372,15 @@ impl<'a> Drawing<'a> {
                 .completed_ns
                 .filter(|_| operation.ending == Ending::Info)
                 .map(|ns| self.axis.x(ns));
-            self.picture.titled(&title(operation), |picture| {
+            self.canvas.titled(&title(operation), |canvas| {
                 if operation.ending == Ending::Info || operation.completed_ns.is_none() {
                     let [l, r, t, b] = [left, right, top, top + BAR].map(super::number);
-                    picture.path(&format!("{class} open"), &format!("M{r} {t}H{l}V{b}H{r}"));
+                    canvas.path(&format!("{class} open"), &format!("M{r} {t}H{l}V{b}H{r}"));
                     if let Some(x) = gave_up {
-                        picture.line("gave-up", [x, top + 4.0], [x, top + BAR - 4.0]);
+                        canvas.line("gave-up", [x, top + 4.0], [x, top + BAR - 4.0]);
                     }
                 } else {
-                    picture.rect(class, [left, top], [right - left, BAR], 4.0);
+                    canvas.rect(class, [left, top], [right - left, BAR], 4.0);
                 }
             });
             let x = if right - left >= BAR {
@@ -395,7 +394,7 @@ impl<'a> Drawing<'a> {
 
     /// Draws the axis: gaps with their lengths, the start of each segment, and the scale.
     fn draw_axis(&mut self, top: f64, bottom: f64) {
-        self.picture.line("axis", [LEFT, bottom], [OPEN_END, bottom]);
+        self.canvas.line("axis", [LEFT, bottom], [OPEN_END, bottom]);
         let segments = self.axis.segments().to_vec();
         let mut free_from = 0.0;
         for segment in segments {
@@ -408,29 +407,29 @@ impl<'a> Drawing<'a> {
                 let middle = (left + right) / 2.0;
                 let half = text_width(&text, 11.0, true) / 2.0;
                 let named = middle - half > free_from;
-                self.picture.titled(&format!("{length} are left out here"), |picture| {
-                    picture.rect("gap", [left, top], [right - left, bottom - top + 1.0], 0.0);
+                self.canvas.titled(&format!("{length} are left out here"), |canvas| {
+                    canvas.rect("gap", [left, top], [right - left, bottom - top + 1.0], 0.0);
                     for x in [left, right] {
-                        picture.line("gap-edge", [x, top], [x, bottom]);
+                        canvas.line("gap-edge", [x, top], [x, bottom]);
                     }
                     let [l, r, y, up] = [left, right, bottom + 9.0, bottom + 3.0].map(super::number);
-                    picture.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
+                    canvas.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
                     if named {
-                        picture.text("gap-name middle", [middle, bottom + 22.0], &text);
+                        canvas.text("gap-name middle", [middle, bottom + 22.0], &text);
                     }
                 });
                 if named {
                     free_from = (middle + half).max(right) + 4.0;
                 }
             } else {
-                self.picture
+                self.canvas
                     .line("axis", [segment.left, bottom], [segment.left, bottom + 5.0]);
                 let text = words::moment(segment.from_ns);
                 let width = text_width(&text, 11.0, false);
                 // The text is centred at its tick.
                 let x = segment.left.max(free_from + width / 2.0);
                 if x + width / 2.0 < segment.right.max(segment.left + width) {
-                    self.picture.text("tick middle", [x, bottom + 22.0], &text);
+                    self.canvas.text("tick middle", [x, bottom + 22.0], &text);
                     free_from = x + width / 2.0 + 8.0;
                 }
             }
@@ -444,8 +443,8 @@ impl<'a> Drawing<'a> {
         );
         let width = text_width(&text, 11.0, false).max(length);
         if length < 400.0 && OPEN_END - width > free_from {
-            self.picture.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
-            self.picture.text("tick end", [OPEN_END, bottom + 22.0], &text);
+            self.canvas.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
+            self.canvas.text("tick end", [OPEN_END, bottom + 22.0], &text);
         }
     }
 
@@ -455,21 +454,21 @@ impl<'a> Drawing<'a> {
         let order: Vec<[f64; 2]> = finding
             .longest_legal
             .iter()
-            .filter_map(|placed| self.centres.get(placed.operation).copied().flatten())
+            .filter_map(|step| self.centres.get(step.operation).copied().flatten())
             .collect();
         if order.len() > 1 {
-            self.picture.polyline("order", order);
+            self.canvas.polyline("order", order);
         }
-        for (index, placed) in finding.longest_legal.iter().enumerate() {
-            if let Some([x, y]) = self.centres.get(placed.operation).copied().flatten() {
-                self.picture.circle("placed", [x, y], 9.0);
-                self.picture.text("sign middle", [x, y + 4.0], &(index + 1).to_string());
+        for (index, step) in finding.longest_legal.iter().enumerate() {
+            if let Some([x, y]) = self.centres.get(step.operation).copied().flatten() {
+                self.canvas.circle("placed", [x, y], 9.0);
+                self.canvas.text("sign middle", [x, y + 4.0], &(index + 1).to_string());
             }
         }
         for blocked in &finding.blocked {
             if let Some([x, y]) = self.centres.get(blocked.operation).copied().flatten() {
-                self.picture.circle("crossed", [x, y], 9.0);
-                self.picture.text("sign middle", [x, y + 4.5], "✗");
+                self.canvas.circle("crossed", [x, y], 9.0);
+                self.canvas.text("sign middle", [x, y + 4.5], "✗");
             }
         }
     }
@@ -486,15 +485,15 @@ impl<'a> Drawing<'a> {
             let text = clean(note.text, LABEL_CHARS_MAX);
             let operation = lane.operations.iter().find(|(index, _)| *index == note.index);
             let title = operation.map_or_else(String::new, |(_, operation)| title(operation));
-            self.picture.titled(&title, |picture| {
-                picture.text_with(class, [note.x, y], &text, "meta", &note.then);
+            self.canvas.titled(&title, |canvas| {
+                canvas.text_with(class, [note.x, y], &text, "meta", &note.then);
             });
         }
         for note in &texts.reasons {
             let y = bar_top + BAR + 14.0 + ROW * note.row as f64;
             let text = clean(note.text, REASON_CHARS_MAX);
-            self.picture.titled(&words::clip(note.text, 1_000), |picture| {
-                picture.text("reason", [note.x, y], &text);
+            self.canvas.titled(&words::clip(note.text, 1_000), |canvas| {
+                canvas.text("reason", [note.x, y], &text);
             });
         }
     }

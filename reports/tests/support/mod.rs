@@ -154,7 +154,7 @@ pub fn lost_write() -> Finding {
 }
 
 /// Returns an acknowledgement that no quorum held, with the cluster state.
-pub fn broken_promise() -> Finding {
+pub fn violated_invariant() -> Finding {
     let member = |node: u16, holds, note: &str| MemberPicture {
         node: Some(NodeId(node)),
         member: MemberId(0xa0 + u64::from(node)),

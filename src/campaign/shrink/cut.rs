@@ -49,13 +49,13 @@ pub(super) fn cut(run: &Failing, finding: Option<&Finding>, dice: &mut ChaCha8Rn
         operations.extend(shown.cloned());
     }
     plan.kept = Some(kept(operations.iter()));
-    let weather = &mut plan.weather;
+    let environment = &mut plan.weather;
     if dice.random_bool(0.5) {
-        weather.snapshot_count = (SNAPSHOT_COUNT_MAX >> dice.random_range(0..5)).min(weather.snapshot_count);
-        weather.entries_kept = dice.random_range(0..=weather.snapshot_count);
+        environment.snapshot_count = (SNAPSHOT_COUNT_MAX >> dice.random_range(0..5)).min(environment.snapshot_count);
+        environment.entries_kept = dice.random_range(0..=environment.snapshot_count);
     }
-    if weather.duplication_ppm > 0 && dice.random_bool(0.5) {
-        weather.duplication_ppm = weather.duplication_ppm.max(DUPLICATION_PPM);
+    if environment.duplication_ppm > 0 && dice.random_bool(0.5) {
+        environment.duplication_ppm = environment.duplication_ppm.max(DUPLICATION_PPM);
     }
     vary(&mut plan, dice);
     plan

@@ -65,12 +65,16 @@ pub struct Tried {
 
 /// A way in which a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Way<'a> {
+pub struct FailureMode<'a> {
     /// The property that is violated.
     pub property: &'a str,
     /// The class of the finding; none for a property without findings.
     pub class: Option<AnomalyClass>,
 }
+
+/// Former name of [`FailureMode`].
+#[deprecated(note = "renamed to `FailureMode`")]
+pub type Way<'a> = FailureMode<'a>;
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,40 +103,46 @@ pub struct Shrunk {
 }
 
 /// Returns every way in which a run fails, worst first.
-pub fn ways(report: &Report) -> Vec<Way<'_>> {
+pub fn failure_modes(report: &Report) -> Vec<FailureMode<'_>> {
     let failed = |class| {
         let properties = report.properties.iter();
         properties.filter(move |property| property.verdict == Outcome::Fail && property.class == class)
     };
-    let mut ways = Vec::new();
+    let mut failure_modes = Vec::new();
     for property in failed(PropertyClass::Safety).chain(failed(PropertyClass::Liveness)) {
         let findings = report.findings.iter().filter(|finding| finding.property == property.id);
-        let before = ways.len();
-        ways.extend(findings.map(|finding| Way {
+        let before = failure_modes.len();
+        failure_modes.extend(findings.map(|finding| FailureMode {
             property: &property.id,
             class: Some(finding.class),
         }));
-        if ways.len() == before {
-            ways.push(Way {
+        if failure_modes.len() == before {
+            failure_modes.push(FailureMode {
                 property: &property.id,
                 class: None,
             });
         }
     }
-    ways.dedup();
-    ways
+    failure_modes.dedup();
+    failure_modes
+}
+
+/// Former name of [`failure_modes`].
+#[deprecated(note = "renamed to `failure_modes`")]
+pub fn ways(report: &Report) -> Vec<FailureMode<'_>> {
+    failure_modes(report)
 }
 
 /// Returns the failure for which a run is shrunk: the one with the earliest finding, since later ones may follow from
 /// it. A failure without a finding is chosen only if there is no other.
-pub fn chosen(report: &Report) -> Option<Way<'_>> {
-    let found = |way: &Way<'_>| first_finding(report, way.property).map(|finding| finding.time_ns);
-    let ways = ways(report);
-    let with_finding = ways
+pub fn chosen(report: &Report) -> Option<FailureMode<'_>> {
+    let found = |mode: &FailureMode<'_>| first_finding(report, mode.property).map(|finding| finding.time_ns);
+    let failure_modes = failure_modes(report);
+    let with_finding = failure_modes
         .iter()
-        .filter(|way| found(way).is_some())
-        .min_by_key(|way| found(way));
-    with_finding.or(ways.first()).copied()
+        .filter(|mode| found(mode).is_some())
+        .min_by_key(|mode| found(mode));
+    with_finding.or(failure_modes.first()).copied()
 }
 
 /// Returns the earliest finding that violates a property.
@@ -249,7 +259,11 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
             }
             let tried = (self.run)(plan, &self.property);
             is_over.fetch_or(tried.is_none(), Ordering::Relaxed);
-            tried.filter(|tried| ways(&tried.report).iter().any(|way| way.property == self.property))
+            tried.filter(|tried| {
+                failure_modes(&tried.report)
+                    .iter()
+                    .any(|mode| mode.property == self.property)
+            })
         });
         let runs = found.as_ref().map_or(plans.len(), |(nth, _)| nth + 1);
         self.runs += u32::try_from(runs).unwrap_or(u32::MAX);

@@ -13,7 +13,7 @@ use tribunal_reports::visible;
 
 use super::resolve::Case;
 use crate::campaign::outcome::ExitPolicy;
-use crate::campaign::{Defendant, Plan, Quiet, simulated};
+use crate::campaign::{Plan, Quiet, SystemUnderTest, simulated};
 use crate::campaigns::cases::Planned;
 use crate::campaigns::failure::failures;
 use crate::campaigns::folder::{Folder, FolderError, RUNS_DIR};
@@ -169,7 +169,7 @@ impl Campaign<'_> {
         plan.runs_dir.clone_from(&self.runs_dir);
         let policy = ExitPolicy::default();
         let ran = match plan.defendant.clone() {
-            Defendant::Process(system) => {
+            SystemUnderTest::Process(system) => {
                 let interrupted = Arc::clone(self.interrupted);
                 let interrupt = async move {
                     while !interrupted.load(Ordering::SeqCst) {
@@ -182,7 +182,7 @@ impl Campaign<'_> {
                 *longest = (*longest).max(Some(around));
                 ran.map(|(report, dir)| (report, Some(dir)))
             }
-            Defendant::Simulation(_) => self.simulate(&plan, &policy),
+            SystemUnderTest::Simulation(_) => self.simulate(&plan, &policy),
         };
         let (report, dir) = match ran {
             Ok(ran) => ran,

@@ -34,55 +34,55 @@ const WITHIN: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Subcommand)]
 pub enum Act {
     /// Kill nodes (SIGKILL); they stay down until `heal`
-    Kill(Whom),
+    Kill(Targets),
     /// Pause nodes (SIGSTOP) until `heal`
-    Pause(Whom),
+    Pause(Targets),
     /// Cut nodes off from the others until `heal`; clients still reach them
-    Isolate(Whom),
+    Isolate(Targets),
     /// Stop nodes gracefully and start them again, one after the other
-    Restart(Whom),
+    Restart(Targets),
     /// Undo all faults, and start the nodes that are down
-    Heal(Which),
+    Heal(ClusterDir),
     /// Print the leader, and which nodes answer
-    Status(Which),
+    Status(ClusterDir),
 }
 
 /// The nodes that a command applies to.
 #[derive(Clone, Debug, Args)]
-pub struct Whom {
+pub struct Targets {
     /// Nodes, such as n1, or `leader`
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    which: Which,
+    cluster: ClusterDir,
 }
 
 /// The cluster that a command applies to.
 #[derive(Clone, Debug, Args)]
-pub struct Which {
+pub struct ClusterDir {
     /// Folder of the cluster, as printed when it started
     #[arg(long, default_value = "runs/cluster/latest", value_name = "DIR")]
     dir: PathBuf,
 }
 
 impl Act {
-    fn request(&self) -> (String, &Which) {
-        let (word, nodes, which) = match self {
-            Self::Kill(whom) => ("kill", &whom.nodes[..], &whom.which),
-            Self::Pause(whom) => ("pause", &whom.nodes[..], &whom.which),
-            Self::Isolate(whom) => ("isolate", &whom.nodes[..], &whom.which),
-            Self::Restart(whom) => ("restart", &whom.nodes[..], &whom.which),
-            Self::Heal(which) => ("heal", &[][..], which),
-            Self::Status(which) => ("status", &[][..], which),
+    fn request(&self) -> (String, &ClusterDir) {
+        let (word, nodes, cluster) = match self {
+            Self::Kill(targets) => ("kill", &targets.nodes[..], &targets.cluster),
+            Self::Pause(targets) => ("pause", &targets.nodes[..], &targets.cluster),
+            Self::Isolate(targets) => ("isolate", &targets.nodes[..], &targets.cluster),
+            Self::Restart(targets) => ("restart", &targets.nodes[..], &targets.cluster),
+            Self::Heal(cluster) => ("heal", &[][..], cluster),
+            Self::Status(cluster) => ("status", &[][..], cluster),
         };
         let words: Vec<&str> = std::iter::once(word).chain(nodes.iter().map(String::as_str)).collect();
-        (words.join(" "), which)
+        (words.join(" "), cluster)
     }
 }
 
 /// Sends a command to the cluster, and prints the answer.
 pub fn send(act: &Act) -> anyhow::Result<()> {
-    let (request, Which { dir }) = act.request();
+    let (request, ClusterDir { dir }) = act.request();
     let none = || {
         format!(
             "no cluster runs in {}; start one with `tribunal cluster --nemesis none`",
@@ -158,13 +158,13 @@ async fn act(target: &ClusterTarget, request: &str) -> anyhow::Result<String> {
         other => bail!("{other:?} is not known"),
     };
     let started = target.start(&fault, &nodes).await;
-    started.with_context(|| format!("{fault} did not come about"))?;
+    started.with_context(|| format!("{fault} could not be injected"))?;
     Ok(format!("{fault}"))
 }
 
 async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> {
     if name == "leader" {
-        return target.leader().await.context("nobody leads at present");
+        return target.leader().await.context("there is no leader at present");
     }
     let nodes = target.nodes();
     let found = nodes.iter().copied().find(|node| node.to_string() == name);

@@ -67,7 +67,7 @@ pub struct Part {
     /// Why the exploration ended early, if it did.
     pub stopped: Option<Stopped>,
     /// Number of random traces, if not every state was explored.
-    pub ways: Option<u64>,
+    pub traces: Option<u64>,
 }
 
 impl Part {
@@ -133,7 +133,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
             settings,
             explored,
             stopped,
-            ways: None,
+            traces: None,
         });
         if ends {
             break;

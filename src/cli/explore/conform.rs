@@ -14,17 +14,17 @@ use super::report::name;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The steps up to the difference.
-    pub way: Vec<Taken>,
+    pub trace: Vec<Taken>,
     /// The difference, for people.
     pub what: String,
 }
 
 /// Replays a trace on the store, up to the first difference.
-pub fn go(nodes: u8, defects: &Defects, way: &[Taken]) -> Option<Difference> {
+pub fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Difference> {
     let mut steps = 0;
     let what = Scripted::found(u16::from(nodes), defects.clone()).and_then(|mut store| {
         let mut before = None;
-        for taken in way {
+        for taken in trace {
             steps += 1;
             act(&mut store, nodes, taken.step, before.replace(&taken.state))?;
             for node in 0..nodes {
@@ -35,7 +35,7 @@ pub fn go(nodes: u8, defects: &Defects, way: &[Taken]) -> Option<Difference> {
     });
     Some(Difference {
         what: what.err()?,
-        way: way[..steps].to_vec(),
+        trace: trace[..steps].to_vec(),
     })
 }
 
@@ -104,17 +104,17 @@ fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
 /// Leaves out every step without which there is still a difference.
 pub fn shorten(settings: &Settings, defects: &Defects, found: Difference) -> Difference {
     let mut shortest = found;
-    let mut index = shortest.way.len();
+    let mut index = shortest.trace.len();
     while index > 0 {
         index -= 1;
-        let steps = shortest.way.iter().enumerate().filter(|(other, _)| *other != index);
-        let (way, _) = possible(settings, steps.map(|(_, taken)| taken.step));
-        let shorter = follow(settings, way);
-        if shorter.len() < shortest.way.len()
-            && let Some(difference) = go(settings.nodes, defects, &shorter)
+        let steps = shortest.trace.iter().enumerate().filter(|(other, _)| *other != index);
+        let (trace, _) = possible(settings, steps.map(|(_, taken)| taken.step));
+        let shorter = follow(settings, trace);
+        if shorter.len() < shortest.trace.len()
+            && let Some(difference) = replay(settings.nodes, defects, &shorter)
         {
             shortest = difference;
-            index = index.min(shortest.way.len());
+            index = index.min(shortest.trace.len());
         }
     }
     shortest

@@ -10,7 +10,7 @@ use tribunal_exploration::{Cover, Layer, Settings, cover};
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass};
 use tribunal_store::defect::{Defect, Defects};
 
-use super::conform::{Difference, go, shorten};
+use super::conform::{Difference, replay, shorten};
 use super::report::{in_one_line, print_steps, sequence};
 use crate::campaign::judge::{coverage, grouped, safety};
 use crate::campaign::program::program;
@@ -54,22 +54,22 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         ..Layer::Basic.settings()
     };
     let Cover {
-        mut ways,
+        ways: mut traces,
         states,
         transitions,
     } = cover(&settings)?;
     say!(
-        "{settings}: {} states, {} transitions, {} ways that take them all",
+        "{settings}: {} states, {} transitions, {} traces that take them all",
         grouped(states as u64),
         grouped(transitions as u64),
-        grouped(ways.len() as u64)
+        grouped(traces.len() as u64)
     );
-    let all = ways.len();
+    let all = traces.len();
     if let Some(wanted) = args.traces.filter(|wanted| *wanted < all) {
         if wanted == 0 {
             bail!("--traces must be at least 1");
         }
-        ways = (0..wanted).map(|index| ways[index * all / wanted].clone()).collect();
+        traces = (0..wanted).map(|index| traces[index * all / wanted].clone()).collect();
     }
     let defects: Defects = args.defect.into_iter().collect();
     let interrupted = interrupt::flag()?;
@@ -77,24 +77,24 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let begun = Instant::now();
     let replayed = AtomicUsize::new(0);
     let lines = Throttle::default();
-    let found = find_first(&ways, args.threads.map_or_else(cores, usize::from), |way| {
+    let found = find_first(&traces, args.threads.map_or_else(cores, usize::from), |trace| {
         if interrupted.load(Ordering::SeqCst) {
             return None;
         }
         let before = replayed.fetch_add(1, Ordering::SeqCst);
         if lines.is_due(begun.elapsed()) {
-            say!("{} of {} ways", grouped(before as u64), grouped(ways.len() as u64));
+            say!("{} of {} traces", grouped(before as u64), grouped(traces.len() as u64));
         }
-        go(args.nodes, &defects, way)
+        replay(args.nodes, &defects, trace)
     });
     let gone = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
     let difference = found.map(|(_, difference)| shorten(&settings, &defects, difference));
     let is_interrupted = interrupted.load(Ordering::SeqCst);
-    let steps: usize = ways.iter().take(gone).map(Vec::len).sum();
+    let steps: usize = traces.iter().take(gone).map(Vec::len).sum();
 
     let is_covered = difference.is_none() && gone == all;
     let [steps, gone, all, transitions] = [steps, gone, all, transitions].map(|count| grouped(count as u64));
-    let same = format!("{steps} steps on {gone} ways without a difference");
+    let same = format!("{steps} steps on {gone} traces without a difference");
     let (verdict, detail) = match &difference {
         Some(difference) => (Outcome::Fail, difference.what.clone()),
         None if is_interrupted => (Outcome::Unknown, same),
@@ -111,11 +111,11 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
             "transitions-taken",
             "Every transition of the model was taken",
             if is_covered { Outcome::Pass } else { Outcome::Vacuous },
-            format!("{gone} of {all} ways, which together take all {transitions} transitions with {settings}"),
+            format!("{gone} of {all} traces, which together take all {transitions} transitions with {settings}"),
         ),
     ];
     if let Some(difference) = difference.as_ref().filter(|_| !args.report.json) {
-        print_steps(&difference.way);
+        print_steps(&difference.trace);
     }
     let defect = args.defect.map(|defect| defect.name().to_owned());
     let planted = defect
@@ -125,7 +125,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     Bare {
         report: &args.report,
         name: "explore",
-        workload: "ways of the model".to_owned(),
+        workload: "traces of the model".to_owned(),
         system: "the bundled store".to_owned(),
         nodes: usize::from(args.nodes),
         defect,
@@ -140,9 +140,9 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         ),
         properties,
         findings: difference.iter().map(finding).collect(),
-        ways: difference
+        traces: difference
             .iter()
-            .map(|found| Some(sequence(&settings, &found.way)))
+            .map(|found| Some(sequence(&settings, &found.trace)))
             .collect(),
         is_interrupted: is_interrupted && difference.is_none(),
         headline: &|_| headline.clone(),
@@ -151,9 +151,9 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
 }
 
 fn finding(difference: &Difference) -> Finding {
-    let sentence = format!("After {} steps {}", difference.way.len(), difference.what);
+    let sentence = format!("After {} steps {}", difference.trace.len(), difference.what);
     Finding {
-        context: format!("The way there: {}.", in_one_line(&difference.way)),
+        context: format!("The trace: {}.", in_one_line(&difference.trace)),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }

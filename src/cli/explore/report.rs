@@ -52,7 +52,7 @@ pub fn report(exploration: &Exploration<'_>) -> anyhow::Result<u8> {
             violation.invariant.title(),
             violation.steps.len()
         ),
-        None if parts.iter().any(|part| part.ways.is_some()) => {
+        None if parts.iter().any(|part| part.traces.is_some()) => {
             format!("no violation in {} random steps", grouped(states))
         }
         None if parts.iter().all(Part::is_done) => {
@@ -82,7 +82,7 @@ pub fn report(exploration: &Exploration<'_>) -> anyhow::Result<u8> {
             .iter()
             .map(|(part, violation)| finding(part, violation))
             .collect(),
-        ways: violations
+        traces: violations
             .iter()
             .map(|(part, violation)| Some(sequence(&part.settings, &violation.steps)))
             .collect(),
@@ -116,9 +116,9 @@ fn judged(invariant: Invariant, parts: &[Part]) -> Property {
             format!("violated after {steps} steps, with {}", part.settings),
         )
     } else if about.is_empty() {
-        (Outcome::Vacuous, "nothing that was explored speaks of it".to_owned())
+        (Outcome::Vacuous, "it applies to no explored layer".to_owned())
     } else if about.iter().all(|part| part.is_done()) {
-        let what = if about.iter().any(|part| part.ways.is_some()) {
+        let what = if about.iter().any(|part| part.traces.is_some()) {
             format!("after each of {} random steps", grouped(states))
         } else {
             format!("in all {} states", grouped(states))
@@ -143,8 +143,8 @@ fn reached(part: &Part) -> Property {
         .map(|(name, _)| *name)
         .collect();
     let states = grouped(explored.progress.distinct);
-    if let Some(ways) = part.ways {
-        let detail = format!("{} ways, {states} steps, with {}", grouped(ways), part.settings);
+    if let Some(traces) = part.traces {
+        let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.settings);
         return coverage("walked", "Random traces were followed", Outcome::Pass, detail);
     }
     let (verdict, detail) = if explored.is_complete && !never.is_empty() {
@@ -178,7 +178,7 @@ fn finding(part: &Part, violation: &Counterexample) -> Finding {
         violation.invariant.title()
     );
     Finding {
-        context: format!("The shortest way there: {}.", in_one_line(&violation.steps)),
+        context: format!("The shortest trace: {}.", in_one_line(&violation.steps)),
         picture: violation
             .steps
             .last()
@@ -206,8 +206,8 @@ pub fn name(index: u8) -> NodeId {
 }
 
 /// Returns a trace of the model as steps to draw.
-pub fn sequence(settings: &Settings, way: &[Taken]) -> Sequence {
-    let steps = way.iter().map(|taken| {
+pub fn sequence(settings: &Settings, trace: &[Taken]) -> Sequence {
+    let steps = trace.iter().map(|taken| {
         let (from, to) = taken.step.between();
         SequenceStep {
             from: name(from),

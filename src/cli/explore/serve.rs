@@ -24,7 +24,7 @@ pub struct ServeArgs {
 pub fn run(args: &ServeArgs) -> anyhow::Result<u8> {
     let settings = args.bounds.settings(args.layer)?;
     say!("{settings}");
-    let mut way = Vec::new();
+    let mut trace = Vec::new();
     if let Some(defect) = args.bounds.defect {
         let search = Search {
             threads: NonZeroUsize::MIN,
@@ -34,12 +34,12 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<u8> {
         let mut violations = explored.violations.into_iter();
         if let Some(harm) = violations.find(|violation| violation.invariant == defect.harm()) {
             say!(
-                "{}: the page is at the end of the shortest way there",
+                "{}: the page is at the end of the shortest trace",
                 harm.invariant.title()
             );
-            way = harm.steps;
+            trace = harm.steps;
         }
     }
-    answer!("{}", page(&settings, args.port, &way));
+    answer!("{}", page(&settings, args.port, &trace));
     Err(browse(&settings, args.port).into())
 }

@@ -12,7 +12,7 @@ use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, 
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property, PropertyClass};
 
-use crate::campaign::evidence::{Lives, lives};
+use crate::campaign::evidence::{RunEvidence, read_folder};
 use crate::campaign::judge::{coverage, grouped, safety};
 use crate::campaign::program::program;
 use crate::campaign::{Plan, nanos, record, simulated};
@@ -45,7 +45,7 @@ pub struct ValidateArgs {
 type Looked = Result<Validated, String>;
 
 /// Largest number of unexplained events with a finding of their own, and of runs with a line in the report.
-const TOLD_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// Runs `tribunal explore validate`.
 pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
@@ -62,7 +62,7 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     }
     let is_interrupted = interrupted.load(Ordering::SeqCst);
     let mut properties = vec![explained(&looked, &all, is_interrupted), taken(&all)];
-    if looked.len() <= TOLD_MAX {
+    if looked.len() <= LISTED_MAX {
         properties.extend(looked.iter().map(|(name, looked)| of_run(name, looked)));
     }
     let findings = looked.iter().filter_map(|(name, looked)| {
@@ -80,8 +80,8 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
         started,
         took: begun.elapsed(),
         command,
-        findings: findings.take(TOLD_MAX).collect(),
-        ways: Vec::new(),
+        findings: findings.take(LISTED_MAX).collect(),
+        traces: Vec::new(),
         properties,
         is_interrupted: is_interrupted && all.unexplained == 0,
         headline: &|outcome| match outcome {
@@ -114,7 +114,7 @@ fn directories(args: &ValidateArgs, interrupted: &AtomicBool) -> anyhow::Result<
         if interrupted.load(Ordering::SeqCst) {
             break;
         }
-        tell(args, &name, &validated);
+        print(args, &name, &validated);
         looked.insert(name, validated);
     }
     Ok((looked, command))
@@ -137,7 +137,7 @@ fn sweep(
             return None;
         }
         let name = format!("seed {seed}");
-        tell(args, &name, &validated);
+        print(args, &name, &validated);
         Some((name, validated))
     };
     let threads = args.threads.map_or_else(cores, usize::from);
@@ -162,8 +162,8 @@ fn simulate(plan: &Plan, interrupted: &AtomicBool) -> Looked {
         Box::new(move |recorded, is_trusted| {
             if let tribunal_simulation::Host::Node(node) = recorded.place {
                 let at = nanos(recorded.at);
-                let life = Incarnation(recorded.incarnation);
-                lock(&heard).hear(node, life, at, &recorded.stamped, is_trusted);
+                let incarnation = Incarnation(recorded.incarnation);
+                lock(&heard).hear(node, incarnation, at, &recorded.stamped, is_trusted);
             }
         }),
     );
@@ -181,13 +181,13 @@ fn of_files(dir: &Path) -> Looked {
     if !folder.is_dir() {
         return Err("there is no evidence; only the bundled store writes it".to_owned());
     }
-    let Lives { lives, cut } = lives(&folder)?;
+    let RunEvidence { lives, cut } = read_folder(&folder)?;
     if let Some(name) = cut.first() {
         return Err(format!("{name} ends in the middle of an event"));
     }
     let lives: Vec<_> = lives
         .iter()
-        .map(|life| (life.node, life.incarnation, life.events.as_slice()))
+        .map(|log| (log.node, log.incarnation, log.events.as_slice()))
         .collect();
     if let Some(node) = strangers(&lives).first() {
         return Err(format!(
@@ -223,7 +223,7 @@ fn share(validated: &Validated) -> String {
 
 fn sentence(first: &Unexplained) -> String {
     format!(
-        "{} says in event {} of its life {} that {}; no step of the model explains it: {}",
+        "{} says in event {} of its incarnation {} that {}; no step of the model explains it: {}",
         first.node, first.place, first.incarnation, first.said, first.expected
     )
 }
@@ -239,7 +239,7 @@ fn line(looked: &Looked) -> String {
     }
 }
 
-fn tell(args: &ValidateArgs, name: &str, looked: &Looked) {
+fn print(args: &ValidateArgs, name: &str, looked: &Looked) {
     if args.report.json {
         say!("{name}: {}", line(looked));
     } else {
@@ -413,7 +413,7 @@ mod tests {
         let validated = looked(&[("n1-0.bin", file(&said(1, 0))), ("n2-0.bin", file(&events))]);
         assert_eq!(
             line(&validated),
-            "n2 says in event 6 of its life 0 that n2 leads term 1; no step of the model explains it: it did not stand for \
+            "n2 says in event 6 of its incarnation 0 that n2 leads term 1; no step of the model explains it: it did not stand for \
              election in term 1"
         );
     }

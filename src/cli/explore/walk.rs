@@ -62,7 +62,7 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
         begun.elapsed() < args.time_limit && !interrupted.load(Ordering::SeqCst)
     })?;
     let is_interrupted = interrupted.load(Ordering::SeqCst) && walked.violation.is_none();
-    say!("{} ways, {} steps", walked.ways, walked.steps);
+    say!("{} traces, {} steps", walked.ways, walked.steps);
     let part = Part {
         name: "walk",
         settings,
@@ -78,7 +78,7 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
             happened: Vec::new(),
         },
         stopped: is_interrupted.then_some(Stopped::Interrupted),
-        ways: Some(walked.ways),
+        traces: Some(walked.ways),
     };
     report(&Exploration {
         command,

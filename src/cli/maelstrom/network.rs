@@ -82,7 +82,7 @@ pub struct Settings {
 
 /// A sender or receiver of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum Address {
     /// A client of the test.
     Client(ProcessId),
     /// A node.
@@ -137,15 +137,15 @@ struct Inbox {
 
 #[derive(Default)]
 struct Client {
-    asked: i64,
+    requests: i64,
     waits: Option<(i64, oneshot::Sender<String>)>,
     /// Requests that were abandoned.
     abandoned: BTreeSet<i64>,
 }
 
 struct Packet {
-    from: Place,
-    to: Place,
+    from: Address,
+    to: Address,
     message: Message,
     /// The message as it was written.
     text: String,
@@ -154,7 +154,7 @@ struct Packet {
 
 impl Packet {
     fn is_of_client(&self) -> bool {
-        matches!(self.from, Place::Client(_)) || matches!(self.to, Place::Client(_))
+        matches!(self.from, Address::Client(_)) || matches!(self.to, Address::Client(_))
     }
 
     fn entry(&self, received_ns: Option<u64>) -> Entry {
@@ -201,9 +201,9 @@ impl Network {
 
     /// Sends a message that a node wrote.
     pub fn send_from(&self, node: NodeId, message: Message, text: String) {
-        let to = self.place(&message.dest);
+        let to = self.address(&message.dest);
         match to {
-            Some(to) => self.send(Place::Node(node), to, message, text),
+            Some(to) => self.send(Address::Node(node), to, message, text),
             None => {
                 let name = excerpt(message.dest.as_bytes());
                 self.trouble(format!("{node} sent a message to {name:?}, which does not exist"));
@@ -217,17 +217,17 @@ impl Network {
         let number = {
             let mut state = self.lock();
             let client = state.clients.entry(client).or_default();
-            client.asked += 1;
-            client.waits = Some((client.asked, answer));
-            client.asked
+            client.requests += 1;
+            client.waits = Some((client.requests, answer));
+            client.requests
         };
         let message = Message::new(client_name(client), node.to_string(), body.with("msg_id", number));
         let text = message.to_line();
         // Also abandons the request if this future is dropped.
         let _guard = GivenUp(self, client);
         self.send(
-            Place::Client(client),
-            Place::Node(node),
+            Address::Client(client),
+            Address::Node(node),
             message,
             text.trim_end().to_owned(),
         );
@@ -291,9 +291,9 @@ impl Network {
         }
     }
 
-    fn place(&self, name: &str) -> Option<Place> {
+    fn address(&self, name: &str) -> Option<Address> {
         if let Some(service) = Service::ALL.into_iter().find(|service| service.name() == name) {
-            return Some(Place::Service(service));
+            return Some(Address::Service(service));
         }
         let state = self.lock();
         if let Some(client) = name
@@ -301,13 +301,13 @@ impl Network {
             .and_then(|digits| digits.parse().ok())
             .map(ProcessId)
         {
-            return state.clients.contains_key(&client).then_some(Place::Client(client));
+            return state.clients.contains_key(&client).then_some(Address::Client(client));
         }
         let node = name.parse().ok()?;
-        state.nodes.contains_key(&node).then_some(Place::Node(node))
+        state.nodes.contains_key(&node).then_some(Address::Node(node))
     }
 
-    fn send(&self, from: Place, to: Place, message: Message, text: String) {
+    fn send(&self, from: Address, to: Address, message: Message, text: String) {
         let sent_ns = self.now();
         let packet = Packet {
             from,
@@ -362,7 +362,7 @@ impl Network {
     /// Delivers a message, unless it is cut off.
     fn arrive(&self, state: &mut State, packet: Packet, now: u64) {
         let is_cut = match (packet.from, packet.to) {
-            (Place::Node(from), Place::Node(to)) => state.cuts.contains(&(from, to)),
+            (Address::Node(from), Address::Node(to)) => state.cuts.contains(&(from, to)),
             _ => false,
         };
         let received_ns = (!is_cut).then_some(now);
@@ -375,9 +375,9 @@ impl Network {
             say!("receive {}", clipped(&packet.text, PRINTED_CHARS_MAX));
         }
         match packet.to {
-            Place::Client(client) => state.tell(client, packet),
-            Place::Node(node) => state.hand_to(node, packet.text),
-            Place::Service(service) => {
+            Address::Client(client) => state.answer_client(client, packet),
+            Address::Node(node) => state.hand_to(node, packet.text),
+            Address::Service(service) => {
                 // Services only answer requests, or two of them could exchange messages for ever.
                 let (Some(number), Some(from)) = (packet.message.body.msg_id(), state.known(&packet)) else {
                     return;
@@ -437,7 +437,7 @@ impl State {
 
     /// Returns the receiver of a service's answer: the node that
     /// the message names as its sender, or else the real sender.
-    fn known(&self, packet: &Packet) -> Option<Place> {
+    fn known(&self, packet: &Packet) -> Option<Address> {
         let named = packet
             .message
             .src
@@ -445,8 +445,8 @@ impl State {
             .ok()
             .filter(|node| self.nodes.contains_key(node));
         match (named, packet.from) {
-            (Some(node), _) => Some(Place::Node(node)),
-            (None, Place::Service(_)) => None,
+            (Some(node), _) => Some(Address::Node(node)),
+            (None, Address::Service(_)) => None,
             (None, from) => Some(from),
         }
     }
@@ -463,7 +463,7 @@ impl State {
     }
 
     /// Passes an answer to the client that waits for it.
-    fn tell(&mut self, name: ProcessId, packet: Packet) {
+    fn answer_client(&mut self, name: ProcessId, packet: Packet) {
         let Some(client) = self.clients.get_mut(&name) else {
             return;
         };
@@ -476,9 +476,9 @@ impl State {
         if is_late {
             return;
         }
-        let asked = client.asked;
+        let requests = client.requests;
         let from = match packet.from {
-            Place::Node(node) => node.to_string(),
+            Address::Node(node) => node.to_string(),
             _ => packet.message.src,
         };
         let kind = excerpt(
@@ -491,7 +491,7 @@ impl State {
         );
         self.trouble(match answers {
             None => format!("{from} sent {kind} to a client, which answers nothing: it has no in_reply_to"),
-            Some(number) if (1..=asked).contains(&number) => {
+            Some(number) if (1..=requests).contains(&number) => {
                 format!("{from} answered a request of a client twice, by {kind}")
             }
             Some(_) => format!("{from} answered a request that no client had sent, by {kind}"),

@@ -64,7 +64,7 @@ pub fn report(plan: &Plan, dir: &RunDir, started: &str, events: &[Event], seen: 
         }
         false => Judged::default(),
     };
-    let promise = properties
+    let guarantee = properties
         .first()
         .map_or_else(String::new, |first| format!(" · {}", first.title));
     properties.push(no_crash(seen));
@@ -87,7 +87,7 @@ pub fn report(plan: &Plan, dir: &RunDir, started: &str, events: &[Event], seen: 
             count => format!(", under {}", counted(count as usize, "partition")),
         };
         format!(
-            "{} on {}{faults}{promise}",
+            "{} on {}{faults}{guarantee}",
             plural(total, "operation"),
             counted(plan.nodes.len(), "node")
         )
@@ -176,7 +176,7 @@ fn left_out(seen: &Seen) -> Property {
         true => "nothing".to_owned(),
         false => troubles(&seen.troubles),
     };
-    let title = "Left out of what nodes printed";
+    let title = "Ignored output of nodes";
     property("left-out", title, PropertyClass::Harness, Outcome::Pass, detail)
 }
 
@@ -190,7 +190,7 @@ fn available(wanted: f64, counts: &[FunctionCounts]) -> Property {
         (_, false) => Outcome::Fail,
     };
     let detail = format!(
-        "{} of {} succeeded, and {} % were to",
+        "{} of {} succeeded, and {} % were required",
         grouped(ok),
         plural(total, "operation"),
         wanted * 100.0

@@ -200,11 +200,11 @@ impl Test<'_> {
         let names: Vec<String> = self.plan.nodes.iter().map(NodeId::to_string).collect();
         let each = self.plan.nodes.iter().map(|node| async {
             let init = Body::init(&node.to_string(), names.iter().cloned());
-            self.told(*node, init).await?;
+            self.set_up(*node, init).await?;
             if self.plan.workload == Workload::Broadcast {
                 let neighbours = self.plan.topology.neighbours(&self.plan.nodes);
                 let topology = Body::of_type("topology").with("topology", json!(neighbours));
-                self.told(*node, topology).await?;
+                self.set_up(*node, topology).await?;
             }
             self.recorder.node(*node, Incarnation(0), NodeState::Ready, "");
             Ok(())
@@ -213,7 +213,7 @@ impl Test<'_> {
     }
 
     /// Sends a node a message that it must acknowledge before the test begins.
-    async fn told(&self, node: NodeId, body: Body) -> Result<(), String> {
+    async fn set_up(&self, node: NodeId, body: Body) -> Result<(), String> {
         let kind = body.kind().unwrap_or_default().to_owned();
         let client = self.recorder.new_process();
         let Some(answer) = self.network.ask(client, node, body, START_WITHIN).await else {
@@ -276,11 +276,11 @@ impl Test<'_> {
                 continue;
             };
             tokio::time::sleep(pause).await;
-            let asked = Instant::now();
+            let sent = Instant::now();
             match self.perform(worker, process, node, &op).await {
                 Completion::Ok(_) => {
                     answers += 1;
-                    is_slow = asked.elapsed() > slow;
+                    is_slow = sent.elapsed() > slow;
                     answered = Some(Instant::now());
                 }
                 _ if answered.unwrap_or(begun).elapsed() > LAST_READ_WITHIN => break,
@@ -314,14 +314,14 @@ impl Test<'_> {
                 ..Reply::default()
             })
         };
-        let asked = op.function();
+        let function = op.function();
         let kind = answer.get("type").and_then(Value::as_text).unwrap_or_default();
         if kind == "error" {
             let code = answer
                 .get("code")
                 .and_then(Value::as_int)
                 .map_or(ErrorCode::CRASH, ErrorCode);
-            if let Some(output) = lock(&self.load).0.told_by(op, code) {
+            if let Some(output) = lock(&self.load).0.output_of_error(op, code) {
                 return ok(output);
             }
             let text = answer.get("text").and_then(Value::as_text).unwrap_or_default();
@@ -334,13 +334,13 @@ impl Test<'_> {
                 false => without_effect(op, class(code), text),
             };
         }
-        let output = match kind.strip_suffix("_ok") == Some(asked) {
+        let output = match kind.strip_suffix("_ok") == Some(function) {
             true => lock(&self.load).0.answered(worker, op, &answer),
             false => Err("an answer of the type that belongs to it"),
         };
         output.map_or_else(
             |expected| {
-                let what = format!("{node} answered `{asked}` without {expected}");
+                let what = format!("{node} answered `{function}` without {expected}");
                 self.network.trouble(what.clone());
                 without_effect(op, CauseCode::BadReply, what)
             },

@@ -57,20 +57,20 @@ impl Services {
             self.timestamp += 1;
             return Body::of_type("ts_ok").with("ts", timestamp);
         }
-        let asked = match Asked::read(service, request) {
-            Ok(asked) => asked,
+        let request = match KvRequest::read(service, request) {
+            Ok(request) => request,
             Err(refusal) => return refusal,
         };
         match service {
             Service::LinKv | Service::LinTso => {
-                let (answer, change) = asked.apply(self.lin.get(&asked.key));
+                let (answer, change) = request.apply(self.lin.get(&request.key));
                 if let Some(value) = change {
-                    self.lin.insert(asked.key, value);
+                    self.lin.insert(request.key, value);
                 }
                 answer
             }
-            Service::SeqKv => self.seq.answer(client, asked, rng),
-            Service::LwwKv => self.lww.answer(asked, rng),
+            Service::SeqKv => self.seq.answer(client, request, rng),
+            Service::LwwKv => self.lww.answer(request, rng),
         }
     }
 }
@@ -82,7 +82,7 @@ fn not_supported(service: Service, request: &Body) -> Body {
 }
 
 /// A request to a key-value store.
-struct Asked {
+struct KvRequest {
     /// The key as JSON, since 1 and "1" are different keys.
     key: String,
     action: Action,
@@ -94,7 +94,7 @@ enum Action {
     Cas { from: Value, to: Value, creates: bool },
 }
 
-impl Asked {
+impl KvRequest {
     fn read(service: Service, request: &Body) -> Result<Self, Body> {
         let field = |name: &str| {
             let missing = || Body::error(ErrorCode::MALFORMED_REQUEST, format!("the request has no `{name}`"));
@@ -114,10 +114,10 @@ impl Asked {
         Ok(Self { key, action })
     }
 
-    /// Returns the answer of a store whose value for the key is `held`, and the new value if it changes.
-    fn apply(&self, held: Option<&Value>) -> (Body, Option<Value>) {
+    /// Returns the answer of a store whose value for the key is `stored`, and the new value if it changes.
+    fn apply(&self, stored: Option<&Value>) -> (Body, Option<Value>) {
         let absent = || Body::error(ErrorCode::KEY_DOES_NOT_EXIST, "key does not exist");
-        match (&self.action, held) {
+        match (&self.action, stored) {
             (Action::Read, Some(value)) => (Body::of_type("read_ok").with("value", value.clone()), None),
             (Action::Write(value), _) => (Body::of_type("write_ok"), Some(value.clone())),
             (Action::Cas { from, to, .. }, Some(value)) if from == value => (Body::of_type("cas_ok"), Some(to.clone())),
@@ -147,20 +147,20 @@ struct Sequential {
 }
 
 impl Sequential {
-    fn answer(&mut self, client: &str, asked: Asked, rng: &mut ChaCha8Rng) -> Body {
+    fn answer(&mut self, client: &str, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
         let oldest = (self.newest + 1).saturating_sub(STATES);
         let seen = self.seen.get(client).copied().unwrap_or(0).max(oldest);
         let state = rng.random_range(seen..=self.newest);
-        let (answer, change) = asked.apply(self.held(&asked.key, state));
+        let (answer, change) = request.apply(self.stored(&request.key, state));
         if change.is_none() {
             self.seen.insert(client.to_owned(), state);
             return answer;
         }
-        let (answer, change) = asked.apply(self.held(&asked.key, self.newest));
+        let (answer, change) = request.apply(self.stored(&request.key, self.newest));
         if let Some(value) = change {
             self.newest += 1;
             let oldest = (self.newest + 1).saturating_sub(STATES);
-            let values = self.values.entry(asked.key).or_default();
+            let values = self.values.entry(request.key).or_default();
             values.push_back((self.newest, value));
             while values.get(1).is_some_and(|(since, _)| *since <= oldest) {
                 values.pop_front();
@@ -170,7 +170,7 @@ impl Sequential {
         answer
     }
 
-    fn held(&self, key: &str, state: u64) -> Option<&Value> {
+    fn stored(&self, key: &str, state: u64) -> Option<&Value> {
         let values = self.values.get(key)?;
         values
             .iter()
@@ -197,7 +197,7 @@ struct Replica {
 }
 
 impl LastWriteWins {
-    fn answer(&mut self, asked: Asked, rng: &mut ChaCha8Rng) -> Body {
+    fn answer(&mut self, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
         let [from, to, at] = [(); 3].map(|()| rng.random_range(0..REPLICAS));
         if from != to {
             let source = std::mem::take(&mut self.replicas[from]);
@@ -205,9 +205,9 @@ impl LastWriteWins {
             self.replicas[from] = source;
         }
         let replica = &mut self.replicas[at];
-        let (answer, change) = asked.apply(replica.values.get(&asked.key).map(|(_, value)| value));
+        let (answer, change) = request.apply(replica.values.get(&request.key).map(|(_, value)| value));
         if let Some(value) = change {
-            replica.values.insert(asked.key, (replica.clock, value));
+            replica.values.insert(request.key, (replica.clock, value));
             replica.clock += 1;
         }
         answer

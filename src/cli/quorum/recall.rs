@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_majority_is_asked() {
+    fn every_majority_is_tested() {
         let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let names = |chosen: &Vec<NodeId>| chosen.iter().map(|node| node.0).collect::<Vec<_>>();
         let of_three: Vec<Vec<u16>> = combinations(&nodes[..3], 2).iter().map(names).collect();

@@ -12,10 +12,11 @@ use self::tally::Tally;
 use super::exit::{Exit, usage};
 use super::{complain, interrupt, output, progress, terminal};
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::campaign::{Defendant, Plan, Progress, RunError, simulated};
+use crate::campaign::{Plan, Progress, RunError, SystemUnderTest, simulated};
 use crate::world::process::System;
 
 mod args;
+#[expect(deprecated, reason = "uses the former name of `SystemUnderTest`")]
 mod plan;
 mod tally;
 
@@ -75,8 +76,8 @@ pub fn execute(plan: &Plan, policy: &ExitPolicy, json: bool, trace: Option<&Path
 pub fn with_progress(plan: &Plan, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
     let shown = progress::Shown::new(plan.time_limit);
     let result = match &plan.defendant {
-        Defendant::Process(system) => on_processes(plan, system, policy, &shown, interrupted()),
-        Defendant::Simulation(_) => interrupt::flag().and_then(|interrupted| {
+        SystemUnderTest::Process(system) => on_processes(plan, system, policy, &shown, interrupted()),
+        SystemUnderTest::Simulation(_) => interrupt::flag().and_then(|interrupted| {
             let (report, dir, ended) = simulated::run(plan, policy, &shown, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
                 std::fs::write(path, bytes).map_err(RunError::write(path))?;

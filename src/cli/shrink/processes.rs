@@ -15,7 +15,7 @@ use tribunal_history::{AnomalyClass, Record as _, Report, Schedule, Step};
 use super::{ShrinkArgs, list};
 use crate::campaign::judge::counted;
 use crate::campaign::outcome::{ExitPolicy, exit_code};
-use crate::campaign::{Defendant, Plan};
+use crate::campaign::{Plan, SystemUnderTest};
 use crate::cli::progress;
 use crate::cli::run::{RunArgs, interrupted, on_processes, with_progress};
 

@@ -62,7 +62,8 @@ impl<'a> Process<'a> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {
-            return SeedOutcome::from_json(&line).map_err(|error| format!("a job said what cannot be read: {error}"));
+            return SeedOutcome::from_json(&line)
+                .map_err(|error| format!("the result of a job cannot be read: {error}"));
         }
         lock(&self.sweep.processes).remove(&self.child.id());
         Err(match self.child.wait() {

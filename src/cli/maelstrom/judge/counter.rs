@@ -47,10 +47,7 @@ pub fn judge(history: &History<'_>) -> Judged {
         );
         (Outcome::Fail, detail)
     } else if reads.is_empty() {
-        (
-            Outcome::Unknown,
-            "no node had come to rest when it was read last".to_owned(),
-        )
+        (Outcome::Unknown, "no node had settled at its last read".to_owned())
     } else if deltas(Ending::Ok).next().is_none() {
         (Outcome::Vacuous, "no addition was acknowledged".to_owned())
     } else {

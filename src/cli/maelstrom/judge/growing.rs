@@ -84,10 +84,7 @@ pub fn judge(history: &History<'_>, words: &Words) -> Judged {
         );
         (Outcome::Fail, detail)
     } else if reads.is_empty() {
-        (
-            Outcome::Unknown,
-            "no node had come to rest when it was read last".to_owned(),
-        )
+        (Outcome::Unknown, "no node had settled at its last read".to_owned())
     } else if acknowledged == 0 {
         (Outcome::Vacuous, format!("no {} was acknowledged", words.one))
     } else {

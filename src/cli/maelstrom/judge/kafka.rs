@@ -72,7 +72,7 @@ struct Polled<'a> {
 }
 
 fn polled(poll: &Operation) -> Vec<Polled<'_>> {
-    let asked = fields(&poll.input, "offsets");
+    let requested = fields(&poll.input, "offsets");
     let Some(Value::Map(by_key)) = poll.output.get("messages") else {
         return Vec::new();
     };
@@ -89,7 +89,7 @@ fn polled(poll: &Operation) -> Vec<Polled<'_>> {
             let first = messages.first().map_or(0, |(offset, _)| *offset);
             Polled {
                 key,
-                from: asked.get(key).and_then(Value::as_int).unwrap_or(first),
+                from: requested.get(key).and_then(Value::as_int).unwrap_or(first),
                 messages,
             }
         })
@@ -147,7 +147,7 @@ fn offset(send: &Operation) -> Option<i64> {
 /// Combines the results of sends and polls for each key.
 fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'a>> {
     let mut logs: BTreeMap<&str, Log<'_>> = BTreeMap::new();
-    let mut told = Vec::new();
+    let mut observed = Vec::new();
     for send in history.of("send") {
         let Some(key) = send.input.get("key").and_then(Value::as_text) else {
             continue;
@@ -156,14 +156,14 @@ fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'
             continue;
         };
         logs.entry(key).or_default().sends.insert(message, send);
-        told.extend(offset(send).map(|offset| (key, offset, message, send)));
+        observed.extend(offset(send).map(|offset| (key, offset, message, send)));
     }
     for poll in history.of("poll").filter(|poll| poll.ending == Ending::Ok) {
         for Polled { key, messages, .. } in polled(poll) {
             for (offset, message) in messages {
                 let log = logs.entry(key).or_default();
                 log.polled.insert(offset);
-                told.push((key, offset, message, poll));
+                observed.push((key, offset, message, poll));
                 let send = log.sends.get(message).copied();
                 if send.is_none_or(|send| send.ending == Ending::Fail) && !log.offsets.contains_key(message) {
                     log.offsets.insert(message, offset);
@@ -183,7 +183,7 @@ fn logs<'a>(history: &History<'a>, wrong: &mut Wrong) -> BTreeMap<&'a str, Log<'
             }
         }
     }
-    for (key, offset, message, by) in told {
+    for (key, offset, message, by) in observed {
         let log = logs.entry(key).or_default();
         let (known, first) = *log.messages.entry(offset).or_insert((message, by));
         if known != message {
@@ -225,9 +225,9 @@ fn lost(logs: &BTreeMap<&str, Log<'_>>, history: &History<'_>, wrong: &mut Wrong
                 found.any(|polled| polled.messages.iter().any(|(polled, _)| *polled > offset))
             };
             // Only violations that become findings need the poll that shows them.
-            let is_told = wrong.counts.get(LOST.0).is_none_or(|count| *count < FINDINGS_MAX);
+            let is_reported = wrong.counts.get(LOST.0).is_none_or(|count| *count < FINDINGS_MAX);
             let polls = history.of("poll").filter(|poll| poll.ending == Ending::Ok);
-            let shown = polls.filter(|_| is_told).find(has_later);
+            let shown = polls.filter(|_| is_reported).find(has_later);
             let sentence = format!(
                 "Message {} was acknowledged by {} at offset {offset} of key {key}, and no poll has it, but polls have \
                  later offsets.",

@@ -74,7 +74,7 @@ pub fn judge(workload: Workload, events: &[Event], models: &[Consistency], unset
         Ok(operations) => operations,
         Err(error) => {
             let detail = format!("the history could not be judged: {error}");
-            let property = safety("history", "The history is one", Outcome::Error, detail);
+            let property = safety("history", "The history is well formed", Outcome::Error, detail);
             return Judged {
                 properties: vec![property],
                 findings: Vec::new(),
@@ -152,7 +152,7 @@ fn echo(history: &History<'_>) -> Judged {
     };
     Judged {
         findings: findings.collect(),
-        properties: vec![safety(ID, "What is sent comes back", outcome, detail)],
+        properties: vec![safety(ID, "Each echo equals its request", outcome, detail)],
     }
 }
 

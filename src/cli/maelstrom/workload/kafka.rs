@@ -144,9 +144,9 @@ impl Load for Kafka {
                 if offsets.iter().any(|(_, offset)| offset.as_int().is_none()) {
                     return Err(EXPECTED);
                 }
-                let asked = op.input.get("keys").and_then(Value::as_elements).unwrap_or_default();
+                let requested = op.input.get("keys").and_then(Value::as_elements).unwrap_or_default();
                 let before = std::mem::take(&mut consumer.next);
-                for key in asked.iter().filter_map(Value::as_text) {
+                for key in requested.iter().filter_map(Value::as_text) {
                     let committed = || offsets.get(key).and_then(Value::as_int);
                     let next = before.get(key).copied().or_else(committed).unwrap_or(0);
                     consumer.next.insert(key.to_owned(), next);

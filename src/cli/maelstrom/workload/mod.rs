@@ -139,7 +139,7 @@ pub trait Load: Send {
     fn answered(&mut self, worker: usize, op: &Op, answer: &Value) -> Result<Value, &'static str>;
 
     /// Returns the output of an error that is a valid answer, such as a comparison that failed or a key that is absent.
-    fn told_by(&self, _op: &Op, _error: ErrorCode) -> Option<Value> {
+    fn output_of_error(&self, _op: &Op, _error: ErrorCode) -> Option<Value> {
         None
     }
 

@@ -69,7 +69,7 @@ impl Load for Registers {
         Ok(output)
     }
 
-    fn told_by(&self, op: &Op, error: ErrorCode) -> Option<Value> {
+    fn output_of_error(&self, op: &Op, error: ErrorCode) -> Option<Value> {
         match (op.function(), error) {
             ("read", ErrorCode::KEY_DOES_NOT_EXIST) => Some(Value::Null),
             ("cas", ErrorCode::KEY_DOES_NOT_EXIST) => {

@@ -52,12 +52,12 @@ impl Load for Transactions {
     }
 
     fn answered(&mut self, _: usize, op: &Op, answer: &Value) -> Result<Value, &'static str> {
-        const EXPECTED: &str = "a `txn` with the steps that were asked for, and what was read in them";
-        let asked = op.input.as_elements().unwrap_or_default();
+        const EXPECTED: &str = "a `txn` with the requested steps and the values that they read";
+        let requested = op.input.as_elements().unwrap_or_default();
         let steps = answer.get("txn").and_then(Value::as_elements).ok_or(EXPECTED)?;
-        let is_answer = |(asked, step): (&Value, &Value)| {
+        let is_answer = |(requested, step): (&Value, &Value)| {
             let (Some([function, key, value]), Some([same_function, same_key, answer])) =
-                (asked.as_elements(), step.as_elements())
+                (requested.as_elements(), step.as_elements())
             else {
                 return false;
             };
@@ -68,7 +68,7 @@ impl Load for Transactions {
             };
             function == same_function && key == same_key && is_right
         };
-        match steps.len() == asked.len() && asked.iter().zip(steps).all(is_answer) {
+        match steps.len() == requested.len() && requested.iter().zip(steps).all(is_answer) {
             true => Ok(Value::List(steps.to_vec())),
             false => Err(EXPECTED),
         }
