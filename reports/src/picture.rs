@@ -78,7 +78,7 @@ pub fn caption(picture: &Picture) -> String {
         .as_ref()
         .map(|chain| format!(", chain {chain}"))
         .unwrap_or_default();
-    format!("Who had entry {entry}{of_term}{chain} at that instant")
+    format!("Cluster state for entry {entry}{of_term}{chain} at that instant")
 }
 
 /// Returns the CSS class for whether a member had the entry.

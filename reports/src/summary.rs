@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use tribunal_history::report::{FaultSummary, FunctionCounts, RunOutcome, RunSummary};
+use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{Finding, Outcome, Property, Report};
 
 use crate::text::{fenced, markdown as escape};

@@ -227,7 +227,7 @@ fn a_violated_invariant_shows_the_cluster_state() {
     report.findings = vec![support::violated_invariant()];
     let page = html(&report, &events);
     for text in [
-        "Who had entry 41 of term 2, chain 27432252 at that instant",
+        "Cluster state for entry 41 of term 2, chain 27432252 at that instant",
         "leads term 2",
         "<td class=\"good\">yes, in the log</td>",
         "<td class=\"bad\">no</td>",

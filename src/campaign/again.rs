@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tribunal_checker::Judgement;
-use tribunal_history::report::{RunSummary, RunVerdict};
+use tribunal_history::report::RunSummary;
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
 use tribunal_reports::plural;

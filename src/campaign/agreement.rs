@@ -15,13 +15,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime, Clock as _, Env};
-use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property, PropertyClass};
+use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_reports::plural;
 use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
 
-use super::judge::{counted, grouped, safety};
+use super::judge::{grouped, safety};
 use super::nanos;
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tribunal_checker::quorum::{Changes, DurableLog, Files, Life, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
-use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property, PropertyClass};
+use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property};
 
 use super::judge::{coverage, grouped, safety};
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property, PropertyClass};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property};
 
 use super::agreement::grouped_by;
 use super::judge::{counted, grouped, safety};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_checker::quorum::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
-use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary, RunVerdict};
+use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
     Value,

@@ -392,8 +392,7 @@ impl FreshCluster {
         Some(Finding {
             key: Some(key),
             context: format!(
-                "Minimised by repeating requests on a fresh cluster without any fault, one request after the other; {} came into \
-                 question.",
+                "Minimised on a fresh cluster without faults, by repeating up to {} one after the other.",
                 counted(from, "request")
             ),
             minimised: Minimised {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
 use tribunal_checker::{Judgement, Options};
-use tribunal_history::{Event, Outcome, Property, PropertyClass};
+use tribunal_history::{Event, Outcome, Property};
 
 use super::judge::{counted, coverage, grouped};
 

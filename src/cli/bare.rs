@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use tribunal_history::report::{RunOutcome, RunSummary, RunVerdict};
+use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::{Finding, Property, Report, Sequence};
 
 use super::output;
 use crate::campaign::outcome::{ExitPolicy, outcome};
-use crate::campaign::run_dir::{self, RunDir, STAMP};
+use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::campaign::{nanos, write_report};
 
 /// Flags of every such command.

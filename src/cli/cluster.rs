@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 use itertools::Itertools as _;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
@@ -17,10 +17,9 @@ use tribunal_store::defect::Defect;
 
 use self::control::Act;
 use super::exit::{Exit, usage};
+use super::interrupt;
 use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
-use super::{EXIT_HARNESS, complain, interrupt};
-use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::world::NoRecorder;
 use crate::world::process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};

@@ -6,8 +6,7 @@ use clap::Args;
 
 use super::exit::{Exit, usage};
 use super::run::{RunArgs, execute};
-use super::{EXIT_HARNESS, complain};
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
+use crate::campaign::outcome::ExitPolicy;
 
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]

@@ -20,8 +20,7 @@ use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, 
 
 use super::exit::{Exit, usage};
 use super::interrupt::until_interrupted;
-use super::{EXIT_HARNESS, complain};
-use crate::campaign::outcome::{EXIT_USAGE, exit_code};
+use crate::campaign::outcome::exit_code;
 use crate::campaign::program::program;
 use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::world::process::system::file::{ClientKind, Nodes, SystemFile};

@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
-use super::complain;
 use super::exit::{Exit, usage};
-use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
 

@@ -1,6 +1,5 @@
 //! Ctrl-C, and the runtime of commands that wait for it.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -8,10 +8,8 @@ use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 
 use super::campaign::FinishArgs;
-use super::complain;
 use super::exit::{Exit, usage};
-use crate::campaign::outcome::EXIT_USAGE;
-use crate::campaigns::folder::{self, Folder, difference, load_plan};
+use crate::campaigns::folder::{self, difference, load_plan};
 
 /// Flags of `tribunal merge`.
 #[derive(Clone, Debug, Args)]

@@ -53,7 +53,6 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use self::exit::{Exit, Fatal, usage};
 use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::program::program;
-use crate::campaign::run_dir::RunDirError;
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;

@@ -15,10 +15,8 @@ use tribunal_store::defect::Defect;
 use tribunal_store::real::{DiskKind, NodeConfig, Retention, Upkeep};
 use tribunal_store::service::ETCD_VERSION;
 
-use super::EXIT_HARNESS;
 use super::exit::{Exit, usage};
 use super::run::interrupted;
-use crate::campaign::outcome::EXIT_USAGE;
 
 /// Flags of `tribunal node`. Those that etcd has too keep their names and meaning.
 #[derive(Clone, Debug, Args)]

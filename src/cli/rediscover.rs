@@ -8,18 +8,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use clap::Args;
 use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Report};
 
 use super::exit::{Exit, usage};
-use super::run::{RunArgs, interrupted, on_processes, with_progress};
+use super::run::{RunArgs, with_progress};
 use super::values::positive_duration;
-use super::{EXIT_HARNESS, complain, progress};
-use crate::campaign::SystemUnderTest;
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
+use crate::campaign::outcome::{ExitPolicy, exit_code};
 use crate::campaign::program::program;
 
 /// A published bug.

@@ -12,8 +12,8 @@ use super::check::found;
 use super::exit::{Exit, usage};
 use super::run::RunArgs;
 use super::values::positive_duration;
-use super::{EXIT_HARNESS, complain, interrupt, output, reseed};
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
+use super::{EXIT_HARNESS, interrupt, output, reseed};
+use crate::campaign::outcome::ExitPolicy;
 use crate::campaign::simulated::{self, Looked};
 use crate::campaign::{Plan, Quiet, RunError, record};
 

@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::Args;
 
-use super::complain;
 use super::exit::{Exit, usage};
-use crate::campaign::outcome::EXIT_USAGE;
 
 /// Flags of `tribunal report`.
 #[derive(Clone, Debug, Args)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
-use tribunal_history::{Event, Finding};
+use tribunal_history::Event;
 
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::reseed::{Point, curve, step};

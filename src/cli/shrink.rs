@@ -14,12 +14,12 @@ use tribunal_history::{SimulatedPlan, Step};
 use super::exit::{Exit, usage};
 use super::replay::plan_of;
 use super::values::positive_duration;
-use super::{EXIT_HARNESS, complain, interrupt, say_if_slow};
+use super::{interrupt, say_if_slow};
 use crate::campaign::judge::counted;
 use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
-use crate::campaign::shrink::{Shrunk, Size, Tried, chosen, failure_modes, shrink};
+use crate::campaign::shrink::{Size, Tried, chosen, failure_modes, shrink};
 use crate::campaign::simulated::Looked;
 use crate::campaign::{Plan, Quiet, record, run_dir, simulated};
 

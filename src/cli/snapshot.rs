@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 
-use super::EXIT_HARNESS;
 use super::exit::{Exit, usage};
 use super::interrupt::block_on;
 use super::node::initial_cluster;
-use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
 

@@ -63,7 +63,7 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
     // All runs of a case test all of its properties; an equal share makes the times add up.
     let share = took / u32::try_from(tests.len()).unwrap_or(u32::MAX);
     for (name, status) in tests {
-        let mut test = TestCase::new(clean(&name), status);
+        let mut test = TestCase::new(clean(name), status);
         test.set_classname(clean(&case.name)).set_time(share);
         suite.add_test_case(test);
     }

@@ -1,8 +1,6 @@
 //! The page of a campaign (`index.html`): its failures, with links to the reports of their runs. It has no script.
 
-use minijinja::value::Serde;
-use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
-use serde::Serialize;
+use minijinja::{Value as Page, context};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus};
 use tribunal_history::report::RunOutcome;
 

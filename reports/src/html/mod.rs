@@ -4,7 +4,6 @@
 //! drawings and escapes their texts. A content security policy forbids all requests and all scripts but the page's own,
 //! so that even a hole in the escaping would do no harm.
 
-use minijinja::value::Serde;
 use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
 use tribunal_history::{Event, Report, Sequence};
 

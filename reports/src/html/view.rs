@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use minijinja::{Value as Page, context};
-use serde::Serialize;
 use tribunal_history::report::{FaultSummary, FunctionCounts, RunOutcome};
 use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Picture, Property, Report, Sequence};
 

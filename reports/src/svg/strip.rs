@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minijinja::{Value as Page, context};
-use serde::Serialize;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::{UNTIMED_NS, is_time};
 use tribunal_history::{Ending, Event, NodeId, NodeState, Operation, Phase, Report, operation};

@@ -14,8 +14,7 @@
 //! Not attempted: fewer nodes, and faults at other times. The result is small, but not necessarily the smallest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -7,27 +7,22 @@ mod finish;
 mod jobs;
 mod resolve;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Args;
-use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
+use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_reports::plural;
 
 use super::exit::{Exit, usage};
 use super::values::positive_duration;
-use super::{EXIT_HARNESS, complain, interrupt};
 use crate::campaign::judge::counted;
-use crate::campaign::outcome::EXIT_USAGE;
 use crate::campaign::plan::shell_word;
 use crate::campaign::program::program;
 use crate::campaign::run_dir::STAMP;
 use crate::campaigns::cases::{cases, combinations, runs};
 use crate::campaigns::file::CampaignFile;
-use crate::campaigns::folder::{self, Folder, FolderError};
+use crate::campaigns::folder::{self};
 use crate::threads::cores;
 
 pub(super) use finish::FinishArgs;

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use itertools::Itertools as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,8 +17,6 @@ use tokio::net::UnixListener;
 use tribunal_history::{Direction, Fault, NodeId, Select};
 use tribunal_nemesis::Target as _;
 
-use crate::campaign::outcome::EXIT_USAGE;
-use crate::cli::complain;
 use crate::world::process::ClusterTarget;
 
 /// Name of the socket in the cluster's folder.

@@ -13,7 +13,7 @@ use tribunal_exploration::{Defect, Layer, Settings};
 
 use super::bare::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
-use super::{complain, say_if_slow};
+use super::say_if_slow;
 use crate::campaign::run_dir;
 
 /// Flags of `tribunal explore`.

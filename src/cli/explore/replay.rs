@@ -1,13 +1,12 @@
 //! `tribunal explore replay`: replays traces of the model on the store.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 use tribunal_exploration::{Cover, Layer, Settings, cover};
-use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass};
+use tribunal_history::{AnomalyClass, Finding, Outcome};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{Difference, replay, shorten};

@@ -5,8 +5,7 @@ use tribunal_exploration::{Counterexample, Defect, Invariant, Settings, State, S
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{
-    AnomalyClass, Finding, LogIndex, MemberId, NodeId, Outcome, Picture, Property, PropertyClass, Sequence,
-    SequenceStep, Term,
+    AnomalyClass, Finding, LogIndex, MemberId, NodeId, Outcome, Picture, Property, Sequence, SequenceStep, Term,
 };
 
 use super::check::{Part, Stopped};

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, strangers, validate};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property, PropertyClass};
+use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
 
 use crate::campaign::evidence::{RunEvidence, read_folder};
 use crate::campaign::judge::{coverage, grouped, safety};
@@ -413,8 +413,8 @@ mod tests {
         let validated = looked(&[("n1-0.bin", file(&said(1, 0))), ("n2-0.bin", file(&events))]);
         assert_eq!(
             line(&validated),
-            "n2 says in event 6 of its incarnation 0 that n2 leads term 1; no step of the model explains it: it did not stand for \
-             election in term 1"
+            "n2 says in event 6 of its incarnation 0 that n2 leads term 1; no step of the model explains it: it did not \
+             stand for election in term 1"
         );
     }
 

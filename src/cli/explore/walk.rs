@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use clap::Args;
 use tribunal_exploration::{Explored, Layer, Progress, Settings, walk};
 

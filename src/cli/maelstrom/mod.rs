@@ -7,9 +7,7 @@
 //! Source: <https://github.com/jepsen-io/maelstrom>, from which the command line, workloads and services are taken.
 
 use std::path::Path;
-use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use tribunal_env::Env as _;
 use tribunal_history::report::RunOutcome;
@@ -19,8 +17,7 @@ use self::args::{Plan, TestArgs};
 use self::node::NodeArgs;
 use super::exit::{Exit, usage};
 use super::run::interrupted;
-use super::{EXIT_HARNESS, complain, interrupt, output, terminal};
-use crate::campaign::outcome::EXIT_USAGE;
+use super::{interrupt, output, terminal};
 use crate::campaign::recorder::{Closed, Recorder};
 use crate::campaign::run_dir::{RunDir, STAMP};
 use crate::campaign::{RunError, write_report};

@@ -4,10 +4,9 @@
 //! to each other and to services are; partitions only separate nodes. The network holds a limited number of bytes:
 //! messages that a node does not read in time, or sends in excess, are dropped and reported.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair_without_values;
-use tribunal_history::report::{FunctionCounts, RunSummary, RunVerdict};
+use tribunal_history::report::{FunctionCounts, RunSummary};
 use tribunal_history::{
     CauseCode, Event, Manifest, NodeId, Operation, Outcome, Property, PropertyClass, Record as _, Report,
 };

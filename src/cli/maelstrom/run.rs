@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -19,7 +19,6 @@ use super::journal::Journal;
 use super::network::{Network, Traffic};
 use super::nodes::{Ended, Nodes};
 use super::partitions::{self, Active};
-use super::values::value;
 use super::workload::{Load, Op, Workload};
 use crate::campaign::recorder::Recorder;
 use crate::cli::progress::Throttle;
@@ -335,7 +334,7 @@ impl Test<'_> {
             };
         }
         let output = match kind.strip_suffix("_ok") == Some(function) {
-            true => lock(&self.load).0.answered(worker, op, &answer),
+            true => lock(&self.load).0.answered(worker, op, answer),
             false => Err("an answer of the type that belongs to it"),
         };
         output.map_or_else(

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, PropertyClass, Select};
+use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};

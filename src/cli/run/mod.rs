@@ -1,9 +1,7 @@
 //! `tribunal run`: tests a cluster, from the plan to the report.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::Context as _;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 
@@ -11,7 +9,7 @@ use self::args::repeated;
 use self::tally::Tally;
 use super::exit::{Exit, usage};
 use super::{complain, interrupt, output, progress, terminal};
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
+use crate::campaign::outcome::ExitPolicy;
 use crate::campaign::{Plan, Progress, RunError, SystemUnderTest, simulated};
 use crate::world::process::System;
 

@@ -13,11 +13,10 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Record as _, Report, Schedule, Step};
 
 use super::{ShrinkArgs, list};
+use crate::campaign::Plan;
 use crate::campaign::judge::counted;
 use crate::campaign::outcome::{ExitPolicy, exit_code};
-use crate::campaign::{Plan, SystemUnderTest};
-use crate::cli::progress;
-use crate::cli::run::{RunArgs, interrupted, on_processes, with_progress};
+use crate::cli::run::{RunArgs, with_progress};
 
 /// Number of runs without a failure after which a schedule counts as passing.
 const TRIES: u32 = 3;

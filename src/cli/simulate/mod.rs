@@ -14,14 +14,14 @@ mod worker;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 use tribunal_history::Record as _;
 
 use super::exit::{Exit, usage_unless_unwritable};
 use super::run::{RunArgs, draw_seed};
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
-use super::{complain, interrupt, output, say_if_slow};
+use super::{interrupt, output, say_if_slow};
 use crate::campaign::run_dir;
 pub use worker::{WorkerArgs, run as run_worker};
 

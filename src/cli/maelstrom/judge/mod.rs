@@ -10,13 +10,13 @@ use tribunal_checker::explain::labelled;
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::operation::pair;
 use tribunal_history::{
-    AnomalyClass, DrawnOperation, Ending, Event, Finding, Minimised, NodeId, Operation, Outcome, Phase, Property,
-    PropertyClass, Seq, Value,
+    AnomalyClass, DrawnOperation, Ending, Event, Finding, Minimised, NodeId, Operation, Outcome, Phase, Property, Seq,
+    Value,
 };
 
 use super::journal::clipped;
 use super::workload::Workload;
-use crate::campaign::judge::{consistent, counted, property, safety, strongest};
+use crate::campaign::judge::{consistent, counted, safety, strongest};
 
 mod counter;
 mod growing;
