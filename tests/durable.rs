@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::RngExt as _;
 use tribunal::world::simulation::audit::DurableFiles;
-use tribunal_checker::quorum::{DurableLog, Held};
+use tribunal_checker::raft::{DurableLog, Location};
 use tribunal_env::{AsyncRuntime as _, Env as _, Purpose, Stream};
 use tribunal_history::evidence::{Ballot, Chain, Position};
 use tribunal_history::{LogIndex, MemberId, NodeId, Term};
@@ -166,13 +166,13 @@ fn same_as_recovered(log: &DurableLog, image: &Image, case: &str) {
         // The purge of entries that a snapshot covers may not have reached the disk.
         if log.snapshot().is_some_and(|snapshot| snapshot.index >= index) {
             assert!(
-                matches!(log.holds(index, chain), Some(Held::Snapshot(_))),
+                matches!(log.holds(index, chain), Some(Location::Snapshot(_))),
                 "{case}: entry {index}"
             );
             continue;
         }
         assert!(
-            matches!(log.holds(index, chain), Some(Held::Log(_))),
+            matches!(log.holds(index, chain), Some(Location::Log(_))),
             "{case}: entry {index}"
         );
         assert_eq!(log.holds(index, Chain(chain.0 ^ 1)), None, "{case}: entry {index}");
@@ -181,7 +181,7 @@ fn same_as_recovered(log: &DurableLog, image: &Image, case: &str) {
     assert_eq!(log.holds(next, Chain(0)), None, "{case}");
     if let Some(purged) = image.purged {
         assert!(
-            matches!(log.holds(purged.index, purged.chain), Some(Held::Snapshot(_))),
+            matches!(log.holds(purged.index, purged.chain), Some(Location::Snapshot(_))),
             "{case}"
         );
     }

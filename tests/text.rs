@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tribunal::campaign::reproduce;
+use tribunal::runner::reproduce;
 use tribunal_history::{NodeId, Record as _, Report};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::request_op::Request;

@@ -57,7 +57,7 @@ const REAL_WORLD: [&str; 10] = [
     "store/src/real/",
     "world-process/src/",
     "src/cli/",
-    "src/campaign/holdings.rs",
+    "src/runner/holdings.rs",
     "checker/src/budget.rs",
     "benches/",
     "tests/",

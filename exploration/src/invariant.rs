@@ -1,4 +1,4 @@
-//! Invariants of every state. Their names are those of the auditor for the running store (`checker/src/quorum/`), so
+//! Invariants of every state. Their names are those of the auditor for the running store (`checker/src/raft/`), so
 //! that a counterexample here and a finding there refer to the same invariant.
 //!
 //! Two of the auditor's invariants have no counterpart here, since they concern the numbers of clients' operations,

@@ -20,8 +20,8 @@ use tribunal_workload::{Call, Client as _};
 
 use super::values::{nodes, positive_duration};
 use super::{EXIT_HARNESS, complain};
-use crate::campaign::outcome::EXIT_USAGE;
-use crate::campaign::run_dir::RunDir;
+use crate::runner::outcome::EXIT_USAGE;
+use crate::runner::run_dir::RunDir;
 use crate::world::NoRecorder;
 use crate::world::process::{Cluster, ClusterConfig, System, TonicClient};
 

@@ -22,14 +22,14 @@ use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
 use super::{output, say_if_slow};
-use crate::campaign::again::{self, Source};
-use crate::campaign::judge::{counted, grouped};
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
-use crate::campaign::run_dir;
-use crate::campaign::run_dir::STAMP;
-use crate::campaign::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
+use crate::runner::again::{self, Source};
+use crate::runner::judge::{counted, grouped};
+use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
+use crate::runner::run_dir;
+use crate::runner::run_dir::STAMP;
+use crate::runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]

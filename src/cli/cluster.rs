@@ -20,7 +20,7 @@ use super::exit::{Exit, usage};
 use super::interrupt;
 use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
-use crate::campaign::run_dir::{RunDir, STAMP};
+use crate::runner::run_dir::{RunDir, STAMP};
 use crate::world::NoRecorder;
 use crate::world::process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
 

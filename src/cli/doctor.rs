@@ -20,9 +20,9 @@ use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, 
 
 use super::exit::{Exit, usage};
 use super::interrupt::until_interrupted;
-use crate::campaign::outcome::exit_code;
-use crate::campaign::program::program;
-use crate::campaign::run_dir::{RunDir, STAMP};
+use crate::runner::outcome::exit_code;
+use crate::runner::program::program;
+use crate::runner::run_dir::{RunDir, STAMP};
 use crate::world::process::system::file::{ClientKind, Nodes, SystemFile};
 use crate::world::process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
 use tribunal_history::report::RunOutcome;

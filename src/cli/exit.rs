@@ -1,7 +1,7 @@
 //! The end of a command: an exit code, or an error that has one.
 
-use crate::campaign::outcome::EXIT_USAGE;
-use crate::campaign::run_dir::RunDirError;
+use crate::runner::outcome::EXIT_USAGE;
+use crate::runner::run_dir::RunDirError;
 
 /// The result of a command.
 pub type Exit = Result<u8, Fatal>;

@@ -13,10 +13,10 @@ use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
 use tribunal_reports::plural;
 
 use super::output;
-use crate::campaign::judge::counted;
-use crate::campaign::outcome::ExitPolicy;
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
+use crate::runner::judge::counted;
+use crate::runner::outcome::ExitPolicy;
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
 
 /// Options for following a history.
 #[derive(Clone, Copy, Debug)]

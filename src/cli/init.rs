@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
 use super::exit::{Exit, usage};
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
 
 /// Flags of `tribunal init`.
 #[derive(Clone, Debug, Args)]

@@ -11,8 +11,8 @@ use tribunal_reports::printed;
 
 use super::follow::sentence;
 use super::output;
-use crate::campaign::recorder::Counts;
-use crate::campaign::{Progress, Stage};
+use crate::runner::recorder::Counts;
+use crate::runner::{Progress, Stage};
 use crate::threads::lock;
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.

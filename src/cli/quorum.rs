@@ -26,10 +26,10 @@ use super::bare::{Bare, ReportArgs};
 use super::exit::{Exit, Fatal, usage};
 use super::interrupt::until_interrupted;
 use super::values::{Seeds, positive_duration, sizes};
-use crate::campaign::judge::safety;
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
-use crate::campaign::run_dir::{self, RunDir, STAMP};
+use crate::runner::judge::safety;
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
+use crate::runner::run_dir::{self, RunDir, STAMP};
 use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
 use crate::world::{NoRecorder, World as _};
 

@@ -17,8 +17,8 @@ use tribunal_history::{AnomalyClass, Finding, Report};
 use super::exit::{Exit, usage};
 use super::run::{RunArgs, with_progress};
 use super::values::positive_duration;
-use crate::campaign::outcome::{ExitPolicy, exit_code};
-use crate::campaign::program::program;
+use crate::runner::outcome::{ExitPolicy, exit_code};
+use crate::runner::program::program;
 
 /// A published bug.
 struct Bug {

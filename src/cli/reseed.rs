@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::campaign::reseed::{Point, curve, step};
-use crate::campaign::shrink::{chosen, failure_modes, first_finding};
-use crate::campaign::{Plan, Quiet, simulated};
+use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
+use crate::runner::reseed::{Point, curve, step};
+use crate::runner::shrink::{chosen, failure_modes, first_finding};
+use crate::runner::{Plan, Quiet, simulated};
 use crate::threads::cores;
 
 /// Number of runs at each instant: enough to tell "now and then" from "always".

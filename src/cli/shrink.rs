@@ -15,13 +15,13 @@ use super::exit::{Exit, usage};
 use super::replay::plan_of;
 use super::values::positive_duration;
 use super::{interrupt, say_if_slow};
-use crate::campaign::judge::counted;
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
-use crate::campaign::shrink::{Size, Tried, chosen, failure_modes, shrink};
-use crate::campaign::simulated::Looked;
-use crate::campaign::{Plan, Quiet, record, run_dir, simulated};
+use crate::runner::judge::counted;
+use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
+use crate::runner::shrink::{Size, Tried, chosen, failure_modes, shrink};
+use crate::runner::simulated::Looked;
+use crate::runner::{Plan, Quiet, record, run_dir, simulated};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]

@@ -8,8 +8,8 @@ use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 use super::exit::{Exit, usage};
 use super::interrupt::block_on;
 use super::node::initial_cluster;
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tribunal_checker::quorum::{Auditor, Changes, DurableLog, Files, Judged, Moment, Scope, Witness};
+use tribunal_checker::raft::{Auditor, Changes, DurableLog, Files, Judged, LogReader, Moment, Scope};
 use tribunal_history::{Evidence, Finding, Incarnation, NodeId};
 use tribunal_simulation::{DiskCounters, Durable, Host, Recorded, World as Simulator};
 
@@ -188,7 +188,7 @@ struct Simulated<'a> {
     aside: &'a BTreeSet<NodeId>,
 }
 
-impl Witness for Simulated<'_> {
+impl LogReader for Simulated<'_> {
     fn log(&mut self, node: NodeId) -> Option<&DurableLog> {
         let log = self.logs.entry(node).or_default();
         if self.aside.contains(&node) {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribunal_checker::quorum::DurableLog;
+use tribunal_checker::raft::DurableLog;
 use tribunal_env::{CallError, Env as _, Method, Transport as _};
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 use tribunal_simulation::{

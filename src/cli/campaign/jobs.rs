@@ -12,14 +12,14 @@ use tribunal_history::{PropertyClass, Report};
 use tribunal_reports::visible;
 
 use super::resolve::Case;
-use crate::campaign::outcome::ExitPolicy;
-use crate::campaign::{Plan, Quiet, SystemUnderTest, simulated};
 use crate::campaigns::cases::Planned;
 use crate::campaigns::failure::failures;
 use crate::campaigns::folder::{Folder, FolderError, RUNS_DIR};
 use crate::cli::interrupt;
 use crate::cli::progress::ManyRuns;
 use crate::cli::run::on_processes;
+use crate::runner::outcome::ExitPolicy;
+use crate::runner::{Plan, Quiet, SystemUnderTest, simulated};
 use crate::threads::{lock, on_threads};
 
 /// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.

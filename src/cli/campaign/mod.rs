@@ -16,13 +16,13 @@ use tribunal_reports::plural;
 
 use super::exit::{Exit, usage};
 use super::values::positive_duration;
-use crate::campaign::judge::counted;
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
-use crate::campaign::run_dir::STAMP;
 use crate::campaigns::cases::{cases, combinations, runs};
 use crate::campaigns::file::CampaignFile;
 use crate::campaigns::folder::{self};
+use crate::runner::judge::counted;
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
+use crate::runner::run_dir::STAMP;
 use crate::threads::cores;
 
 pub(super) use finish::FinishArgs;

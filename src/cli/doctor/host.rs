@@ -11,11 +11,11 @@ use tribunal_history::report::FaultSummary;
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Report, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
 
-use crate::campaign::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use crate::campaign::program::program;
-use crate::campaign::{Defendant, Plan};
 use crate::cli::run::{RunArgs, interrupted, on_processes};
 use crate::cli::{EXIT_HARNESS, complain, progress};
+use crate::runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
+use crate::runner::program::program;
+use crate::runner::{Defendant, Plan};
 use crate::world::process::{own_executable, try_own_disks};
 use tribunal_history::report::RunOutcome;
 

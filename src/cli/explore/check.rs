@@ -11,11 +11,11 @@ use tribunal_exploration::{Explored, Layer, Progress, STATE_BYTES, Search, Setti
 
 use super::Bounds;
 use super::report::{Exploration, report};
-use crate::campaign::judge::grouped;
-use crate::campaign::program::program;
 use crate::cli::bare::ReportArgs;
 use crate::cli::values::{positive_duration, size};
 use crate::cli::{interrupt, limits};
+use crate::runner::judge::grouped;
+use crate::runner::program::program;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]

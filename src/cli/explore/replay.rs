@@ -11,11 +11,11 @@ use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{Difference, replay, shorten};
 use super::report::{in_one_line, print_steps, sequence};
-use crate::campaign::judge::{coverage, grouped, safety};
-use crate::campaign::program::program;
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
 use crate::cli::progress::Throttle;
+use crate::runner::judge::{coverage, grouped, safety};
+use crate::runner::program::program;
 use crate::threads::{cores, find_first};
 
 /// Flags of `tribunal explore replay`.

@@ -9,8 +9,8 @@ use tribunal_history::{
 };
 
 use super::check::{Part, Stopped};
-use crate::campaign::judge::{coverage, grouped, safety};
 use crate::cli::bare::{Bare, ReportArgs};
+use crate::runner::judge::{coverage, grouped, safety};
 
 /// An exploration and the options of its report.
 pub struct Exploration<'a> {

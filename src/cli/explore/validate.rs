@@ -12,15 +12,15 @@ use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, 
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
 
-use crate::campaign::evidence::{RunEvidence, read_folder};
-use crate::campaign::judge::{coverage, grouped, safety};
-use crate::campaign::program::program;
-use crate::campaign::{Plan, nanos, record, simulated};
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
 use crate::cli::replay::plan_of;
 use crate::cli::simulate::Passed;
 use crate::cli::values::{Seeds, seeds};
+use crate::runner::evidence::{RunEvidence, read_folder};
+use crate::runner::judge::{coverage, grouped, safety};
+use crate::runner::program::program;
+use crate::runner::{Plan, nanos, record, simulated};
 use crate::threads::{cores, lock, on_threads};
 
 /// Flags of `tribunal explore validate`.

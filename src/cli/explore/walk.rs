@@ -9,11 +9,11 @@ use tribunal_exploration::{Explored, Layer, Progress, Settings, walk};
 use super::Bounds;
 use super::check::{Part, Stopped};
 use super::report::{Exploration, report};
-use crate::campaign::program::program;
 use crate::cli::bare::ReportArgs;
 use crate::cli::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
+use crate::runner::program::program;
 
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]

@@ -14,10 +14,10 @@ use tribunal_history::NodeId;
 use super::network::{self, Distribution, Latency};
 use super::topology::Topology;
 use super::workload::{Shape, Workload};
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
 use crate::cli::run::draw_seed;
 use crate::cli::values::{PerNode, consistency, per_node};
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
 
 /// Flags of `tribunal maelstrom test`.
 #[derive(Clone, Debug, Args)]

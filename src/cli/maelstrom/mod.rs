@@ -18,9 +18,9 @@ use self::node::NodeArgs;
 use super::exit::{Exit, usage};
 use super::run::interrupted;
 use super::{interrupt, output, terminal};
-use crate::campaign::recorder::{Closed, Recorder};
-use crate::campaign::run_dir::{RunDir, STAMP};
-use crate::campaign::{RunError, write_report};
+use crate::runner::recorder::{Closed, Recorder};
+use crate::runner::run_dir::{RunDir, STAMP};
+use crate::runner::{RunError, write_report};
 use crate::world::process::ToolEnv;
 
 mod args;

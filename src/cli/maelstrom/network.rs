@@ -18,8 +18,8 @@ use tribunal_maelstrom::{Body, Message, excerpt};
 use super::journal::{Entry, Journal, client_name, clipped};
 use super::services::{Service, Services};
 use super::values::value;
-use crate::campaign::nanos;
-use crate::campaign::recorder::Recorder;
+use crate::runner::nanos;
+use crate::runner::recorder::Recorder;
 use crate::threads::lock;
 
 /// Largest number of bytes that wait for one node to read them, and that are in transit between nodes.

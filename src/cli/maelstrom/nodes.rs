@@ -22,7 +22,7 @@ use tribunal_history::{Incarnation, NodeId, NodeState};
 use tribunal_maelstrom::Lines;
 
 use super::network::Network;
-use crate::campaign::recorder::Recorder;
+use crate::runner::recorder::Recorder;
 use crate::threads::lock;
 use crate::world::ClusterRecorder as _;
 use crate::world::process::{Child, Launch, Spawner, Surroundings, log_tail, own_executable};

@@ -15,12 +15,12 @@ use super::args::Plan;
 use super::journal;
 use super::judge::{self, Judged};
 use super::run::{LastReads, Seen};
-use crate::campaign::RunError;
-use crate::campaign::judge::{counted, coverage, grouped, headline, property, safety, severity, troubles};
-use crate::campaign::outcome::{ExitPolicy, outcome};
-use crate::campaign::plan::shell_word;
-use crate::campaign::program::program;
-use crate::campaign::run_dir::RunDir;
+use crate::runner::RunError;
+use crate::runner::judge::{counted, coverage, grouped, headline, property, safety, severity, troubles};
+use crate::runner::outcome::{ExitPolicy, outcome};
+use crate::runner::plan::shell_word;
+use crate::runner::program::program;
+use crate::runner::run_dir::RunDir;
 use crate::world::process::sha256_file;
 
 /// Name of the diagram in the run directory.

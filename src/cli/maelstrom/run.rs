@@ -20,8 +20,8 @@ use super::network::{Network, Traffic};
 use super::nodes::{Ended, Nodes};
 use super::partitions::{self, Active};
 use super::workload::{Load, Op, Workload};
-use crate::campaign::recorder::Recorder;
 use crate::cli::progress::Throttle;
+use crate::runner::recorder::Recorder;
 use crate::threads::lock;
 use crate::world::ClusterRecorder as _;
 

@@ -24,7 +24,7 @@ use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};
 
-use crate::campaign::judge::{grouped, safety};
+use crate::runner::judge::{grouped, safety};
 use crate::world::World as _;
 use crate::world::process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 

@@ -8,9 +8,9 @@ use clap::{Args, FromArgMatches as _};
 use tribunal_history::{Manifest, Record as _};
 use tribunal_workload::Lie;
 
-use crate::campaign::outcome::FailOn;
-use crate::campaign::plan::shell_word;
 use crate::cli::values::{PerNode, WorldName, nodes, per_node, positive_duration, rate, size};
+use crate::runner::outcome::FailOn;
+use crate::runner::plan::shell_word;
 use crate::world::process::System;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.

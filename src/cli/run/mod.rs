@@ -9,8 +9,8 @@ use self::args::repeated;
 use self::tally::Tally;
 use super::exit::{Exit, usage};
 use super::{complain, interrupt, output, progress, terminal};
-use crate::campaign::outcome::ExitPolicy;
-use crate::campaign::{Plan, Progress, RunError, SystemUnderTest, simulated};
+use crate::runner::outcome::ExitPolicy;
+use crate::runner::{Plan, Progress, RunError, SystemUnderTest, simulated};
 use crate::world::process::System;
 
 mod args;
@@ -95,5 +95,5 @@ pub(super) fn on_processes(
     shown: &(impl Progress + ?Sized),
     interrupt: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    interrupt::block_on(crate::campaign::run::run(plan, system, policy, shown, interrupt))
+    interrupt::block_on(crate::runner::run::run(plan, system, policy, shown, interrupt))
 }

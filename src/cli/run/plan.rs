@@ -11,9 +11,9 @@ use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
 use super::RunArgs;
-use crate::campaign::plan::Simulated;
-use crate::campaign::{Defendant, Plan, record};
 use crate::cli::values::{PerNode, WorldName, consistency};
+use crate::runner::plan::Simulated;
+use crate::runner::{Defendant, Plan, record};
 use crate::world::process::system::file::Nodes;
 use crate::world::process::{DiskMode, Snapshots, System, SystemFile, own_executable, try_own_disks};
 use crate::world::simulation::swarm::{self, Shape};
@@ -471,7 +471,7 @@ pub(in crate::cli) fn draw_seed() -> anyhow::Result<u64> {
 mod tests {
     use super::super::args::SETTINGS;
     use super::*;
-    use crate::campaign::program::program;
+    use crate::runner::program::program;
 
     #[test]
     fn a_run_is_repeated_from_its_recorded_settings() {

@@ -13,10 +13,10 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Record as _, Report, Schedule, Step};
 
 use super::{ShrinkArgs, list};
-use crate::campaign::Plan;
-use crate::campaign::judge::counted;
-use crate::campaign::outcome::{ExitPolicy, exit_code};
 use crate::cli::run::{RunArgs, with_progress};
+use crate::runner::Plan;
+use crate::runner::judge::counted;
+use crate::runner::outcome::{ExitPolicy, exit_code};
 
 /// Number of runs without a failure after which a schedule counts as passing.
 const TRIES: u32 = 3;
@@ -172,5 +172,5 @@ impl Shrinker {
 pub(super) fn is_one(dir: &Path) -> bool {
     let manifest = tribunal_history::Manifest::load_within(dir, "run.json").context("no run");
     manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
-        && !dir.join(crate::campaign::record::PLAN_FILE).exists()
+        && !dir.join(crate::runner::record::PLAN_FILE).exists()
 }

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use tribunal_history::{Record as _, SeedOutcome};
 
 use super::sweep::Sweep;
-use crate::campaign::program;
+use crate::runner::program;
 use crate::threads::lock;
 use crate::world::process::own_executable;
 

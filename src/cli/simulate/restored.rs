@@ -7,7 +7,7 @@ use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
 use tribunal_store::defect::Defect;
 
-use crate::campaign::nanos;
+use crate::runner::nanos;
 use crate::world::simulation::restored::{self, Outcome};
 
 /// Runs a seed, with a planted bug if one is given.

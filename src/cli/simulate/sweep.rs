@@ -15,9 +15,9 @@ use super::SimulateArgs;
 use super::process::Process;
 use super::seeds::Supply;
 use super::summary::Totals;
-use crate::campaign::outcome::ExitPolicy;
 use crate::cli::progress::ManyRuns;
 use crate::cli::values::Seeds;
+use crate::runner::outcome::ExitPolicy;
 use crate::threads::{cores, lock};
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.

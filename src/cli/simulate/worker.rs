@@ -8,10 +8,10 @@ use clap::Args;
 use tribunal_history::{FaultKind, Record as _, Report, SeedOutcome};
 
 use super::{Passed, restored};
-use crate::campaign::outcome::ExitPolicy;
-use crate::campaign::{Quiet, simulated};
 use crate::cli::exit::{Exit, usage};
 use crate::cli::interrupt;
+use crate::runner::outcome::ExitPolicy;
+use crate::runner::{Quiet, simulated};
 
 /// Flags of `tribunal __seeds`.
 #[derive(Clone, Debug, Args)]

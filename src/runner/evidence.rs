@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use tribunal_checker::quorum::{Changes, DurableLog, Files, Life, Proof, prove};
+use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property};
 
@@ -67,7 +67,7 @@ fn summary(proof: &Proof) -> (Outcome, String) {
 #[derive(Clone, Debug, Default)]
 pub struct RunEvidence {
     /// The evidence of each incarnation of each node, in order.
-    pub lives: Vec<Life>,
+    pub lives: Vec<IncarnationEvents>,
     /// Files that end in the middle of an event, after a crash or because they were truncated.
     pub cut: Vec<String>,
 }
@@ -88,7 +88,7 @@ pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
 /// If a file is missing, damaged or of another run; the message is for people.
 pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
     let unreadable = |error| format!("{} cannot be read: {error}", folder.display());
-    let mut by_node: BTreeMap<(NodeId, Incarnation), Life> = BTreeMap::new();
+    let mut by_node: BTreeMap<(NodeId, Incarnation), IncarnationEvents> = BTreeMap::new();
     let mut cut = Vec::new();
     for file in fs::read_dir(folder).map_err(unreadable)? {
         let path = file.map_err(unreadable)?.path();
@@ -111,14 +111,14 @@ pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
         }
         by_node.insert(
             (node, incarnation),
-            Life {
+            IncarnationEvents {
                 node,
                 incarnation,
                 events,
             },
         );
     }
-    let mut before: Option<&Life> = None;
+    let mut before: Option<&IncarnationEvents> = None;
     for log in by_node.values() {
         let last = before.filter(|last| last.node == log.node);
         let expected = last.map_or(0, |last| last.incarnation.0 + 1);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_checker::quorum::Judged;
+use tribunal_checker::raft::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
