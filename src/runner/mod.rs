@@ -1,4 +1,4 @@
-//! A campaign from end to end: plan, run, record, judge, report.
+//! A single run from end to end: plan, run, record, judge, report.
 
 pub mod again;
 pub mod agreement;

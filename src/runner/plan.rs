@@ -283,12 +283,17 @@ impl Plan {
         drawn.aims_at_restarted = !self.kinds.iter().all(is_usual);
         drawn.aims_at_single_links = true;
         if self.workload == Workload::Lease && drawn.kinds.remove(&FaultKind::Pause) {
-            let pauses = pauses::schedule(self.seed, self.nodes, self.time_limit);
-            return if drawn.kinds.is_empty() {
-                pauses
-            } else {
-                tribunal_nemesis::together([pauses, tribunal_nemesis::draw(&drawn)])
-            };
+            if drawn.kinds.is_empty() {
+                return pauses::schedule(self.seed, self.nodes, self.time_limit);
+            }
+            // Other faults have no effect on a paused node, so they get the second half of the time.
+            let half = self.time_limit / 2;
+            drawn.time_limit = half;
+            let mut others = tribunal_nemesis::draw(&drawn);
+            for step in &mut others.steps {
+                step.at_ms += half.as_millis() as u64;
+            }
+            return tribunal_nemesis::together([pauses::schedule(self.seed, self.nodes, half), others]);
         }
         // Membership changes run beside the other faults, not in turn with them.
         let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =

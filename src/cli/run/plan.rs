@@ -474,6 +474,17 @@ mod tests {
     use crate::runner::program::program;
 
     #[test]
+    fn the_pauses_for_leases_overlap_no_other_fault() {
+        let args = RunArgs::from_words(&["--workload=lease", "--nemesis=pause,kill", "--seed=1"]);
+        let steps = args.plan().expect("a plan").schedule().steps;
+        let kinds: BTreeSet<_> = steps.iter().map(|step| step.fault.kind()).collect();
+        assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause].into());
+        for pair in steps.windows(2) {
+            assert!(pair[0].at_ms + pair[0].duration_ms < pair[1].at_ms, "{pair:?}");
+        }
+    }
+
+    #[test]
     fn a_run_is_repeated_from_its_recorded_settings() {
         let args = RunArgs::from_words(&[
             "--time-limit",
