@@ -70,6 +70,8 @@ struct Claims {
     node: NodeId,
     claims: Vec<Claim>,
     configured: Vec<Configured>,
+    /// The terms in which the member was the leader.
+    led: BTreeSet<Term>,
 }
 
 impl Claims {
@@ -168,7 +170,10 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     term,
                     voted_for,
                     committed,
-                } => leads = (*committed && *voted_for == own).then_some(*term),
+                } => {
+                    leads = (*committed && *voted_for == own).then_some(*term);
+                    members.entry(own).or_default().led.extend(leads);
+                }
                 Evidence::Configured {
                     index, configuration, ..
                 }
@@ -214,9 +219,10 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
             known.is_some_and(|known| known.held(write.index, write.term, write.at))
         };
         // The voters are in the log before the entry, and so known to its holders. The node that answered may have been
-        // behind.
-        let holders = members.iter().filter(|(member, _)| held(**member));
-        let is_held = holders
+        // behind. The leader counts by its newest configuration, even before it holds the entry itself.
+        let is_held = members
+            .iter()
+            .filter(|(member, known)| held(**member) || known.led.contains(&write.term))
             .flat_map(|(_, known)| known.configurations(write.index, write.at))
             .any(|configuration| configuration.is_quorum(held));
         if !is_held {
@@ -383,6 +389,34 @@ mod tests {
             let proof = prove(&self.0, &BTreeMap::new());
             assert_eq!(proof.on_disks, None);
             (proof.proved, proof.acknowledged, proof.against)
+        }
+    }
+
+    /// Three followers are a majority of five, even if only the leader knows yet that two of them vote.
+    #[test]
+    fn the_newest_configuration_of_the_leader_counts_before_it_holds_the_entry() {
+        for (knows, proved) in [(1, 1), (2, 0)] {
+            let mut incarnations = Incarnations::begun();
+            incarnations.boot(4, None);
+            incarnations.boot(5, None);
+            let configuration = Configuration {
+                voters: vec![(1..=5).map(member).collect()],
+                learners: Vec::new(),
+            };
+            let (index, term) = (LogIndex(2), Term(1));
+            incarnations.say(
+                knows,
+                1,
+                Evidence::Configured {
+                    index,
+                    term,
+                    configuration,
+                },
+            );
+            (3..=5).for_each(|node| incarnations.persist(node, 1));
+            incarnations.commit();
+            incarnations.ack(1);
+            assert_eq!(incarnations.proof().0, proved, "n{knows} has the configuration");
         }
     }
 
