@@ -58,6 +58,21 @@ impl Process {
             .is_ok_and(|states| states.chars().all(|state| matches!(state, 'T' | 'D')))
     }
 
+    /// Returns a process that still runs in the group of this one, which has been reaped.
+    pub(crate) fn survivor(&self) -> Option<Self> {
+        // A pid is only reused once its group is empty.
+        Self::with_pid(self.pid).err()?;
+        let runs = |process: &Self| {
+            process
+                .thread_states()
+                .is_ok_and(|states| states.contains(|state| state != 'Z'))
+        };
+        followers(&[self.pid].into())
+            .into_iter()
+            .map(|(_, process)| process)
+            .find(runs)
+    }
+
     /// Returns the state of each thread, as a letter.
     fn thread_states(&self) -> io::Result<String> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten();

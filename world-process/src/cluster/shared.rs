@@ -441,9 +441,12 @@ impl Shared {
             let left = {
                 let mut state = self.lock();
                 self.reap(&mut state);
-                nodes
-                    .iter()
-                    .find_map(|id| state.node(*id).up().filter(|up| up.killed).map(|up| up.child.process()))
+                nodes.iter().find_map(|id| match &state.node(*id).lifecycle {
+                    Lifecycle::Up(up) if up.killed => Some(up.child.process()),
+                    // The program may keep its ports for a moment after the process that served its disk has ended.
+                    Lifecycle::Down { process, .. } if self.config.own_disks => process.survivor(),
+                    _ => None,
+                })
             };
             match left {
                 None => return Ok(()),
