@@ -4,7 +4,6 @@
 //! Each step needs the ones before it, so the steps that a failure prevents are left out. Every write has a key or an
 //! element of its own, so a value that is read later identifies its write.
 
-#[expect(deprecated, reason = "uses the former name of `SystemUnderTest`")]
 mod host;
 
 use std::collections::BTreeSet;

@@ -55,7 +55,7 @@ const BUGS: [Bug; 7] = [
     },
     Bug {
         issue: 15220,
-        effect: "a watch is told that it is up to date before it is",
+        effect: "a progress notification comes before the events that it covers",
         affected: "3.5.7",
         mended: "3.5.8",
         shows: &[AnomalyClass::WatchProgressAhead],
@@ -79,7 +79,7 @@ const BUGS: [Bug; 7] = [
     },
     Bug {
         issue: 20221,
-        effect: "a watch of a later revision is told of earlier ones",
+        effect: "a watch of a later revision is notified of earlier ones",
         affected: "3.5.21",
         mended: "3.5.23",
         shows: &[AnomalyClass::WatchBeforeStart],

@@ -15,7 +15,7 @@ use crate::cli::run::{RunArgs, interrupted, on_processes};
 use crate::cli::{EXIT_HARNESS, complain, progress};
 use crate::runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use crate::runner::program::program;
-use crate::runner::{Defendant, Plan};
+use crate::runner::{Plan, SystemUnderTest};
 use crate::world::process::{own_executable, try_own_disks};
 use tribunal_history::report::RunOutcome;
 
@@ -52,7 +52,7 @@ pub(super) fn run(runs_dir: &Path) -> u8 {
             return EXIT_USAGE;
         }
     };
-    let Defendant::Process(system) = &plan.defendant else {
+    let SystemUnderTest::Process(system) = &plan.defendant else {
         unreachable!("a run on processes is what was asked for")
     };
     say!(

@@ -14,7 +14,6 @@ use crate::runner::{Plan, Progress, RunError, SystemUnderTest, simulated};
 use crate::world::process::System;
 
 mod args;
-#[expect(deprecated, reason = "uses the former name of `SystemUnderTest`")]
 mod plan;
 mod tally;
 

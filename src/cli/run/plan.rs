@@ -13,7 +13,7 @@ use tribunal_workload::Workload;
 use super::RunArgs;
 use crate::cli::values::{PerNode, WorldName, consistency};
 use crate::runner::plan::Simulated;
-use crate::runner::{Defendant, Plan, record};
+use crate::runner::{Plan, SystemUnderTest, record};
 use crate::world::process::system::file::Nodes;
 use crate::world::process::{DiskMode, Snapshots, System, SystemFile, own_executable, try_own_disks};
 use crate::world::simulation::swarm::{self, Shape};
@@ -139,8 +139,8 @@ impl RunArgs {
             .collect::<Result<_, _>>()?;
         let snapshots = self.snapshots(&system)?;
         let defendant = match (self.world, system) {
-            (WorldName::Process, system) => Defendant::Process(system),
-            (WorldName::Simulation, System::Builtin(_)) => Defendant::Simulation(Box::new(Simulated {
+            (WorldName::Process, system) => SystemUnderTest::Process(system),
+            (WorldName::Simulation, System::Builtin(_)) => SystemUnderTest::Simulation(Box::new(Simulated {
                 defects,
                 weather,
                 kept: None,
@@ -215,7 +215,7 @@ impl RunArgs {
         if let Some(record) = record::of(&plan, &plan.schedule()) {
             record::apply(&record, &mut plan)?;
         }
-        if let Defendant::Simulation(simulated) = &mut plan.defendant {
+        if let SystemUnderTest::Simulation(simulated) = &mut plan.defendant {
             simulated.is_drawn = true;
         }
         Ok(plan)
