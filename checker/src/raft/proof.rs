@@ -156,8 +156,9 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                                 "{node} had said that entry {said} was durable, and started again with {had} as its last"
                             ),
                         );
-                        known.truncate(last, *time_ns);
                     }
+                    // A configuration is reported before it is durable, so a correct member may lose it.
+                    known.truncate(last, *time_ns);
                 }
                 Evidence::Persist { from, to, term, .. } => members.entry(own).or_default().claims.push(Claim {
                     from: *from,
@@ -418,6 +419,32 @@ mod tests {
             incarnations.ack(1);
             assert_eq!(incarnations.proof().0, proved, "n{knows} has the configuration");
         }
+    }
+
+    #[test]
+    fn a_configuration_that_a_crash_lost_does_not_count() {
+        let mut incarnations = Incarnations::begun();
+        for node in [1, 2] {
+            let configuration = Configuration {
+                voters: vec![vec![member(1), member(3)]],
+                learners: Vec::new(),
+            };
+            let (index, term) = (LogIndex(1), Term(0));
+            incarnations.say(
+                node,
+                0,
+                Evidence::Configured {
+                    index,
+                    term,
+                    configuration,
+                },
+            );
+            incarnations.boot(node, Some(0));
+            incarnations.persist(node, 1);
+        }
+        incarnations.commit();
+        incarnations.ack(1);
+        assert_eq!(incarnations.proof(), (1, 1, Vec::new()));
     }
 
     /// A member that does not know a new voter yet may answer for a leader that counted it.

@@ -379,6 +379,10 @@ fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             watch.responses.push(Response::Compacted(compacted));
         } else if let Some(events) = response.get("events") {
             let mut events: Vec<WatchEvent> = list(events)?.iter().map(event).collect::<Option<_>>()?;
+            // Etcd reads the revision for its answer after it has started the watch, so "now" may be earlier.
+            if let (0, [], Some(event)) = (number(input, "revision"), &watch.responses[..], events.first()) {
+                watch.first = watch.first.min(event.revision);
+            }
             match watch.responses.last_mut() {
                 Some(Response::Events(before)) if watch.is_cut => before.append(&mut events),
                 _ => watch.responses.push(Response::Events(events)),
@@ -398,7 +402,7 @@ fn created(input: &Value, operation: usize, revision: i64) -> Option<Watch> {
     Some(Watch {
         operation,
         range: range(input)?,
-        // Without a start revision, a watch starts after the revision in the answer.
+        // Without a start revision, a watch starts after the revision in the answer at the latest.
         first: match number(input, "revision") {
             0 => revision + 1,
             first => first,

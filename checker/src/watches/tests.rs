@@ -144,6 +144,12 @@ fn resumable() {
 }
 
 #[test]
+fn a_watch_from_now_on_may_begin_before_its_answer_and_then_misses_nothing() {
+    assert_eq!(class(0, &[events(&[E6])]), None);
+    assert!(class(0, &[events(&[E3]), events(&[E6])]).is_some());
+}
+
+#[test]
 fn none_before_the_start() {
     assert_eq!(class(6, &[events(&[E5, E6])]), Some(AnomalyClass::WatchBeforeStart));
     assert_eq!(class(20, &[progress(6)]), Some(AnomalyClass::WatchBeforeStart));
