@@ -206,6 +206,7 @@ impl<C: Consensus> Watches<C> {
     where
         R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     {
+        let mut lags = self.consensus.has_defect(Defect::ProgressAhead);
         loop {
             // Requests are handled before the client has read all earlier responses.
             while let Some(Some(request)) = requests.as_mut().map(|requests| requests.next().now_or_never()) {
@@ -222,6 +223,11 @@ impl<C: Consensus> Watches<C> {
             if self.progress_wanted && self.consensus.has_defect(Defect::ProgressAhead) {
                 self.progress_wanted = false;
                 self.tell_progress(NO_WATCH);
+                continue;
+            }
+            // The planted defect needs a watch that is behind for a while: etcd serves these every 100 ms.
+            if !self.behind.is_empty() && std::mem::take(&mut lags) {
+                self.consensus.sleep(Duration::from_millis(100)).await;
                 continue;
             }
             if self.gather() {
