@@ -237,7 +237,13 @@ fn the_ready_files_can_be_run() {
     names.sort();
     assert_eq!(
         names,
-        ["etcd-nightly.toml", "etcd.toml", "nightly.toml", "pull-request.toml"]
+        [
+            "etcd-nightly.toml",
+            "etcd-watches.toml",
+            "etcd.toml",
+            "nightly.toml",
+            "pull-request.toml"
+        ]
     );
     let folder = tempfile::tempdir().expect("a folder");
     for name in names {

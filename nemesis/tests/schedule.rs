@@ -282,12 +282,12 @@ fn a_seed_means_this_schedule_with_everything_on() {
 fn every_kind_has_its_turn_in_a_simulated_minute() {
     for nodes in [5, 7] {
         for seed in 0..100 {
-            let schedule = draw(&everything(seed, nodes, 60));
-            let kinds: BTreeSet<FaultKind> = counts(&schedule).into_keys().collect();
-            let missing: Vec<FaultKind> = FaultKind::ALL
-                .into_iter()
-                .filter(|kind| !kinds.contains(kind))
-                .collect();
+            let plan = Plan {
+                kinds: tribunal_nemesis::kinds_in("simulation"),
+                ..everything(seed, nodes, 60)
+            };
+            let kinds: BTreeSet<FaultKind> = counts(&draw(&plan)).into_keys().collect();
+            let missing: Vec<FaultKind> = plan.kinds.difference(&kinds).copied().collect();
             // Adding and removing a member may replace each other where one of them is impossible.
             let is_change = |kind: &FaultKind| matches!(kind, FaultKind::MemberGrow | FaultKind::MemberShrink);
             assert!(missing.iter().all(is_change), "seed {seed}, {nodes} nodes: {missing:?}");

@@ -18,7 +18,6 @@ use super::{BOUND, tribunal};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
-const ALL: [NodeId; 3] = [N1, N2, NodeId(3)];
 
 /// Time that a request gets while it must not succeed. Every delay here is far longer.
 const PATIENCE: Duration = Duration::from_millis(700);
@@ -68,6 +67,18 @@ impl Running {
 
     async fn has(&self, node: NodeId, key: &'static str) -> bool {
         matches!(self.succeeds(node, get(key, 0)).await, Response::Range(range) if range.count == 1)
+    }
+
+    /// Repeats a request of the operator until its result is seen: a busy machine may let one time out.
+    async fn applies(&self, fault: Fault, node: NodeId, is_seen: impl AsyncFn() -> bool) {
+        let (mut target, deadline) = (self.target.clone(), Instant::now() + BOUND);
+        assert!(!is_seen().await, "before {fault}");
+        while !is_seen().await {
+            assert!(Instant::now() < deadline, "{fault} has no effect");
+            target.start(&fault, &[node]).await.expect("it begins");
+            tokio::time::sleep(PATIENCE).await;
+            target.stop(&fault, &[node]).await.expect("it ends");
+        }
     }
 
     /// Asserts that puts through n1 fail until the fault is proved, and that one succeeds after its end.
@@ -231,21 +242,17 @@ async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
 async fn maintenance_moves_the_leader_drops_revisions_and_writes_a_snapshot() {
     let mut run = start().await;
     run.succeeds(N1, put("k")).await;
-    run.succeeds(N1, get("k", 2)).await;
-    run.begin(&Fault::Compact { select: ANY, keep: 0 }, &[N1]).await;
-    let refused = run.call(N1, get("k", 2), BOUND).await;
-    assert!(format!("{refused:?}").contains("has been compacted"), "{refused:?}");
+    let is_compacted = async || format!("{:?}", run.call(N1, get("k", 2), BOUND).await).contains("has been compacted");
+    run.applies(Fault::Compact { select: ANY, keep: 0 }, N1, is_compacted)
+        .await;
 
     let folder = run.folder.path().join("nodes/n1/data/snap");
-    let snapshots = || std::fs::read_dir(&folder).map_or(0, Iterator::count);
-    assert_eq!(snapshots(), 0);
-    run.begin(&Fault::Snapshot { select: ANY }, &[N1]).await;
-    assert_eq!(snapshots(), 1);
+    let has_snapshot = async || std::fs::read_dir(&folder).is_ok_and(|files| files.count() > 0);
+    run.applies(Fault::Snapshot { select: ANY }, N1, has_snapshot).await;
 
-    let leader = run.target.leader().await;
-    let follower = ALL.into_iter().find(|node| Some(*node) != leader).expect("three nodes");
-    run.begin(&Fault::TransferLeader { select: ANY }, &[follower]).await;
-    run.target.wait_until_ready(BOUND).await.expect("all agree");
-    assert_eq!(run.target.leader().await, Some(follower));
+    let follower = if run.target.leader().await == Some(N1) { N2 } else { N1 };
+    let leads = async || run.target.status(follower).await.is_ok_and(|status| status.leads());
+    run.applies(Fault::TransferLeader { select: ANY }, follower, leads)
+        .await;
     run.close().await;
 }

@@ -27,6 +27,10 @@ impl Shared {
             if self.is_slowed(node) || self.lock().skewed.contains_key(&node) {
                 return Err(FaultError(format!("another fault slows {node} or skews its clocks")));
             }
+            // A node that writes evidence compares its clocks while it starts.
+            if self.config.system.writes_evidence() && !self.wait_until_serving(node).await {
+                return Err(FaultError(format!("{node} does not serve")));
+            }
             let skew_once = |process| {
                 let mut state = self.lock();
                 let skewed = state.skewed.entry(node).or_default();
