@@ -283,7 +283,7 @@ fn every_kind_has_its_turn_in_a_simulated_minute() {
     for nodes in [5, 7] {
         for seed in 0..100 {
             let plan = Plan {
-                kinds: tribunal_nemesis::kinds_in("simulation"),
+                kinds: kinds_in("simulation"),
                 ..everything(seed, nodes, 60)
             };
             let kinds: BTreeSet<FaultKind> = counts(&draw(&plan)).into_keys().collect();
