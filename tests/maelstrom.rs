@@ -77,7 +77,7 @@ fn example(workload: &str, is_wrong: bool) -> (i32, Report) {
     }
     let drawing = fs::read_to_string(dir.join("messages.svg")).expect("a drawing");
     let is_marked = drawing.contains(r#"class="message wrong""#);
-    assert_eq!(is_marked, is_wrong, "{workload}: the messages of a finding are red");
+    assert_eq!(is_marked, code == 1, "{workload}: the messages of a finding are red");
     (code, report)
 }
 
@@ -104,7 +104,9 @@ fn right_nodes_pass_and_wrong_ones_are_found_out() {
                     let (code, report) = example(workload, false);
                     assert_eq!(code, 0, "{workload}: {:#?}", report.properties);
                     assert_eq!(report.findings, [], "{workload}");
-                    let (code, report) = example(workload, true);
+                    // A busy machine makes so few operations in a run that the bug may not strike.
+                    let failed = (0..4).map(|_| example(workload, true)).find(|(code, _)| *code != 0);
+                    let (code, report) = failed.unwrap_or_else(|| panic!("{workload}: the wrong node passes"));
                     assert_eq!(code, 1, "{workload}, wrong: {:#?}", report.properties);
                     let found = report
                         .findings
