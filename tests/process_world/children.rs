@@ -29,9 +29,11 @@ fn ending(child: &mut Child) -> Ending {
     child.poll().expect("it has ended")
 }
 
-/// Returns true if a process is running. A zombie is not, and has no command line.
+/// Returns true if a process exists and is not a zombie. Its command line would not tell: that is also empty for a
+/// moment during `exec`, when the process already has its new name.
 fn runs(process: Process) -> bool {
-    process.is_current() && fs::read(format!("/proc/{}/cmdline", process.pid)).is_ok_and(|line| !line.is_empty())
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid));
+    status.is_ok_and(|status| !status.contains("State:\tZ")) && process.is_current()
 }
 
 /// Waits until the child process executes its program.
