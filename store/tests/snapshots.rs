@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::group::{Cut, Group, Options};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
+use tribunal_store::points::SNAPSHOT_BUILD_FROZEN;
 use tribunal_store::service::Consensus as _;
 
 /// Timeout of requests that must succeed.
@@ -68,6 +69,27 @@ fn members_restart_from_their_snapshots() {
                 group.get(node, LONG, "k0").await.expect("reads");
             }
             assert_eq!(agreed(&group).await, before);
+        }
+    });
+}
+
+/// A snapshot that is being built does not cover a later put, so a defragmentation needs another one.
+#[test]
+fn a_defragmentation_succeeds_while_an_older_snapshot_is_built() {
+    block_on(async {
+        let group = Group::with(1, Options::default()).await;
+        let leader = group.leader().await;
+        group.linger_at(SNAPSHOT_BUILD_FROZEN);
+        for _ in 0..5 {
+            let put_and_defragment = async || {
+                group.put(&leader, LONG, "k", "v").await?;
+                leader.defragment(group.within(LONG)).await
+            };
+            let later = async {
+                TokioRuntime::sleep(Duration::from_millis(10)).await;
+                put_and_defragment().await
+            };
+            assert_eq!(tokio::join!(put_and_defragment(), later), (Ok(()), Ok(())));
         }
     });
 }

@@ -433,16 +433,19 @@ impl<E: Env> Node<E> {
     pub(super) async fn shorten_log(&self, context: Context) -> Result<(), ApiError> {
         let deadline = self.deadline(context);
         let applied = self.inner.machine.applied().get();
-        self.raft()
-            .trigger()
-            .snapshot()
-            .await
-            .map_err(|_| ApiError::stopped())?;
+        let trigger = || async {
+            let triggered = self.raft().trigger().snapshot().await;
+            triggered.map_err(|_| ApiError::stopped())?;
+            Ok::<_, ApiError>(self.now() + self.inner.settings.election)
+        };
+        let mut again_at = trigger().await?;
         let covered = loop {
             let covered = self.raft().metrics().borrow_watched().snapshot.map(|last| last.index);
             match covered {
                 Some(covered) if covered + 1 >= applied => break covered,
                 _ if applied == 0 => return Ok(()),
+                // Openraft ignores the request while it builds another snapshot, which may cover less.
+                _ if (again_at..deadline).contains(&self.now()) => again_at = trigger().await?,
                 _ if self.pause(deadline).await => {}
                 _ => return Err(ApiError::timed_out()),
             }

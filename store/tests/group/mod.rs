@@ -23,6 +23,7 @@ use tribunal_store::consensus::{
     ENTRIES_KEPT, HandlerError, Identity, Node, NodeSettings, Peer, PeerHandler, QUOTA_BYTES, StartError, member_id,
 };
 use tribunal_store::defect::Defects;
+use tribunal_store::points::Point;
 use tribunal_store::service::{ApiError, ClusterService, Consensus as _, Context, KvService};
 use tribunal_store::wal;
 
@@ -54,6 +55,8 @@ pub struct Network {
     /// Members that report no more about themselves than the last version without users.
     old: Mutex<BTreeSet<MemberId>>,
     calls: Mutex<Vec<Method>>,
+    /// Points at which all members linger.
+    slow_points: Mutex<BTreeSet<&'static str>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -146,8 +149,8 @@ impl Env for MemberEnv {
         seeded(self.own.0, 0, stream)
     }
 
-    fn buggify(&self, _point: &'static str) -> bool {
-        false
+    fn buggify(&self, point: &'static str) -> bool {
+        lock(&self.network.slow_points).contains(point)
     }
 
     fn record(&self, _evidence: Evidence) {}
@@ -425,6 +428,11 @@ impl Group {
         } else {
             old.remove(&member);
         }
+    }
+
+    /// Makes all members linger at a point from now on.
+    pub fn linger_at(&self, point: Point) {
+        lock(&self.network.slow_points).insert(point.name);
     }
 
     /// Cuts a member off from the others.
