@@ -235,6 +235,10 @@ impl<'a> Facts<'a> {
 
     /// Determines how an existing key gets from a revision to the version that it is read with next.
     fn tally(&self, key: u32, revision: u64) -> Option<Count> {
+        // Otherwise every gap would scan the rest of a history that shows no versions.
+        if !self.has_numbers {
+            return None;
+        }
         let of = &self.of[key as usize];
         // Changes that were acknowledged.
         let mut known = 0;
