@@ -289,7 +289,8 @@ impl Case<'_> {
             .proved(self.is_plain(conflict))
             .finding("linearizable", self.events, self.entries.len(), draw);
         // A revision is given with the response, so the faults up to the last one matter.
-        let begun_ns = finding.operations[0].invoked_ns;
+        let invocations = finding.operations.iter().map(|operation| operation.invoked_ns);
+        let begun_ns = invocations.min().unwrap_or_default();
         finding.context = circumstances::context(self.events, begun_ns, begun_ns, finding.time_ns);
         finding
     }

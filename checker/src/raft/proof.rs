@@ -64,7 +64,7 @@ struct Configured {
     until: u64,
 }
 
-/// The entries and configurations that a member reported as durable.
+/// The entries that a member reported as durable, and its configurations.
 #[derive(Clone, Debug, Default)]
 struct Claims {
     node: NodeId,

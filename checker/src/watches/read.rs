@@ -381,7 +381,8 @@ fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             let mut events: Vec<WatchEvent> = list(events)?.iter().map(event).collect::<Option<_>>()?;
             // Etcd reads the revision for its answer after it has started the watch, so "now" may be earlier.
             if let (0, [], Some(event)) = (number(input, "revision"), &watch.responses[..], events.first()) {
-                watch.first = watch.first.min(event.revision);
+                // The first change of a store has revision 2.
+                watch.first = watch.first.min(event.revision.max(2));
             }
             match watch.responses.last_mut() {
                 Some(Response::Events(before)) if watch.is_cut => before.append(&mut events),

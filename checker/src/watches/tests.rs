@@ -147,6 +147,8 @@ fn resumable() {
 fn a_watch_from_now_on_may_begin_before_its_answer_and_then_misses_nothing() {
     assert_eq!(class(0, &[events(&[E6])]), None);
     assert!(class(0, &[events(&[E3]), events(&[E6])]).is_some());
+    let impossible = events(&[r#"{"delete":["k1",0]}"#]);
+    assert_eq!(class(0, &[impossible]), Some(AnomalyClass::WatchBeforeStart));
 }
 
 #[test]
