@@ -143,6 +143,13 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         FaultKind::Split => Fault::Split {
             select: mostly(strength, some_nodes(plan, rng), Select::Majority { first: node }),
         },
+        // If the leader hears both halves, only links between followers are cut, on which nothing may be sent.
+        FaultKind::Bridge if earlier == 0 && plan.aims_at_single_links => Fault::Bridge {
+            select: Select::Follower {
+                place: rng.random_range(1..plan.nodes.max(2)),
+                otherwise: node,
+            },
+        },
         FaultKind::Bridge => Fault::Bridge { select: leader_or_one },
         FaultKind::Ring => Fault::Ring { select: Select::All },
         FaultKind::LinkDelay => link(strength, leader_or_one, |rng| {

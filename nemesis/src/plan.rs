@@ -56,7 +56,8 @@ pub struct Plan {
     pub aims_at_spares: bool,
     /// True if some faults target the node that was started last, which the target must know.
     pub aims_at_restarted: bool,
-    /// True if some link faults hit a single directed link between the leader and a follower.
+    /// True if faults aim at links between the leader and a follower: some link faults hit a single directed one, and
+    /// the first bridge cuts at least one.
     pub aims_at_single_links: bool,
     /// The system's longest election timeout. An isolated leader must stay isolated for more than two of them, so that
     /// another node leads while it still believes that it does.

@@ -155,6 +155,22 @@ fn a_crash_at_a_point_has_as_much_time_on_all_nodes_as_on_one() {
 }
 
 #[test]
+fn the_first_bridge_on_processes_is_a_follower_and_later_ones_may_be_the_leader() {
+    let mut later = Vec::new();
+    for seed in 0..20 {
+        let schedule = draw(&Plan {
+            kinds: [FaultKind::Bridge].into(),
+            aims_at_single_links: true,
+            ..all(seed, 3, 20)
+        });
+        let mut bridges = schedule.steps.iter().map(|step| step.fault.select().clone());
+        assert!(matches!(bridges.next(), Some(Select::Follower { .. })), "seed {seed}");
+        later.extend(bridges);
+    }
+    assert!(later.iter().any(|select| matches!(select, Select::Leader { .. })));
+}
+
+#[test]
 fn the_first_isolation_is_the_leaders_and_outlasts_its_election() {
     for seed in 0..100 {
         let schedule = draw(&all(seed, 3, 20));

@@ -128,6 +128,21 @@ async fn a_node_that_is_down_or_cut_off_accepts_no_put_until_the_fault_ends() {
     run.close().await;
 }
 
+/// With halves of all five nodes, the three members would stay connected.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_divides_the_members_although_there_are_spare_nodes() {
+    let mut run = start_with(builtin(tribunal()), |config| config.spares = 2).await;
+    let fault = Fault::Bridge { select: ANY };
+    run.target.start(&fault, &[N1]).await.expect("it begins");
+    // Without n1, the others have to talk to each other, whichever node leads.
+    let pause = Fault::Pause { select: ANY };
+    run.begin(&pause, &[N1]).await;
+    run.proof(&fault, &[N1]).await;
+    run.target.stop(&pause, &[N1]).await.expect("it ends");
+    run.end(&fault, &[N1]).await;
+    run.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_bad_links_accepts_no_put_until_the_fault_ends() {
     let mut run = start().await;
@@ -235,6 +250,35 @@ async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
             "{fault}"
         );
     }
+    run.close().await;
+}
+
+/// Otherwise a node whose clocks are ahead would seem to sync entries after they were acknowledged.
+#[cfg(target_arch = "x86_64")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_evidence_of_a_skewed_node_has_the_time_of_the_machine() {
+    use tribunal_env::Clock as _;
+    use tribunal_history::evidence;
+    use tribunal_store::real::RealClock;
+
+    let mut run = start_with(builtin(tribunal()), |config| config.nodes = 1).await;
+    let now_ns = || RealClock::new().monotonic().as_nanos();
+    let fault = Fault::Clock {
+        select: ANY,
+        effect: ClockEffect::Jump { by_ms: 3_600_000 },
+    };
+    run.begin(&fault, &[N1]).await;
+    let before_ns = now_ns();
+    run.succeeds(N1, put("k")).await;
+    let file = std::fs::File::open(run.folder.path().join("evidence/n1-0.bin")).expect("evidence");
+    let events = evidence::decode(file).expect("readable");
+    let last_ns = u128::from(events.last().expect("an event").time_ns);
+    let (margin_ns, after_ns) = (1_000_000, now_ns());
+    assert!(
+        before_ns - margin_ns <= last_ns && last_ns <= after_ns + margin_ns,
+        "{before_ns} {last_ns} {after_ns}"
+    );
+    run.end(&fault, &[N1]).await;
     run.close().await;
 }
 

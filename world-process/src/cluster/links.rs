@@ -52,10 +52,15 @@ pub(super) fn is_of_links(fault: &Fault) -> bool {
 }
 
 pub(super) fn begin(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    // Halves and rings consist of members; an isolated node is also cut off from those that join later.
+    let among = match fault {
+        Fault::Bridge { .. } | Fault::Ring { .. } => shared.membership.members().into_keys().collect(),
+        _ => shared.hosts(),
+    };
     let fault = LinkFault {
         fault: fault.clone(),
         nodes: nodes.to_vec(),
-        pairs: pairs(fault, nodes, &shared.hosts()),
+        pairs: pairs(fault, nodes, &among),
     };
     if fault.effect().is_some_and(|effect| !Terms::default().add(effect)) {
         return Err(FaultError(format!(
@@ -119,9 +124,10 @@ pub(super) fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Effect
         Fault::Link { .. } | Fault::DirectedLink { .. } => Links::touched,
         _ => Links::blocked,
     };
-    let felt = sum(pairs(fault, nodes, &all)
-        .into_iter()
-        .map(|(from, to)| touched(links, from, to)));
+    let Some(active) = state.link_faults.iter().find(|active| active.is(fault, nodes)) else {
+        return Effect::NotYet("it is not in force".to_owned());
+    };
+    let felt = sum(active.pairs.iter().map(|&(from, to)| touched(links, from, to)));
     let what = match fault {
         Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => match effect {
             LinkEffect::Refuse => "refused or broken off",
