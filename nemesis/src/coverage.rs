@@ -66,16 +66,15 @@ impl Coverage {
 
     /// Returns the property that every kind of fault which was tried took effect at least once. It is vacuous if none
     /// was requested, and violated if none of those was tried. Kinds that were not reached in time, and those that need
-    /// luck to take effect, are listed but do not decide.
+    /// luck to take effect, are listed but do not decide. The detail begins with the kinds that violate the property,
+    /// if any, followed by ` · `.
     pub fn property(&self) -> Property {
-        let missed = self
-            .kinds
-            .iter()
-            .any(|(kind, counts)| counts.effective == 0 && is_certain(*kind));
+        let is_missed = |(kind, counts): &(&FaultKind, &KindCoverage)| counts.effective == 0 && is_certain(**kind);
+        let missed: Vec<String> = self.kinds.iter().filter(is_missed).map(describe).collect();
         let verdict = match (self.kinds.is_empty(), self.not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
             (true, false) => Outcome::Fail,
-            (false, _) if missed => Outcome::Fail,
+            (false, _) if !missed.is_empty() => Outcome::Fail,
             (false, _) => Outcome::Pass,
         };
         Property {
@@ -83,20 +82,20 @@ impl Coverage {
             title: "Faults took effect".to_owned(),
             class: PropertyClass::Coverage,
             verdict,
-            detail: self.detail(),
+            detail: match missed.as_slice() {
+                [] => self.detail(),
+                missed => format!(
+                    "never took effect: {} · all kinds: {}",
+                    missed.join("; "),
+                    self.detail()
+                ),
+            },
         }
     }
 
     /// Returns the counts in one line.
     fn detail(&self) -> String {
-        let mut parts: Vec<String> = Vec::new();
-        for (kind, counts) in &self.kinds {
-            let mut part = format!("{kind} {} of {}", counts.effective, counts.tried);
-            if let Some(miss) = &counts.miss {
-                part.push_str(&format!(" ({miss})"));
-            }
-            parts.push(part);
-        }
+        let mut parts: Vec<String> = self.kinds.iter().map(describe).collect();
         if parts.is_empty() {
             parts.push("no fault was tried".to_owned());
         }
@@ -106,6 +105,17 @@ impl Coverage {
         }
         parts.join("; ")
     }
+}
+
+/// Formats the counts of a kind, with the reason for its last miss.
+fn describe((kind, counts): (&FaultKind, &KindCoverage)) -> String {
+    let miss = counts.miss.as_ref().map(|miss| format!(" ({miss})"));
+    format!(
+        "{kind} {} of {}{}",
+        counts.effective,
+        counts.tried,
+        miss.unwrap_or_default()
+    )
 }
 
 /// Returns true if a fault always takes effect when it is applied for long enough. The others depend on actions that
@@ -188,7 +198,10 @@ mod tests {
         ];
         let property = Coverage::of(&schedule(&[kill(), pause()], &[]), &events).property();
         assert_eq!(property.verdict, Outcome::Fail);
-        assert_eq!(property.detail, "kill 1 of 1; pause 0 of 1 (no such process)");
+        assert_eq!(
+            property.detail,
+            "never took effect: pause 0 of 1 (no such process) · all kinds: kill 1 of 1; pause 0 of 1 (no such process)"
+        );
     }
 
     #[test]

@@ -610,7 +610,8 @@ pub fn headline(
         RunOutcome::InsufficientCoverage => {
             first(&|property| property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage)
                 .map_or_else(String::new, |property| {
-                    format!("not enough was tested · {}", property.detail)
+                    let cause = property.detail.split(" · ").next().unwrap_or_default();
+                    format!("not enough was tested · {cause}")
                 })
         }
         RunOutcome::HarnessError => first(&|property| property.verdict == Outcome::Error)
@@ -641,6 +642,32 @@ mod tests {
     use tribunal_workload::Counts;
 
     use super::*;
+
+    #[test]
+    fn the_headline_names_only_the_kinds_that_never_took_effect() {
+        let counts = |effective, miss: Option<&str>| tribunal_nemesis::KindCoverage {
+            tried: 1,
+            effective,
+            miss: miss.map(str::to_owned),
+        };
+        let kinds = [
+            (FaultKind::Kill, counts(1, None)),
+            (FaultKind::Pause, counts(0, Some("n1 is down"))),
+        ];
+        let coverage = Coverage {
+            kinds: kinds.into(),
+            not_tried: vec![FaultKind::Isolate],
+        };
+        assert_eq!(
+            headline(
+                RunOutcome::InsufficientCoverage,
+                &[coverage.property()],
+                &[],
+                String::new
+            ),
+            "not enough was tested · never took effect: pause 0 of 1 (n1 is down)"
+        );
+    }
 
     #[test]
     fn final_reads_of_nothing_show_nothing() {

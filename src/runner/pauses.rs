@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use tribunal_env::{Purpose, Stream, seeded};
-use tribunal_history::{Fault, NodeId, Schedule, Select, Step};
+use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select, Step};
 use tribunal_workload::lease::TTL_SECONDS;
 
 /// Time before the first pause, in which the clients get leases, in milliseconds.
@@ -57,11 +57,8 @@ pub fn schedule(seed: u64, nodes: u16, time_limit: Duration) -> Schedule {
         });
         at_ms += duration_ms + rng.random_range(BETWEEN_MS);
     }
-    Schedule {
-        seed,
-        steps,
-        ..Schedule::default()
-    }
+    let not_tried = Vec::from_iter(steps.is_empty().then_some(FaultKind::Pause));
+    Schedule { seed, steps, not_tried }
 }
 
 #[cfg(test)]
@@ -81,9 +78,12 @@ mod tests {
                 "one after the other"
             );
         }
-        assert!(
-            schedule(7, 3, Duration::from_secs(3)).steps.is_empty(),
-            "there is no time for one"
-        );
+        assert_eq!(drawn.not_tried, []);
+    }
+
+    #[test]
+    fn a_run_without_time_for_a_pause_says_so() {
+        let drawn = schedule(7, 3, Duration::from_secs(3));
+        assert_eq!((drawn.steps, drawn.not_tried), (Vec::new(), vec![FaultKind::Pause]));
     }
 }
