@@ -11,6 +11,7 @@ mod maelstrom;
 mod own_store;
 mod process_world;
 mod received;
+mod released;
 mod requests;
 mod simulation_world;
 mod started_as_etcd;

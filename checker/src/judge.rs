@@ -94,6 +94,12 @@ pub struct Judgement {
     pub findings: Vec<Finding>,
 }
 
+impl From<Judgement> for Vec<Judgement> {
+    fn from(only: Judgement) -> Self {
+        vec![only]
+    }
+}
+
 impl Judgement {
     /// Returns a judgement that passes and has only the counts of the operations.
     pub(crate) fn counted(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {

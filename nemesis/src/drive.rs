@@ -19,7 +19,7 @@ use std::time::Duration;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{FaultKind, NemesisAction, NodeId, Schedule, Step};
 
-use crate::resolve::{View, needs_leader, targets};
+use crate::resolve::{View, targets, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Target};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
@@ -194,7 +194,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     async fn start(&mut self, number: u32) {
         let schedule = self.schedule;
         let step = &schedule.steps[number as usize];
-        let leader = if needs_leader(&step.fault) {
+        let leader = if targets_need_leader(&step.fault) {
             E::Runtime::timeout(LEADER_WITHIN, self.target.leader())
                 .await
                 .unwrap_or(None)

@@ -93,15 +93,19 @@ pub fn resolve(select: &Select, view: &View) -> Result<Vec<NodeId>, ResolveError
     Ok(chosen.into_iter().collect())
 }
 
-/// Returns true if the leader must be known to resolve the targets of `fault`.
-pub fn needs_leader(fault: &Fault) -> bool {
-    let is_relative = |select: &Select| match select {
+/// Returns true if the leader must be known to resolve `select`.
+pub fn needs_leader(select: &Select) -> bool {
+    match select {
         Select::Leader { .. } | Select::Follower { .. } | Select::Majority { .. } => true,
         Select::Nodes { .. } | Select::Restarted { .. } | Select::All | Select::Spare => false,
-    };
+    }
+}
+
+/// Returns true if the leader must be known to resolve the [`targets`] of `fault`.
+pub fn targets_need_leader(fault: &Fault) -> bool {
     match fault {
-        Fault::DirectedLink { from, to, .. } => is_relative(from) || is_relative(to),
-        other => is_relative(other.select()),
+        Fault::DirectedLink { from, to, .. } => needs_leader(from) || needs_leader(to),
+        other => needs_leader(other.select()),
     }
 }
 
@@ -216,7 +220,7 @@ mod tests {
         };
         let view = view(1..=3, Some(NodeId(3)));
         let there = link(&leader, &follower);
-        assert!(needs_leader(&there));
+        assert!(targets_need_leader(&there));
         assert_eq!(targets(&there, &view), Ok(nodes([3, 1])));
         assert_eq!(targets(&link(&follower, &leader), &view), Ok(nodes([1, 3])));
         let error = targets(&link(&leader, &leader), &view).expect_err("no link");

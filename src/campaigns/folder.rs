@@ -310,7 +310,7 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
 ///
 /// # Errors
 /// If the directory does not exist, is behind a link, or cannot be written.
-pub fn bring(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
+pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     for folder in [from, to] {
         if file::is_linked(folder, Path::new(dir)) {
             return Err(linked(&folder.join(dir)));
@@ -320,6 +320,16 @@ pub fn bring(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     let above = to.parent().unwrap_or(&to);
     fs::create_dir_all(above).map_err(system(above))?;
     copy(&from.join(dir), &to)
+}
+
+/// Copies the run directory `from` to `to`, and follows links in the paths of both.
+///
+/// # Errors
+/// If the directory does not exist or cannot be written.
+#[deprecated(note = "use `copy_run`, which stays inside of the campaigns' folders")]
+pub fn bring(from: &Path, to: &Path) -> Result<(), FolderError> {
+    fs::create_dir_all(to).map_err(system(to))?;
+    copy(from, &fs::canonicalize(to).map_err(system(to))?)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {

@@ -225,7 +225,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         sensitivity: (is_loaded && has_time && !args.no_sensitivity).then_some(time_left),
         stamp: &stamp,
     };
-    let judged = std::iter::once(judgement).chain(beside).collect();
+    let judged: Vec<_> = std::iter::once(judgement).chain(beside).collect();
     let (report, dir) = again::write(&args.runs_dir, &source, (&events, counted), judged, policy)?;
     drop(watched);
     output::report(&report, &dir, args.json);

@@ -80,7 +80,7 @@ fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> Exit {
                 return;
             }
             if let Some(dir) = &run.dir
-                && let Err(error) = folder::bring(from, &path, dir)
+                && let Err(error) = folder::copy_run(from, &path, dir)
             {
                 unbrought.push(error.to_string());
                 run.dir = None;

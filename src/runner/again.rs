@@ -42,10 +42,10 @@ pub fn write(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], Counted),
-    judged: Vec<Judgement>,
+    judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let mut judged = judged.into_iter();
+    let mut judged = judged.into().into_iter();
     let judgement = judged.next().context("nothing was judged")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;

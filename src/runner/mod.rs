@@ -31,7 +31,7 @@ use std::time::Duration;
 use tribunal_checker::online::Violation;
 use tribunal_history::{Event, Report, Sequence};
 
-#[expect(deprecated, reason = "the former name stays available")]
+#[doc(hidden)]
 pub use plan::Defendant;
 pub use plan::{Plan, SystemUnderTest};
 

@@ -99,9 +99,9 @@ pub enum SystemUnderTest {
     Simulation(Box<Simulated>),
 }
 
-/// Former name of [`SystemUnderTest`].
-#[deprecated(note = "renamed to `SystemUnderTest`")]
-pub type Defendant = SystemUnderTest;
+// The former name. Variants cannot be imported through a deprecated type alias.
+#[doc(hidden)]
+pub use SystemUnderTest as Defendant;
 
 /// The settings that only simulated runs have.
 #[derive(Clone, Debug, PartialEq, Eq)]

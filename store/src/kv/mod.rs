@@ -74,6 +74,8 @@ pub struct Kv {
     readers: Readers,
 }
 
+impl Eq for Kv {}
+
 /// Number of readers that are reading an older state from this one; see [`Kv::freeze`]. Not part of the state.
 #[derive(Debug, Default)]
 struct Readers(u32);
