@@ -67,7 +67,7 @@ impl Coverage {
     /// Returns the property that every kind of fault which was tried took effect at least once. It is vacuous if none
     /// was requested, and violated if none of those was tried. Kinds that were not reached in time, and those that need
     /// luck to take effect, are listed but do not decide. The detail begins with the kinds that violate the property,
-    /// if any, followed by ` · `.
+    /// if any, followed by ` · all kinds: `.
     pub fn property(&self) -> Property {
         let is_missed = |(kind, counts): &(&FaultKind, &KindCoverage)| counts.effective == 0 && is_certain(**kind);
         let missed: Vec<String> = self.kinds.iter().filter(is_missed).map(describe).collect();

@@ -74,7 +74,7 @@ fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> Exit {
     let path = out.path().to_owned();
     for (from, plan) in parts {
         let mut failed = None;
-        let mut unbrought = Vec::new();
+        let mut uncopied = Vec::new();
         let read = folder::visit(from, plan, |mut run| {
             if failed.is_some() || !done.insert((run.case, run.seed)) {
                 return;
@@ -82,7 +82,7 @@ fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> Exit {
             if let Some(dir) = &run.dir
                 && let Err(error) = folder::copy_run(from, &path, dir)
             {
-                unbrought.push(error.to_string());
+                uncopied.push(error.to_string());
                 run.dir = None;
             }
             failed = out.append(&run).err();
@@ -91,7 +91,7 @@ fn merge(args: &MergeArgs, parts: &[Part], mut problems: Vec<String>) -> Exit {
             Ok(damaged) => problems.extend(damaged),
             Err(error) => problems.push(error.to_string()),
         }
-        problems.append(&mut unbrought);
+        problems.append(&mut uncopied);
         if let Some(error) = failed {
             return Err(error.into());
         }

@@ -52,15 +52,10 @@ pub(super) fn is_of_links(fault: &Fault) -> bool {
 }
 
 pub(super) fn begin(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-    // Halves and rings consist of members; an isolated node is also cut off from those that join later.
-    let among = match fault {
-        Fault::Bridge { .. } | Fault::Ring { .. } => shared.membership.members().into_keys().collect(),
-        _ => shared.hosts(),
-    };
     let fault = LinkFault {
         fault: fault.clone(),
         nodes: nodes.to_vec(),
-        pairs: pairs(fault, nodes, &among),
+        pairs: pairs(fault, nodes, &shared.membership.concerned(fault)),
     };
     if fault.effect().is_some_and(|effect| !Terms::default().add(effect)) {
         return Err(FaultError(format!(

@@ -119,7 +119,7 @@ impl SimTarget {
 
     /// Adds a fault with the present counters and clocks, before it has changed anything.
     fn begin(&mut self, fault: &Fault, nodes: &[NodeId]) {
-        let pairs = pairs(fault, nodes, &self.concerned(fault));
+        let pairs = pairs(fault, nodes, &self.membership.concerned(fault));
         let counters = |pair: &Pair| (*pair, links::counters(&self.simulator, *pair));
         let disk = |node: &NodeId| (*node, self.simulator.disk_counters(*node));
         let clocks = |node: &NodeId| (*node, self.simulator.clocks(Host::Node(*node)));
@@ -134,15 +134,6 @@ impl SimTarget {
             answer: None,
             order: None,
         });
-    }
-
-    /// Returns the nodes whose links a fault may affect: only members for faults that divide the members, and all nodes
-    /// for others, since an isolated node is isolated from every other.
-    fn concerned(&self, fault: &Fault) -> Vec<NodeId> {
-        match fault {
-            Fault::Bridge { .. } | Fault::Ring { .. } => self.membership.members().into_keys().collect(),
-            _ => self.membership.hosts(),
-        }
     }
 
     fn find(&self, fault: &Fault, nodes: &[NodeId]) -> Option<usize> {

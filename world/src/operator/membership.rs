@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tribunal_history::{MemberId, NodeId};
+use tribunal_history::{Fault, MemberId, NodeId};
 
 /// The nodes of a cluster, with and without a member; shared by all tasks.
 #[derive(Debug, Default)]
@@ -56,6 +56,15 @@ impl Membership {
     /// Returns the nodes that have a member, in order, with the members' ids.
     pub fn members(&self) -> BTreeMap<NodeId, MemberId> {
         self.lock().members.clone()
+    }
+
+    /// Returns the nodes whose links a fault may affect: only members for faults that divide the members, and all nodes
+    /// for others, since an isolated node is isolated from every other.
+    pub fn concerned(&self, fault: &Fault) -> Vec<NodeId> {
+        match fault {
+            Fault::Bridge { .. } | Fault::Ring { .. } => self.members().into_keys().collect(),
+            _ => self.hosts(),
+        }
     }
 
     /// Returns the id of the member on a node, if any.
