@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use crate::group::{Group, Options};
+use crate::group::{Cut, Group, Options, at_last};
 use crate::support::MemoryDisk;
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_store::Defect;
-use tribunal_store::service::{Consensus as _, KvService};
+use tribunal_store::service::KvService;
 
 /// Timeout of requests that must succeed.
 const LONG: Duration = Duration::from_secs(60);
@@ -34,11 +34,15 @@ fn quick() -> Options {
 
 async fn put_all(group: &Group, through: usize, numbers: std::ops::Range<usize>) {
     for number in numbers {
-        let value = format!("{number:0>3000}");
-        let put = group
-            .put(&group.nodes[through], LONG, &format!("k{number}"), &value)
-            .await;
-        put.expect("is acknowledged");
+        let (key, value) = (format!("k{number}"), format!("{number:0>3000}"));
+        at_last(|| group.put(&group.nodes[through], LONG, &key, &value)).await;
+    }
+}
+
+/// Waits until a member has a whole snapshot; it builds them in the background.
+async fn snapshot_kept(group: &Group, place: usize) {
+    while !group.files(place).iter().any(|path| path.ends_with(".snap")) {
+        TokioRuntime::sleep(Duration::from_millis(5)).await;
     }
 }
 
@@ -50,10 +54,10 @@ async fn count(group: &Group, through: usize) -> i64 {
         count_only: true,
         ..pb::RangeRequest::default()
     };
-    let answer = KvService::new(group.nodes[through].clone())
-        .range(group.within(LONG), request)
-        .await;
-    answer.expect("is served").count
+    let service = KvService::new(group.nodes[through].clone());
+    at_last(|| service.range(group.within(LONG), request.clone()))
+        .await
+        .count
 }
 
 /// Starts a member, which may refuse at once, or after it has asked the others.
@@ -113,6 +117,7 @@ fn a_damaged_folder_is_refused_or_serves_everything() {
         let old = group.kill(0).await;
         group.revive(0, old.left(|_, bytes| Some(bytes))).await.expect("starts");
         put_all(&group, 0, 30..70).await;
+        snapshot_kept(&group, 0).await;
         let whole = group.kill(0).await;
         let paths = whole.paths();
         for kind in ["member/identity", "member/watermark", "wal/", "snap/"] {
@@ -171,6 +176,7 @@ fn what_is_missing_is_missed_in_every_combination() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..40).await;
+        snapshot_kept(&group, 0).await;
         let whole = group.kill(0).await;
         let kinds = ["member/identity", "member/watermark", "wal/", "snap/"];
         for gone in 1..(1 << kinds.len()) - 1 {
@@ -186,6 +192,20 @@ fn what_is_missing_is_missed_in_every_combination() {
                 Err(why) => assert!(is_remedied(&why), "{left:?}: {why}"),
             }
         }
+    });
+}
+
+/// The member was killed while it built its first snapshot, and everything else is gone.
+#[test]
+fn an_unfinished_snapshot_shows_that_a_folder_was_used() {
+    block_on(async {
+        let mut group = Group::with(1, quick()).await;
+        put_all(&group, 0, 0..5).await;
+        group.kill(0).await;
+        let disk = MemoryDisk::default();
+        disk.put("snap/unfinished-0", Vec::new());
+        let why = outcome(&mut group, 0, disk).await.expect_err("five keys are gone");
+        assert!(why.contains("member/identity is missing") && is_remedied(&why), "{why}");
     });
 }
 
@@ -280,28 +300,17 @@ fn a_member_that_lost_its_folder_does_not_vote() {
 #[test]
 fn a_folder_from_yesterday_is_refused_by_what_the_leader_knows() {
     block_on(async {
-        let mut group = Group::with(3, quick()).await;
-        let leader = group.leader().await;
+        let (mut group, place) = (Group::steady(3, quick()).await, 1);
         put_all(&group, 0, 0..3).await;
-        let place = group
-            .nodes
-            .iter()
-            .position(|node| node.id() != leader.id())
-            .expect("three");
         let yesterday = group.kill(place).await;
         group
             .revive(place, yesterday.left(|_, bytes| Some(bytes)))
             .await
             .expect("starts");
-        let leader = group.leader().await;
+        // Without the third member, the leader needs this one's acknowledgement for every write.
+        group.cut(group.nodes[2].id(), Cut::Refused);
         put_all(&group, 0, 3..9).await;
-        while group.nodes[place].status().applied < leader.status().committed {
-            TokioRuntime::sleep(Duration::from_millis(5)).await;
-        }
-        if group.leader().await.id() != leader.id() || leader.id() == group.nodes[place].id() {
-            // The machine stalled for longer than an election; then no member knows any more.
-            return;
-        }
+        group.heal();
         group.kill(place).await;
         let why = outcome(&mut group, place, yesterday)
             .await

@@ -30,6 +30,7 @@ use tribunal_history::MemberId;
 
 use crate::consensus::Identity;
 use crate::wal::WalError;
+use crate::wal::snapshot::UNFINISHED;
 use manifest::Manifest;
 pub use watermark::{Reached, Watermark};
 
@@ -90,8 +91,11 @@ impl<E: Env> Folder<E> {
     ) -> Result<(Self, Option<Watermark<E>>), OpenError> {
         let found = manifest::load(env.disk()).await?;
         let watermark = if is_watched { Watermark::open(env).await? } else { None };
-        let is_used =
-            watermark.is_some() || has_files(env, "wal", ".wal").await? || has_files(env, "snap", ".snap").await?;
+        // A snapshot is begun only after the manifest is durable, so even an unfinished one shows that there was one.
+        let is_snapshot = |name: &str| name.ends_with(".snap") || name.starts_with(UNFINISHED);
+        let is_used = watermark.is_some()
+            || has_file(env, "wal", |name| name.ends_with(".wal")).await?
+            || has_file(env, "snap", is_snapshot).await?;
         let manifest = match found {
             None if is_used => return Err(Unfit::Missing { path: manifest::PATH }.into()),
             // The cluster's id follows from the flags, which may change; the member's does not.
@@ -255,13 +259,13 @@ impl Unfit {
     }
 }
 
-async fn has_files<E: Env>(env: &E, folder: &'static str, end: &str) -> Result<bool, WalError> {
+async fn has_file<E: Env>(env: &E, folder: &'static str, is_wanted: fn(&str) -> bool) -> Result<bool, WalError> {
     let disk = env.disk();
     disk.create_dir(folder)
         .await
         .map_err(|e| WalError::io("create", folder, &e))?;
     let names = disk.list(folder).await.map_err(|e| WalError::io("list", folder, &e))?;
-    Ok(names.iter().any(|name| name.ends_with(end)))
+    Ok(names.iter().any(|name| is_wanted(name)))
 }
 
 /// Draws an id for a folder; 0 stands for none.

@@ -31,6 +31,34 @@ use crate::support::{MemoryDisk, NoPeers};
 
 pub const TOKEN: &str = "t";
 
+/// An election timeout that is longer than any test.
+pub const NEVER: Duration = Duration::from_secs(600);
+
+/// Repeats a request that fails because the leader changes, or because a new member is not ready yet. The request
+/// must be safe to repeat.
+///
+/// # Panics
+/// On any other error, and after a minute.
+pub async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl FnMut() -> F) -> T {
+    let passing = [
+        ApiError::unhealthy(),
+        ApiError::no_leader(),
+        ApiError::not_leader(),
+        ApiError::leader_changed(),
+        ApiError::timed_out_leader_failed(),
+        ApiError::learner_not_ready(),
+        ApiError::not_supported_for_learner(),
+    ];
+    let began = Instant::now();
+    loop {
+        match ask().await {
+            Ok(answer) => return answer,
+            Err(error) => assert!(passing.contains(&error) && began.elapsed().as_secs() < 60, "{error:?}"),
+        }
+        TokioRuntime::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 fn peer(name: &str) -> Peer {
     Peer {
         name: name.to_owned(),
@@ -55,6 +83,10 @@ pub struct Network {
     /// Members that report no more about themselves than the last version without users.
     old: Mutex<BTreeSet<MemberId>>,
     calls: Mutex<Vec<Method>>,
+    /// Number of times that each member was killed.
+    deaths: Mutex<BTreeMap<MemberId, u64>>,
+    /// Calls of these methods to these members are refused.
+    withheld: Mutex<BTreeSet<(Method, MemberId)>>,
     /// Points at which all members linger.
     slow_points: Mutex<BTreeSet<&'static str>>,
 }
@@ -95,6 +127,11 @@ impl Transport for MemberEnv {
             said.slice(..said.len() - usize::from(is_old))
         };
         let body = said(&self.own, body);
+        let deaths = || lock(&self.network.deaths).get(&to).copied();
+        let deaths_before = deaths();
+        if lock(&self.network.withheld).contains(&(method, to)) {
+            return Err(CallError::Refused("it is withheld".to_owned()));
+        }
         let cut = {
             let cuts = lock(&self.network.cuts);
             cuts.get(&self.own).or(cuts.get(&to)).copied()
@@ -112,6 +149,8 @@ impl Transport for MemberEnv {
         // In a separate task, as in a server.
         let answer = TokioRuntime::spawn(async move { handler.call(method, body).await });
         match TokioRuntime::timeout(within, answer).await {
+            // The answer may promise what is not on the disk that the member left.
+            _ if deaths() != deaths_before => Err(silent()),
             Ok(Ok(Ok(bytes))) => Ok(said(&to, bytes)),
             Ok(Ok(Err(HandlerError::Refused(why)))) => Err(CallError::Refused(why)),
             Ok(Ok(Err(HandlerError::Failed(_))) | Err(_)) | Err(_) => Err(silent()),
@@ -205,13 +244,49 @@ impl Group {
         Self::with(3, options).await
     }
 
-    /// Starts `count` members.
+    /// Starts `count` members, and waits until all take part.
     pub async fn with(count: usize, options: Options) -> Self {
         let mut group = Self::of(count, options);
         for place in 0..count {
             group.start_next(place).await;
         }
+        for node in &group.nodes {
+            node.begun().await;
+        }
         group
+    }
+
+    /// Starts members whose election timeout never passes, however slow the machine is: n1 leads, and stays.
+    pub async fn steady(count: usize, options: Options) -> Self {
+        let options = Options {
+            election: NEVER,
+            ..options
+        };
+        let group = Self::with(count, options).await;
+        group.elect(0).await;
+        group
+    }
+
+    /// Lets a member stand for election until all follow it.
+    pub async fn elect(&self, place: usize) {
+        let leader = Some(self.nodes[place].id());
+        let is_elected = || self.nodes.iter().all(|node| node.status().leader == leader);
+        let elected = async {
+            while !is_elected() {
+                TokioRuntime::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let mut elected = std::pin::pin!(elected);
+        // Long enough for an election to end: another one would replace the leader's term during the test.
+        loop {
+            self.nodes[place].stand().await;
+            if TokioRuntime::timeout(Duration::from_secs(5), &mut elected)
+                .await
+                .is_ok()
+            {
+                return;
+            }
+        }
     }
 
     /// Creates members without starting them; they must be started in order.
@@ -269,7 +344,7 @@ impl Group {
             peers: self.peers.clone(),
             token: TOKEN.to_owned(),
             client_urls: Vec::new(),
-            heartbeat: self.options.election / 10,
+            heartbeat: (self.options.election / 10).min(Duration::from_millis(50)),
             election: self.options.election,
             joining,
             snapshot_count: self.options.snapshot_count,
@@ -290,9 +365,10 @@ impl Group {
     /// Kills a member, which is unreachable until it is started again. Returns the disk that it leaves.
     pub async fn kill(&self, place: usize) -> MemoryDisk {
         let own = self.envs[place].own;
-        let left = self.envs[place].disk.left(|_, bytes| Some(bytes));
         self.cut(own, Cut::Refused);
         lock(&self.network.handlers).remove(&own);
+        *lock(&self.network.deaths).entry(own).or_default() += 1;
+        let left = self.envs[place].disk.left(|_, bytes| Some(bytes));
         self.nodes[place].stop().await;
         left
     }
@@ -440,8 +516,14 @@ impl Group {
         lock(&self.network.cuts).insert(member, cut);
     }
 
-    /// Undoes every cut.
+    /// Refuses the calls of one method to a member.
+    pub fn withhold(&self, method: Method, member: MemberId) {
+        lock(&self.network.withheld).insert((method, member));
+    }
+
+    /// Undoes every cut, and withholds nothing any more.
     pub fn heal(&self) {
+        lock(&self.network.withheld).clear();
         lock(&self.network.cuts).clear();
     }
 
