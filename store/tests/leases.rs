@@ -7,7 +7,7 @@ use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::peer::{Command, command};
-use tribunal_store::service::Consensus as _;
+use tribunal_store::service::{Consensus as _, KvService, LeaseService};
 
 /// Timeout for everything that must end.
 const LONG: Duration = Duration::from_secs(60);
@@ -34,5 +34,34 @@ fn a_lease_that_a_new_leader_grants_ends_in_its_time() {
             }
         });
         assert!(ended.await.is_ok(), "the lease of a second is there after {LONG:?}");
+    });
+}
+
+/// A follower that has not applied a grant yet does not say that the lease has expired.
+#[test]
+fn a_follower_that_lags_tells_the_time_and_the_keys_of_a_lease() {
+    TokioRuntime::new(2).block_on(async {
+        let group = Group::steady(3, Options::default()).await;
+        let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+        group.withhold("raft/append", follower.id());
+        let grant = pb::LeaseGrantRequest { id: 7, ttl: 6000 };
+        let granted = LeaseService::new(leader.clone()).grant(group.within(LONG), grant).await;
+        granted.expect("grants");
+        let put = pb::PutRequest {
+            key: "k".into(),
+            lease: 7,
+            ..pb::PutRequest::default()
+        };
+        let written = KvService::new(leader.clone()).put(group.within(LONG), put).await;
+        written.expect("writes");
+
+        let service = LeaseService::new(follower.clone());
+        let ask = |time| service.time_to_live(group.within(time), pb::LeaseTimeToLiveRequest { id: 7, keys: true });
+        let early = ask(Duration::from_millis(300)).await;
+        assert!(early.is_err(), "{early:?}");
+        group.heal();
+        let answer = ask(LONG).await.expect("answers");
+        assert!(answer.ttl > 0, "{answer:?}");
+        assert_eq!((answer.granted_ttl, answer.keys), (6000, vec!["k".into()]));
     });
 }

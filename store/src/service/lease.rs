@@ -96,6 +96,10 @@ impl<C: Consensus> LeaseService<C> {
     ) -> Result<LeaseTimeToLiveResponse, ApiError> {
         self.consensus.with_state(|kv| kv.auth().check_known(context.caller))?;
         let left = self.consensus.lease_time_left(context, request.id).await?;
+        if left.is_some() {
+            // The rest is read here, and a follower may not have applied the grant or the puts of its keys yet.
+            self.consensus.read_barrier(context).await?;
+        }
         let read = self.consensus.with_state(|kv| {
             if request.keys {
                 kv.check_lease_of(context.caller, Access::Read, request.id)?;
