@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Group, Options};
+use crate::group::{Group, NEVER, Options};
 use crate::support::MemoryDisk;
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
@@ -169,6 +169,8 @@ fn an_older_log_beside_a_later_snapshot_is_refused() {
         let old = group.kill(0).await;
         group.revive(0, copy(&old)).await.expect("starts");
         put(&group, 0, 15..48).await;
+        let snapshot = group.nodes[0].defragment(group.within(LONG)).await;
+        snapshot.expect("makes a snapshot");
         let new = group.kill(0).await;
         let mixed = old.left(|path, bytes| (!path.starts_with("snap/")).then_some(bytes));
         for path in new.paths().into_iter().filter(|path| path.starts_with("snap/")) {
@@ -188,13 +190,12 @@ fn a_member_whose_state_differs_raises_the_alarm() {
     block_on(async {
         let mut group = Group::of(3, quick());
         group.start_next(0).await;
+        // Only n1 stands for election: a leader with a planted defect does not compare members.
+        group.options.election = NEVER;
         group.start_next(1).await;
         group.options.defects = [Defect::RefusedByOneMember].into();
         group.start_next(2).await;
-        // A leader with a planted defect does not compare members.
-        while group.leader().await.id() == group.nodes[2].id() {
-            group.nodes[2].leave().await;
-        }
+        group.elect(0).await;
         put(&group, 0, 0..3).await;
         let before = group
             .get(&group.nodes[0], LONG, "k2")

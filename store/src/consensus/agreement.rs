@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use openraft::ServerState;
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use tribunal_env::{Env, Transport as _};
@@ -159,29 +159,31 @@ impl<E: Env> Node<E> {
                 counts: true,
                 corrupt: self.corrupt().iter().copied().collect(),
             };
-            self.ask_to_compare(id, &comparison).await;
+            // The others are told at once: a member that has stopped tells the next leader nothing.
+            join(self.announce_corrupt(), self.ask_to_compare(id, &comparison)).await;
         }
     }
 
     /// Ends the alarm for a member. Returns whether there was one. If the member still differs, the next comparison
     /// raises it again.
     pub(super) async fn clear_corrupt(&self, member: u64) -> bool {
-        let corrupt = {
-            let mut corrupt = self.corrupt();
-            if !corrupt.remove(&member) {
-                return false;
-            }
-            corrupt.iter().copied().collect()
-        };
+        let was_corrupt = self.corrupt().remove(&member);
+        if was_corrupt {
+            self.announce_corrupt().await;
+        }
+        was_corrupt
+    }
+
+    /// Tells all other members which members are known to differ.
+    async fn announce_corrupt(&self) {
         let comparison = Comparison {
             marks: Vec::new(),
             counts: false,
-            corrupt,
+            corrupt: self.corrupt().iter().copied().collect(),
         };
         let others: Vec<u64> = self.members().into_iter().map(|other| other.id.0).collect();
         let others = others.into_iter().filter(|other| *other != self.inner.own.0);
         join_all(others.map(|other| self.ask_to_compare(other, &comparison))).await;
-        true
     }
 
     async fn ask_to_compare(&self, member: u64, comparison: &Comparison) -> Option<Mark> {
