@@ -6,10 +6,11 @@
 
 use crate::requests;
 use std::fs::File;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::pin::Pin;
 use std::process::{Child, Command as Program, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
@@ -536,7 +537,10 @@ fn log_of(folder: &Path) -> String {
     std::fs::read_to_string(folder.join("log")).unwrap_or_default()
 }
 
+/// Returns a URL at which nobody listens. Each has an address of its own, so that no other test gets the same port.
 pub fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    static GIVEN: AtomicU8 = AtomicU8::new(0);
+    let address = Ipv4Addr::new(127, 0, 9, 1 + GIVEN.fetch_add(1, Ordering::Relaxed));
+    let listener = TcpListener::bind((address, 0)).expect("a port");
     format!("http://{}", listener.local_addr().expect("an address"))
 }

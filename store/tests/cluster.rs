@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Cut, Group};
+use crate::group::{Cut, Group, Options};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_store::Defect;
@@ -24,7 +24,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[test]
 fn a_write_is_forwarded_at_most_once() {
     block_on(async {
-        let group = Group::start([].into()).await;
+        let group = Group::steady(3, Options::default()).await;
         let leader = group.leader().await;
         group
             .put(&leader, LONG, "k", "before")

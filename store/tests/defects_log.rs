@@ -73,7 +73,8 @@ async fn found(disk: &MemoryDisk, defect: Option<Defect>) -> Image {
 /// An answered vote or entry is on the disk, except with the corresponding defect.
 #[test]
 fn what_is_answered_is_durable_unless_a_defect_says_otherwise() {
-    block_on(async {
+    // One thread, so that a late sync cannot come between an answer and the copy of the disk.
+    tokio_test::block_on(async {
         for (defect, has_vote, has_entry) in [
             (None, true, true),
             (Some(Defect::VoteNotSynced), false, true),

@@ -19,7 +19,7 @@ use tribunal_store::service::validate::TXN_DEPTH_MAX;
 use tribunal_store::service::{ApiError, MaintenanceService, dispatch, method};
 use tribunal_store::wal::{self, Entry, Position, Wal};
 
-use crate::group::{Group, Options};
+use crate::group::{Group, Options, at_last};
 use crate::requests::{self, Call};
 use crate::support::{MemoryDisk, MemoryEnv};
 
@@ -95,13 +95,13 @@ fn transactions_of_any_depth_are_applied_or_refused() {
             for depth in [1, 2, 24, 48, 49, 50, 51, 52, 99, 100, 101, 128, 200] {
                 let through = depth % count;
                 let value = depth.to_string();
-                let answer: Result<pb::TxnResponse, _> =
-                    ask(&group, through, method::TXN, &nested(depth, &value)).await;
+                let txn = nested(depth, &value);
+                let send = || ask::<pb::TxnResponse>(&group, through, method::TXN, &txn);
                 if depth <= TXN_DEPTH_MAX {
-                    answer.expect("is applied");
+                    at_last(send).await;
                     last = Some(value);
                 } else {
-                    assert_eq!(answer, Err(ApiError::too_many_operations()), "depth {depth}");
+                    assert_eq!(send().await, Err(ApiError::too_many_operations()), "depth {depth}");
                 }
                 group.restart((depth + 1) % count).await;
                 for node in &group.nodes {
@@ -147,17 +147,14 @@ async fn append_undecodable(disk: &MemoryDisk) {
 fn a_cluster_that_holds_an_entry_without_a_command_starts_again() {
     block_on(async {
         for count in [1, 3] {
-            let mut group = Group::with(count, quick()).await;
+            let mut group = Group::steady(count, quick()).await;
             let leader = group.leader().await;
             group.put(&leader, LONG, "k", "before").await.expect("writes");
             for node in &group.nodes {
                 // Afterwards all logs are equal, and stay so.
                 group.get(node, LONG, "k").await.expect("is served");
             }
-            group
-                .nodes
-                .iter()
-                .for_each(tribunal_store::consensus::Node::stop_timers);
+            group.options = quick();
             let mut disks = Vec::new();
             for place in 0..count {
                 disks.push(group.kill(place).await);
@@ -300,7 +297,7 @@ fn no_request_stops_a_member() {
             }
         }
         let leader = group.leader().await;
-        group.put(&leader, LONG, "k", "last").await.expect("writes");
+        at_last(|| group.put(&leader, LONG, "k", "last")).await;
         for node in &group.nodes {
             let read = group.get(node, LONG, "k").await.expect("is served");
             assert_eq!(read.map(|(value, _)| value).as_deref(), Some("last"));

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Cut, Group, Options};
+use crate::group::{Cut, Group, Options, at_last};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::MemberId;
@@ -31,33 +31,12 @@ async fn members(count: usize) -> Group {
     Group::with(count, options).await
 }
 
-/// Repeats a request that is refused while the leader changes, or while a member is not known to be active.
-async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl FnMut() -> F) -> T {
-    loop {
-        match ask().await {
-            Ok(answer) => return answer,
-            Err(error)
-                if [
-                    ApiError::unhealthy(),
-                    ApiError::not_leader(),
-                    ApiError::leader_changed(),
-                    ApiError::not_supported_for_learner(),
-                ]
-                .contains(&error) =>
-            {
-                TokioRuntime::sleep(Duration::from_millis(50)).await;
-            }
-            Err(error) => panic!("{error:?}"),
-        }
-    }
-}
-
 async fn write_and_read(group: &Group, round: usize) {
     for (number, node) in group.nodes.iter().enumerate() {
         let value = format!("{round}-{number}");
-        group.put(node, LONG, "k", &value).await.expect("writes");
+        at_last(|| group.put(node, LONG, "k", &value)).await;
         for reader in &group.nodes {
-            let read = group.get(reader, LONG, "k").await.expect("reads");
+            let read = at_last(|| group.get(reader, LONG, "k")).await;
             assert_eq!(read.map(|(value, _)| value), Some(value.clone()));
         }
     }
@@ -97,6 +76,7 @@ fn a_cluster_grows_and_shrinks() {
             at_last(|| group.remove(&through, goes)).await;
             let gone = group.take(goes).await;
             assert_eq!(gone.failed().await, REMOVED);
+            group.cut(goes, Cut::Refused);
             gone.stop().await;
             write_and_read(&group, round).await;
         }
@@ -193,15 +173,11 @@ fn a_member_that_was_away_when_it_was_removed_stops() {
             peer_ur_ls: vec![urls[0].clone() + ":1"],
             is_learner: false,
         };
-        let first = ClusterService::new(leader.clone())
-            .member_add(Context::default(), request.clone())
-            .await;
-        let first = first.expect("is added").member.expect("a member").id;
+        let service = ClusterService::new(leader.clone());
+        let add = || service.member_add(Context::default(), request.clone());
+        let first = at_last(add).await.member.expect("a member").id;
         at_last(|| group.remove(&leader, MemberId(first))).await;
-        let again = ClusterService::new(leader)
-            .member_add(Context::default(), request)
-            .await;
-        let again = again.expect("is added").member.expect("a member").id;
+        let again = at_last(add).await.member.expect("a member").id;
         assert!(![first, away.0].contains(&again), "no id is given twice");
     });
 }
@@ -210,7 +186,7 @@ fn a_member_that_was_away_when_it_was_removed_stops() {
 #[test]
 fn leadership_moves() {
     block_on(async {
-        let group = members(3).await;
+        let group = Group::steady(3, Options::default()).await;
         write_and_read(&group, 1).await;
         let leader = group.leader().await;
         let to = group

@@ -23,7 +23,7 @@ use tribunal_store::real::{DiskKind, NodeConfig, RestoreConfig, RestoreError, re
 use tribunal_store::service::{AuthService, Consensus as _, MaintenanceService};
 
 use crate::against_etcd::{Etcd, free_url};
-use crate::group::{Group, Options, TOKEN};
+use crate::group::{Group, Options, TOKEN, at_last};
 use crate::support::{MemoryDisk, MemoryEnv};
 
 /// Timeout of requests that must succeed.
@@ -74,7 +74,7 @@ fn members_go_on_from_the_state_that_they_were_restored_from() {
             group.revive(place, disk).await.expect("starts");
         }
         let leader = group.leader().await;
-        let revision = group.put(&leader, LONG, "new", "v").await.expect("is written");
+        let revision = at_last(|| group.put(&leader, LONG, "new", "v")).await;
         assert_eq!(revision, state(20).revision().0 + 1);
 
         // A member restored from another snapshot does not belong to this cluster.
@@ -169,12 +169,13 @@ impl Cluster {
 
 async fn connect(url: &str) -> tonic::transport::Channel {
     let endpoint = tonic::transport::Endpoint::from_shared(url.to_owned()).expect("a URL");
-    loop {
+    for _ in 0..1200 {
         if let Ok(channel) = endpoint.connect().await {
             return channel;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    panic!("nobody listens at {url}");
 }
 
 /// Skipped if there is no etcd, like the comparisons with it.
@@ -205,7 +206,8 @@ fn a_cluster_goes_on_from_a_snapshot_of_an_etcd() {
                 .await
                 .expect("the snapshot is whole");
             assert_eq!((made.revision, made.keys), (Revision(revision), 299));
-            tokio::task::spawn_local(run(cluster.node(place), std::future::pending()));
+            let node = run(cluster.node(place), std::future::pending());
+            tokio::task::spawn_local(async { panic!("it ended: {:?}", node.await) });
         }
         for (place, url) in cluster.clients.iter().enumerate() {
             let mut ours = KvClient::new(connect(url).await);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Cut, Group, Options};
+use crate::group::{Cut, Group, Options, at_last};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_store::points::SNAPSHOT_BUILD_FROZEN;
@@ -50,11 +50,8 @@ fn members_restart_from_their_snapshots() {
         for round in 0..3 {
             let leader = group.leader().await;
             for number in 0..50 {
-                let value = format!("{round}-{number}");
-                group
-                    .put(&leader, LONG, &format!("k{}", number % 7), &value)
-                    .await
-                    .expect("writes");
+                let (key, value) = (format!("k{}", number % 7), format!("{round}-{number}"));
+                at_last(|| group.put(&leader, LONG, &key, &value)).await;
             }
             let before = agreed(&group).await;
             for place in 0..3 {
@@ -108,11 +105,8 @@ fn a_member_that_lags_behind_the_purged_log_gets_a_snapshot() {
         group.cut(id, Cut::Refused);
         let leader = group.leader().await;
         for number in 0..80 {
-            let value = format!("{number:0>50000}");
-            group
-                .put(&leader, LONG, &format!("k{number}"), &value)
-                .await
-                .expect("writes");
+            let (key, value) = (format!("k{number}"), format!("{number:0>50000}"));
+            at_last(|| group.put(&leader, LONG, &key, &value)).await;
         }
         for _ in 0..3 {
             group.heal();
@@ -132,7 +126,12 @@ fn a_member_that_lags_behind_the_purged_log_gets_a_snapshot() {
         assert_eq!(agreed(&group).await, digest);
         let read = group.get(&group.nodes[lagging], LONG, "k0").await.expect("reads");
         assert_eq!(read.map(|(value, _)| value.len()), Some(50_000));
-        let files = group.files(lagging);
-        assert!(files.iter().all(|path| !path.contains("unfinished")), "{files:?}");
+        // The member may be building a snapshot of its own; what the interrupted attempts left would stay.
+        let tidy = TokioRuntime::timeout(LONG, async {
+            while group.files(lagging).iter().any(|path| path.contains("unfinished")) {
+                TokioRuntime::sleep(Duration::from_millis(5)).await;
+            }
+        });
+        assert!(tidy.await.is_ok(), "{:?}", group.files(lagging));
     });
 }

@@ -290,7 +290,8 @@ fn a_cut_anywhere_but_at_the_very_end_is_an_error() {
 
 #[test]
 fn requests_that_wait_together_share_one_sync() {
-    block_on(async {
+    // One thread, so that the scheduler cannot let the writer keep up.
+    tokio_test::block_on(async {
         let env = MemoryEnv::default();
         let (wal, _) = Wal::open(&env, settings(1 << 20)).await.expect("opens");
         let all = entries(None, 1, &["x"; 100]);
