@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Runs a future to its end, in a runtime of its own.
 pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
@@ -31,14 +31,20 @@ pub fn until_interrupted<T>(future: impl Future<Output = anyhow::Result<T>>) -> 
 
 /// Completes on Ctrl-C or a request to terminate.
 pub async fn interrupted() {
-    let received = |kind| async move {
-        match signal(kind) {
-            Ok(mut signal) => signal.recv().await,
-            Err(_) => std::future::pending().await,
-        }
+    listen().await;
+}
+
+/// Like [`interrupted`], but catches the signals from the call on, not from the first poll. Needs a runtime.
+fn listen() -> impl Future<Output = ()> + Send + 'static {
+    let received = async |signal: std::io::Result<Signal>| match signal {
+        Ok(mut signal) => signal.recv().await,
+        Err(_) => std::future::pending().await,
     };
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    futures_util::future::select_all(kinds.map(received).map(Box::pin)).await;
+    let signals = kinds.map(signal);
+    async move {
+        futures_util::future::select_all(signals.map(|signal| Box::pin(received(signal)))).await;
+    }
 }
 
 /// Returns a flag that is set by Ctrl-C or a request to terminate. The command has to check it regularly.
@@ -46,10 +52,15 @@ pub fn flag() -> anyhow::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("signals cannot be watched")?;
+    // Before this returns: the thread may begin late, and until then a signal would end the process.
+    let interrupted = {
+        let _entered = runtime.enter();
+        listen()
+    };
     std::thread::spawn({
         let flag = Arc::clone(&flag);
         move || {
-            runtime.block_on(interrupted());
+            runtime.block_on(interrupted);
             flag.store(true, Ordering::SeqCst);
         }
     });
