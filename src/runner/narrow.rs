@@ -239,6 +239,9 @@ fn collect(txn: &pb::TxnRequest, leaves: &mut Vec<Request>) {
     }
 }
 
+/// Number of attempts to compare members that are slow to come to rest.
+const COMPARISONS_MAX: usize = 3;
+
 /// A fresh cluster that gets one request after the other.
 struct FreshCluster {
     cluster: Cluster,
@@ -302,9 +305,15 @@ impl FreshCluster {
     }
 
     async fn difference(&mut self) -> Option<Difference> {
-        let mut agreement = Agreement::default();
-        self.members.rest(&self.env, ANSWER_WITHIN, &mut agreement).await;
-        agreement.difference
+        // Members that could not be compared may differ already, and then the next request would be blamed.
+        for _ in 0..COMPARISONS_MAX {
+            let mut agreement = Agreement::default();
+            self.members.rest(&self.env, ANSWER_WITHIN, &mut agreement).await;
+            if agreement.trouble.is_none() {
+                return agreement.difference;
+            }
+        }
+        None
     }
 
     /// Sends a request, and returns it as an operation of a history without times.
