@@ -96,11 +96,11 @@ impl Addresses {
             _claim: claim,
         };
         for node in (1..=nodes).map(NodeId) {
-            TcpListener::bind(addresses.client(node))?;
-            TcpListener::bind(addresses.peer(node))?;
-            TcpListener::bind(addresses.link(node))?;
-            TcpListener::bind(addresses.second_peer(node))?;
-            TcpListener::bind(addresses.second_link(node))?;
+            probe(addresses.client(node))?;
+            probe(addresses.peer(node))?;
+            probe(addresses.link(node))?;
+            probe(addresses.second_peer(node))?;
+            probe(addresses.second_link(node))?;
         }
         Ok(addresses)
     }
@@ -137,6 +137,14 @@ impl Addresses {
         let last = u8::try_from(last).expect("a node's number is at most NODES_MAX");
         SocketAddr::from(([127, self.block[0], self.block[1], last], port))
     }
+}
+
+/// Checks that nobody listens at an address. The probe does not listen itself: a child that another thread spawns
+/// meanwhile holds a copy of the socket until its `exec`, and a listening copy would keep the node from binding.
+fn probe(address: SocketAddr) -> io::Result<()> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)
 }
 
 /// Returns a random block, except `127.0.x`, which other programs use, and the last one.
