@@ -4,11 +4,11 @@
 //! write, as in any run, so the output shows what really happened.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tribunal_history::report::FaultSummary;
-use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Report, Schedule};
+use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
 
 use crate::cli::run::{RunArgs, interrupted, on_processes};
@@ -37,6 +37,9 @@ const CHANGE_MS: u64 = 4_000;
 /// Time between the end of a fault and the start of the next.
 const PAUSE_MS: u64 = 300;
 
+/// Factor by which the times of a second try are longer.
+const LONGER: u64 = 4;
+
 /// Injects every kind of fault, and prints the results. Returns 0 if each fault that this machine allows took effect.
 pub(super) fn run(runs_dir: &Path) -> u8 {
     let binary = own_executable();
@@ -46,38 +49,66 @@ pub(super) fn run(runs_dir: &Path) -> u8 {
     let mut args = RunArgs::from_words(&words);
     args.write_into(runs_dir.to_owned());
     let plan = match args.plan() {
-        Ok(plan) => one_of_each(plan),
+        Ok(plan) => plan,
         Err(error) => {
             complain(&error);
             return EXIT_USAGE;
         }
     };
+    match try_each(&plan, inject) {
+        Ok((faults, dir)) => tell(&faults, try_own_disks(&binary).err().as_deref(), &dir),
+        Err(code) => code,
+    }
+}
+
+/// The faults of a run and its directory, or the exit code if it did not come to its end.
+type Tried = Result<(Vec<FaultSummary>, PathBuf), u8>;
+
+/// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
+/// effect and did not are tried once more, for longer.
+fn try_each(plan: &Plan, mut inject: impl FnMut(&Plan) -> Tried) -> Tried {
+    let (mut faults, dir) = inject(&one_of_each(plan.clone(), 1))?;
+    let mut again = plan.clone();
+    let best = best_of_each(&faults);
+    again
+        .kinds
+        .retain(|kind| is_certain(*kind) && best.get(kind).is_some_and(|fault| !fault.effective));
+    if again.kinds.is_empty() {
+        return Ok((faults, dir));
+    }
+    let (more, dir) = inject(&one_of_each(again, LONGER))?;
+    faults.extend(more);
+    Ok((faults, dir))
+}
+
+/// Runs a plan on the bundled store.
+fn inject(plan: &Plan) -> Tried {
     let SystemUnderTest::Process(system) = &plan.defendant else {
         unreachable!("a run on processes is what was asked for")
     };
     say!(
-        "Every fault is tried on the bundled store, for about {} s.",
+        "{} tried on the bundled store, for about {} s.",
+        match plan.kinds.len() {
+            1 => "One fault is".to_owned(),
+            count => format!("{count} faults are"),
+        },
         plan.time_limit.as_secs()
     );
     let shown = progress::Shown::new(plan.time_limit);
-    let ended = on_processes(&plan, system, &ExitPolicy::default(), &shown, interrupted());
+    let ended = on_processes(plan, system, &ExitPolicy::default(), &shown, interrupted());
     shown.finish();
-    let (report, dir) = match ended {
-        Ok(ended) => ended,
-        Err(error) => {
-            complain(&error);
-            return EXIT_HARNESS;
-        }
-    };
+    let (report, dir) = ended.map_err(|error| {
+        complain(&error);
+        EXIT_HARNESS
+    })?;
     if report.verdict.outcome == RunOutcome::Interrupted {
-        return exit_code(RunOutcome::Interrupted);
+        return Err(exit_code(RunOutcome::Interrupted));
     }
-    let disks = try_own_disks(&binary).err();
-    tell(&report, disks.as_deref(), &dir)
+    Ok((report.faults, dir))
 }
 
-/// Returns the same plan with one fault of each kind, one after the other.
-fn one_of_each(mut plan: Plan) -> Plan {
+/// Returns the same plan with one fault of each kind, one after the other. All times are multiplied by `stretch`.
+fn one_of_each(mut plan: Plan, stretch: u64) -> Plan {
     let mut faults = Schedule {
         seed: plan.seed,
         ..Schedule::default()
@@ -89,6 +120,7 @@ fn one_of_each(mut plan: Plan) -> Plan {
     for kind in others.into_iter().chain(changes) {
         let drawn = tribunal_nemesis::Plan {
             spares: plan.spares(),
+            aims_at_single_links: *kind == FaultKind::Bridge,
             ..tribunal_nemesis::Plan::new(plan.seed, plan.nodes, [*kind].into(), Duration::from_secs(20))
         };
         let Some(mut step) = tribunal_nemesis::draw(&drawn).steps.into_iter().next() else {
@@ -96,12 +128,13 @@ fn one_of_each(mut plan: Plan) -> Plan {
             continue;
         };
         step.at_ms = at_ms;
-        step.duration_ms = match kind.group() {
+        let duration_ms = match kind.group() {
             "membership" => CHANGE_MS,
             _ => step.duration_ms.min(LASTS_MS),
         };
+        step.duration_ms = stretch * duration_ms;
         make_certain(&mut step.fault);
-        at_ms += step.duration_ms + PAUSE_MS;
+        at_ms += step.duration_ms + stretch * PAUSE_MS;
         faults.steps.push(step);
     }
     plan.faults = Some(faults);
@@ -124,15 +157,21 @@ fn make_certain(fault: &mut Fault) {
     }
 }
 
-/// Prints a line for each kind of fault.
-fn tell(report: &Report, disks: Option<&str>, dir: &Path) -> u8 {
-    let mut tried: BTreeMap<FaultKind, &FaultSummary> = BTreeMap::new();
-    for fault in &report.faults {
+/// Returns a fault of each kind that was tried: one that took effect, if there is any.
+fn best_of_each(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
+    let mut tried = BTreeMap::new();
+    for fault in faults {
         let best = tried.entry(fault.kind).or_insert(fault);
         if fault.effective {
             *best = fault;
         }
     }
+    tried
+}
+
+/// Prints a line for each kind of fault.
+fn tell(faults: &[FaultSummary], disks: Option<&str>, dir: &Path) -> u8 {
+    let tried = best_of_each(faults);
     let mut failed = 0;
     for kind in kinds_in("process") {
         let (word, detail) = match tried.get(&kind) {
@@ -175,5 +214,49 @@ fn missing(kind: FaultKind, disks: Option<&str>) -> String {
         ("disk", Some(reason)) => reason.to_owned(),
         ("clock", _) if !cfg!(target_arch = "x86_64") => "needs a processor of the kind x86-64".to_owned(),
         _ => "was not reached in time".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tries kills and pauses, of which pauses take effect only from run `works_from` on. Returns the kinds and
+    /// durations of each run, and whether pauses count as working.
+    fn runs(works_from: usize) -> (Vec<Vec<(FaultKind, u64)>>, bool) {
+        let plan = RunArgs::from_words(&["--nemesis=kill,pause", "--seed=1"]).plan();
+        let mut runs = Vec::new();
+        let tried = try_each(&plan.expect("valid flags"), |plan| {
+            let steps = &plan.faults.as_ref().expect("a schedule").steps;
+            runs.push(steps.iter().map(|step| (step.fault.kind(), step.duration_ms)).collect());
+            let faults = steps.iter().map(|step| FaultSummary {
+                step: 0,
+                kind: step.fault.kind(),
+                fault: step.fault.clone(),
+                nodes: Vec::new(),
+                start_ns: 0,
+                stop_ns: None,
+                effective: step.fault.kind() == FaultKind::Kill || runs.len() >= works_from,
+                detail: String::new(),
+                ok_meanwhile: 0,
+            });
+            Ok((faults.collect(), PathBuf::new()))
+        });
+        let (faults, _) = tried.expect("every run ends");
+        let works = best_of_each(&faults)[&FaultKind::Pause].effective;
+        (runs, works)
+    }
+
+    #[test]
+    fn only_a_fault_without_effect_is_tried_again_once_and_for_longer() {
+        let (once, works) = runs(1);
+        assert!(once.len() == 1 && works, "{once:?}");
+        let pause = once[0].iter().find(|(kind, _)| *kind == FaultKind::Pause);
+        let twice = vec![
+            once[0].clone(),
+            vec![(FaultKind::Pause, LONGER * pause.expect("it is tried").1)],
+        ];
+        assert_eq!(runs(2), (twice.clone(), true));
+        assert_eq!(runs(3), (twice, false));
     }
 }
