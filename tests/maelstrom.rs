@@ -229,9 +229,15 @@ fn nothing_outlives_an_interrupted_test() {
     assert!(signalled.expect("there is a `kill`").success());
     let (code, report) = code_and_report(&running.wait_with_output().expect("it ends"));
     assert_eq!(code, 130, "{:#?}", report.properties);
+    // A process that was killed ends only when it gets a core.
+    let deadline = Instant::now() + Duration::from_secs(30);
     for pid in pids.split_whitespace() {
-        let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        assert!(state.is_empty() || state.contains(") Z "), "{pid} still runs: {state}");
+        while let Ok(state) = fs::read_to_string(format!("/proc/{pid}/stat"))
+            && !state.contains(") Z ")
+        {
+            assert!(Instant::now() < deadline, "{pid} still runs: {state}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
 }
 

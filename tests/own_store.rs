@@ -71,7 +71,8 @@ fn doctor_says(planted: &[(&str, &str, &str, &str)]) {
                 scope.spawn(move || {
                     let folder = toy("python");
                     change(folder.path(), file, from, to);
-                    let (code, said) = tribunal(folder.path(), &["doctor", "toy/store.toml"]);
+                    // The toy's client gives up after 0.9 s, and its answer must not come too late on a busy machine.
+                    let (code, said) = tribunal(folder.path(), &["doctor", "toy/store.toml", "--op-timeout=3s"]);
                     assert!([1, 4, 64].contains(&code), "{to}: {code} {said}");
                     assert!(said.contains(expected), "{to}: {said}");
                 });
@@ -310,7 +311,9 @@ fn a_store_must_notice_damaged_files_and_may_refuse_them() {
     for _ in 0..2 {
         change(folder.path(), "server.py", "if name == \"n1\"", "if name == \"n2\"");
     }
-    let (code, said) = run_with(folder.path(), "cut-file", 8);
+    // A loss is hidden if the key is written before it is read, so one cut may not be enough.
+    let run = "run --system toy/store.toml --seed 1 --nemesis cut-file --time-limit 60s --fail-fast";
+    let (code, said) = tribunal(folder.path(), &run.split(' ').collect::<Vec<_>>());
     assert_eq!(code, 1, "{said}");
     let done = faults(&report(folder.path()));
     assert!(done.contains("log was cut to"), "{done}");

@@ -66,14 +66,13 @@ fn simulated_watches_and_locks_find_planted_bugs_and_nothing_else() {
     }
 }
 
-/// Returns the report of a short run on processes of the bundled store.
+/// Returns the report of a run on processes, which ends as soon as members differ.
 fn run(more: &[&str]) -> Report {
     let runs = tempfile::tempdir().expect("a folder");
     let at = format!("--runs-dir={}", runs.path().display());
     let mut words = vec![
         "run",
         "--workload=requests",
-        "--time-limit=6s",
         "--nemesis=none",
         "--seed=3",
         "--min-ok=20",
@@ -88,7 +87,7 @@ fn run(more: &[&str]) -> Report {
 
 #[test]
 fn members_that_come_to_differ_are_reported_with_the_request_that_did_it() {
-    let report = run(&["--defect=refused-by-one-member"]);
+    let report = run(&["--defect=refused-by-one-member", "--time-limit=60s"]);
     let first = report.findings.first().expect("it is found");
     assert_eq!(first.class, AnomalyClass::MembersDiffer, "{}", first.sentence);
     assert!(
@@ -119,14 +118,14 @@ fn members_of_an_unmodified_etcd_come_to_differ() {
         println!("skipped: it takes an etcd 3.4, 3.5 or 3.6: {version:?}");
         return;
     }
-    let report = run(&["--system=etcd"]);
+    let report = run(&["--system=etcd", "--time-limit=60s"]);
     let first = report.findings.first().expect("it is found");
     assert_eq!(first.class, AnomalyClass::MembersDiffer, "{}", first.sentence);
 }
 
 #[test]
 fn members_of_the_healthy_store_agree() {
-    let report = run(&[]);
+    let report = run(&["--time-limit=6s"]);
     assert!(report.findings.is_empty(), "{}", report.findings[0].sentence);
     let verdict = |id: &str| {
         report

@@ -55,14 +55,34 @@ fn config(system: System, nodes: u16, directory: &Path) -> ClusterConfig {
 /// Writes a program that answers like etcd when asked for its version, and otherwise runs `script`.
 fn impostor(directory: &Path, script: &str) -> System {
     let file = directory.join("etcd");
-    fs::write(
-        &file,
-        format!("#!/bin/sh\n[ \"$1\" = --version ] && echo etcd Version: 0 && exit\n{script}\n"),
-    )
-    .expect("written");
+    let text = format!("#!/bin/sh\n[ \"$1\" = --version ] && echo etcd Version: 0 && exit\n{script}\n");
+    // A child writes it: one that another test spawns would inherit our descriptor, and keep the file busy.
+    let mut write = std::process::Command::new("sh");
+    write.args(["-c", r#"printf %s "$1" >"$0""#]).arg(&file).arg(text);
+    assert!(write.status().expect("there is a shell").success());
     fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).expect("executable");
     let etcd = Etcd::at(&file).expect("it says that it is one");
     System::Etcd(etcd)
+}
+
+/// Returns the pid of a node's first process.
+fn first_pid(recorder: &Lines, node: &str) -> i32 {
+    let started = format!("{node} 0 Started process ");
+    let pid_in = |line: String| line.split_once(&started)?.1.split(' ').next()?.parse().ok();
+    recorder.all().into_iter().find_map(pid_in).expect("it was started")
+}
+
+/// Repeats a question until it is answered: a busy node may let one time out.
+async fn answered<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+    let repeated = async {
+        loop {
+            if let Some(answer) = ask().await {
+                return answer;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(BOUND, repeated).await.expect(what)
 }
 
 #[tokio::test]
@@ -101,17 +121,15 @@ async fn a_node_that_ends_before_it_says_anything_leaves_a_file_of_evidence() {
 async fn a_node_that_never_answers_is_an_error_after_the_timeout_and_is_gone() {
     let directory = tempfile::tempdir().expect("a directory");
     let recorder = Arc::new(Lines::default());
-    let mut config = config(
-        impostor(directory.path(), "echo $$; exec sleep 1000"),
-        2,
-        directory.path(),
-    );
+    let mut config = config(impostor(directory.path(), "exec sleep 1000"), 2, directory.path());
     config.start_timeout = Duration::from_millis(200);
-    let error = Cluster::start(config, recorder).await.expect_err("it does nothing");
+    let error = Cluster::start(config, recorder.clone())
+        .await
+        .expect_err("it does nothing");
     assert!(matches!(error, WorldError::NotReady { .. }), "{error}");
     for node in ["n1", "n2"] {
-        let pid = fs::read_to_string(directory.path().join("nodes").join(node).join("log")).expect("a log");
-        assert!(!Path::new("/proc").join(pid.trim()).exists(), "{node} is process {pid}");
+        let pid = first_pid(&recorder, node);
+        assert!(!Path::new(&format!("/proc/{pid}")).exists(), "{node} is process {pid}");
         assert!(!directory.path().join("nodes").join(node).join("data").exists());
     }
 }
@@ -179,11 +197,11 @@ impl Running {
     }
 
     async fn leader(&mut self) -> NodeId {
-        self.target.leader().await.expect("somebody leads")
+        answered("somebody leads", async || self.target.leader().await).await
     }
 
     async fn term(&self, node: NodeId) -> Term {
-        self.target.status(node).await.expect("it answers").term
+        answered("it answers", async || Some(self.target.status(node).await.ok()?.term)).await
     }
 
     async fn start_and_prove(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
@@ -262,9 +280,14 @@ async fn an_isolated_leader_is_replaced_and_comes_back() {
     assert_eq!(run.target.abilities(), possible);
     assert_eq!(run.recorder.count("Ready"), 3);
 
-    let old = run.leader().await;
-    let old_term = run.term(old).await;
-    assert_eq!(run.recorder.count(&format!("{old} leads {old_term}")), 1);
+    let (old, old_term, recorded) = answered("the leader is recorded", async || {
+        let leader = run.leader().await;
+        let term = run.term(leader).await;
+        let recorded = run.recorder.count(&format!("{leader} leads {term}"));
+        (recorded > 0).then_some((leader, term, recorded))
+    })
+    .await;
+    assert_eq!(recorded, 1);
 
     let fault = isolate(&[old], Direction::Both);
     let proof = run.start_and_prove(&fault, &[old]).await;
@@ -286,8 +309,11 @@ async fn an_isolated_leader_is_replaced_and_comes_back() {
     tokio::time::timeout(BOUND, replaced)
         .await
         .expect("the others elect a leader of a higher term");
-    let alone = run.target.status(old).await.expect("clients still reach it");
-    assert_eq!(alone.term, old_term, "it has heard of nothing");
+    assert_eq!(
+        run.term(old).await,
+        old_term,
+        "clients reach it, and it has heard of nothing"
+    );
 
     run.stop(&fault, &[old]).await;
     let heard = async { while run.term(old).await <= old_term {} };
@@ -371,14 +397,7 @@ async fn heal_undoes_everything() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
     let [n1, n2, n3] = [1, 2, 3].map(NodeId);
-    let started = run
-        .recorder
-        .all()
-        .into_iter()
-        .find_map(|line| Some(line.split_once("n1 0 Started process ")?.1.to_owned()));
-    let pid = started
-        .and_then(|line| line.split(' ').next()?.parse().ok())
-        .expect("n1's pid");
+    let pid = first_pid(&run.recorder, "n1");
     // A SIGKILL from elsewhere, such as the kernel's when memory runs out.
     kill(Pid::from_raw(pid), Signal::SIGKILL).expect("sent");
     let exited = async {

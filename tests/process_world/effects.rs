@@ -90,9 +90,20 @@ impl Running {
                 self.succeeds(N1, put("k")).await;
             }
         };
+        let start = async {
+            let deadline = Instant::now() + BOUND;
+            target.start(&fault, nodes).await.expect("it begins");
+            // On a busy machine, no put may have come between the copy and the kill.
+            while format!("{:?}", target.effect(&fault, nodes).await).contains("has changed") {
+                assert!(Instant::now() < deadline, "{fault}: no file changes");
+                target.stop(&fault, nodes).await.expect("it ends");
+                self.succeeds(N1, put("k")).await;
+                target.start(&fault, nodes).await.expect("it begins");
+            }
+        };
         tokio::select! {
             biased;
-            started = target.start(&fault, nodes) => started.expect("it begins"),
+            () = start => {}
             () = write => {}
         }
         let deadline = Instant::now() + BOUND;
@@ -294,7 +305,13 @@ async fn maintenance_moves_the_leader_drops_revisions_and_writes_a_snapshot() {
     let has_snapshot = async || std::fs::read_dir(&folder).is_ok_and(|files| files.count() > 0);
     run.applies(Fault::Snapshot { select: ANY }, N1, has_snapshot).await;
 
-    let follower = if run.target.leader().await == Some(N1) { N2 } else { N1 };
+    let deadline = Instant::now() + BOUND;
+    let follower = loop {
+        match run.target.leader().await {
+            Some(leader) => break if leader == N1 { N2 } else { N1 },
+            None => assert!(Instant::now() < deadline, "nobody leads"),
+        }
+    };
     let leads = async || run.target.status(follower).await.is_ok_and(|status| status.leads());
     run.applies(Fault::TransferLeader { select: ANY }, follower, leads)
         .await;

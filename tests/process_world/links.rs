@@ -47,6 +47,18 @@ impl Net {
         dial(self.addresses.link(node))
     }
 
+    /// Checks that a connection to `node` is reset, which may happen before `connect` returns.
+    #[track_caller]
+    fn dial_is_reset(&self, node: NodeId) {
+        match TcpStream::connect(self.addresses.link(node)) {
+            Ok(mut stream) => {
+                stream.set_read_timeout(Some(BOUND)).expect("a timeout");
+                is_reset(&mut stream);
+            }
+            Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
+        }
+    }
+
     /// Connects to `node`, and returns the dialler's end and the node's end.
     fn pair(&self, node: NodeId) -> (TcpStream, TcpStream) {
         let listener = self.listen(node);
@@ -285,8 +297,7 @@ fn a_held_sender_feels_back_pressure() {
 #[test]
 fn a_dial_to_a_node_that_is_down_is_reset() {
     let net = Net::new(Some(N1));
-    let mut near = net.dial(N2);
-    is_reset(&mut near);
+    net.dial_is_reset(N2);
 }
 
 /// Creates a link from N1 to N2 with these effects.
@@ -377,7 +388,7 @@ fn a_link_that_refuses_breaks_connections_off_and_resets_new_ones() {
     say(&mut near, "no");
     is_reset(&mut near);
     is_reset(&mut far);
-    is_reset(&mut net.dial(N2));
+    net.dial_is_reset(N2);
     eventually("both are counted", || net.links.touched(N1, N2).dials == 2);
 }
 

@@ -280,7 +280,13 @@ mod tests {
     /// Creates a cache whose `go` command is a script.
     fn with_go(folder: &Path, script: &str) -> Versions {
         let go = folder.join("go");
-        fs::write(&go, format!("#!/bin/sh\n{script}\n")).expect("written");
+        // A child writes it: one that another test spawns would inherit our descriptor, and keep the file busy.
+        let mut write = Command::new("sh");
+        write
+            .args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" >"$0""#])
+            .arg(&go)
+            .arg(script);
+        assert!(write.status().expect("there is a shell").success());
         fs::set_permissions(&go, fs::Permissions::from_mode(0o755)).expect("permissions");
         Versions {
             folder: Some(folder.join("peers")),
