@@ -224,6 +224,8 @@ fn a_member_whose_state_differs_raises_the_alarm() {
             .await;
         refused.expect_err("a future revision");
         let why = group.nodes[2].failed().await;
+        // The others must not need another comparison to learn of it: the leader might not live so long.
+        group.withhold("member/compare", group.nodes[1].id());
         let since = format!("since revision {} ", before + 1);
         assert!(
             why.contains("CORRUPT") && why.contains(&since) && why.contains("etcdctl member remove"),
@@ -235,6 +237,7 @@ fn a_member_whose_state_differs_raises_the_alarm() {
             }
             assert!(has(&group, place, 0).await);
         }
+        group.heal();
         let disarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Deactivate as i32,
             member_id: group.nodes[2].id().0,
