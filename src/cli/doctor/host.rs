@@ -157,12 +157,12 @@ fn make_certain(fault: &mut Fault) {
     }
 }
 
-/// Returns a fault of each kind that was tried: one that took effect, if there is any.
+/// Returns a fault of each kind that was tried: one that took effect, or else the last.
 fn best_of_each(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
     let mut tried = BTreeMap::new();
     for fault in faults {
         let best = tried.entry(fault.kind).or_insert(fault);
-        if fault.effective {
+        if fault.effective || !best.effective {
             *best = fault;
         }
     }
