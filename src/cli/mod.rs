@@ -102,7 +102,7 @@ enum Verb {
     Demo(demo::DemoArgs),
     /// Test nodes that were written for Maelstrom
     Maelstrom(maelstrom::MaelstromArgs),
-    /// Find published bugs of etcd again, and check that fixed releases pass
+    /// Find published bugs of etcd again, and check that their fixes work
     Rediscover(rediscover::RediscoverArgs),
     /// Run a cluster until Ctrl-C, with faults for applications that must tolerate them
     Cluster(cluster::ClusterArgs),

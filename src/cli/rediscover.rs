@@ -1,10 +1,11 @@
-//! `tribunal rediscover`: finds published bugs of etcd with general workloads, and checks that fixed releases pass.
+//! `tribunal rediscover`: finds published bugs of etcd with general workloads, and checks that their fixes work.
 //!
-//! Each bug has a release with it and one without it. A run on the first must end in a
-//! violation of the kind that the bug causes, and a run on the second must pass. Nothing
-//! here knows how a bug comes about, only which workload and which faults are worth trying;
-//! for one bug these are a sequence of faults in a certain order.
+//! Each bug has a release with it and one without it. A run on the first must end in a violation of the kind that the
+//! bug causes. A run on the second must show nothing, except other bugs of the table that were fixed later. Nothing
+//! here knows how a bug comes about, only which workload and which faults are worth trying; for one bug these are a
+//! sequence of faults in a certain order.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -66,7 +67,11 @@ const BUGS: [Bug; 7] = [
         effect: "a watch misses a deletion at the compacted revision",
         affected: "3.5.15",
         mended: "3.5.16",
-        shows: &[AnomalyClass::WatchMissedEvent, AnomalyClass::WatchNotResumed],
+        shows: &[
+            AnomalyClass::WatchMissedEvent,
+            AnomalyClass::WatchNotResumed,
+            AnomalyClass::WatchSplitRevision,
+        ],
         flags: "-w watch --nemesis kill,pause,compact",
     },
     Bug {
@@ -88,8 +93,8 @@ const BUGS: [Bug; 7] = [
     Bug {
         issue: 20418,
         effect: "an old leader answers reads from its old state",
-        affected: "3.5.1",
-        mended: "3.7.4",
+        affected: "3.5.23",
+        mended: "3.5.30",
         shows: &[AnomalyClass::StaleRead],
         flags: "--nemesis late-acks --election-timeout 1s --op-timeout 2s --keys 1 --concurrency 2n --rate 100",
     },
@@ -104,13 +109,13 @@ pub struct RediscoverArgs {
     /// Time limit to find each bug
     #[arg(long, default_value = "3m", value_parser = positive_duration, value_name = "TIME")]
     budget: Duration,
-    /// Time for which the fixed release must pass
+    /// Time for which the fixed release must not show the bug
     #[arg(long, default_value = "1m", value_parser = positive_duration, value_name = "TIME")]
     silence: Duration,
     /// Release in which to look for each bug, instead of the one in the table, such as 3.5.1, which has them all
     #[arg(long, value_name = "VERSION")]
     affected: Option<String>,
-    /// Release that must pass, instead of the one in the table
+    /// Release that must not show the bug, instead of the one in the table
     #[arg(long, value_name = "VERSION")]
     mended: Option<String>,
     /// Seed of the faults and requests
@@ -148,7 +153,7 @@ pub fn run(args: &RediscoverArgs) -> Exit {
 fn look(args: &RediscoverArgs, bug: &Bug) -> anyhow::Result<Option<bool>> {
     let affected = args.affected.as_deref().unwrap_or(bug.affected);
     let mended = args.mended.as_deref().unwrap_or(bug.mended);
-    let Some(report) = run_on(args, bug, affected, args.budget)? else {
+    let Some(report) = run_on(args, bug, affected, args.budget, true)? else {
         return Ok(None);
     };
     let found = shows(&report, bug);
@@ -161,13 +166,17 @@ fn look(args: &RediscoverArgs, bug: &Bug) -> anyhow::Result<Option<bool>> {
             humantime::format_duration(args.budget)
         ),
     };
-    let Some(report) = run_on(args, bug, mended, args.silence)? else {
+    // For the whole time: a later bug must not end the run before this one could show.
+    let Some(report) = run_on(args, bug, mended, args.silence, false)? else {
         return Ok(None);
     };
-    let silent = report.verdict.outcome != RunOutcome::Violation;
-    let silent_words = match silent {
-        true => format!("{mended}, {}", humantime::format_duration(args.silence)),
-        false => format!("{mended}: {}", report.verdict.headline.replace('|', "/")),
+    let classes: Vec<AnomalyClass> = report.findings.iter().map(|finding| finding.class).collect();
+    let later = later_bugs(bug, mended, report.verdict.outcome, &classes);
+    let silence = humantime::format_duration(args.silence);
+    let silent_words = match &later {
+        Some(later) if later.is_empty() => format!("{mended}, {silence}"),
+        Some(later) => format!("{mended}, {silence}; it still has {}", later.iter().join(" and ")),
+        None => format!("{mended}: {}", report.verdict.headline.replace('|', "/")),
     };
     answer!(
         "| [{issue}](https://github.com/etcd-io/etcd/issues/{issue}) | {} | {found_words} | {silent_words} | `{}` |",
@@ -175,7 +184,29 @@ fn look(args: &RediscoverArgs, bug: &Bug) -> anyhow::Result<Option<bool>> {
         bug.flags,
         issue = bug.issue
     );
-    Ok(Some(found && silent))
+    Ok(Some(found && later.is_some()))
+}
+
+/// Returns the issues of the bugs that a run showed on the release that fixed `bug`, and that were fixed after it.
+/// Returns `None` if the run showed anything else, or proves nothing.
+fn later_bugs(bug: &Bug, release: &str, outcome: RunOutcome, classes: &[AnomalyClass]) -> Option<BTreeSet<u32>> {
+    match outcome {
+        RunOutcome::Pass => return Some(BTreeSet::new()),
+        RunOutcome::Violation if !classes.is_empty() => {}
+        _ => return None,
+    }
+    let numbers = |release: &str| {
+        release
+            .split('.')
+            .map(|part| part.parse().ok())
+            .collect::<Option<Vec<u32>>>()
+    };
+    let release = numbers(release)?;
+    let is_later = |other: &&Bug| {
+        other.issue != bug.issue && other.flags == bug.flags && numbers(other.mended).is_some_and(|fix| release < fix)
+    };
+    let cause = |class| BUGS.iter().filter(is_later).find(|other| other.shows.contains(class));
+    classes.iter().map(|class| Some(cause(class)?.issue)).collect()
 }
 
 /// Returns true if a finding is of the kind that a bug causes.
@@ -187,15 +218,22 @@ fn shows(report: &Report, bug: &Bug) -> bool {
     report.verdict.outcome == RunOutcome::Violation && report.findings.iter().any(|finding| is_of(finding, bug))
 }
 
-/// Runs a release until the first violation. None if it was interrupted.
-fn run_on(args: &RediscoverArgs, bug: &Bug, version: &str, limit: Duration) -> anyhow::Result<Option<Report>> {
+/// Runs a release, with `fail_fast` only until the first violation. None if it was interrupted.
+fn run_on(
+    args: &RediscoverArgs,
+    bug: &Bug,
+    version: &str,
+    limit: Duration,
+    fail_fast: bool,
+) -> anyhow::Result<Option<Report>> {
     let own = format!(
-        "--system=etcd:{version} --seed={} --time-limit={}s --fail-fast --no-sensitivity --name=rediscover-{}",
+        "--system=etcd:{version} --seed={} --time-limit={}s --no-sensitivity --name=rediscover-{}",
         args.seed,
         limit.as_secs().max(1),
         bug.issue
     );
-    let words = own.split(' ').chain(bug.flags.split(' ')).map(str::to_owned);
+    let words = own.split(' ').chain(bug.flags.split(' '));
+    let words = words.chain(fail_fast.then_some("--fail-fast")).map(str::to_owned);
     let mut run = RunArgs::parse_words(words)?;
     run.write_into(args.runs_dir.clone());
     let plan = run.plan()?;
@@ -214,6 +252,26 @@ mod tests {
         for bug in &BUGS {
             let words = bug.flags.split(' ').map(str::to_owned);
             RunArgs::parse_words(words).unwrap_or_else(|error| panic!("{}: {error}", bug.issue));
+        }
+    }
+
+    #[test]
+    fn a_fixed_release_may_show_only_bugs_that_were_fixed_after_it() {
+        use AnomalyClass::{StaleRead, WatchBeforeStart, WatchNotResumed, WatchProgressAhead};
+        use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
+
+        let bug = BUGS.iter().find(|bug| bug.issue == 15220).expect("it is in the table");
+        let later =
+            |release, outcome, classes: &[AnomalyClass]| later_bugs(bug, release, outcome, classes).map(Vec::from_iter);
+        assert_eq!(later("3.5.8", Pass, &[]), Some(vec![]));
+        let both = [WatchBeforeStart, WatchNotResumed];
+        assert_eq!(later("3.5.8", Violation, &both), Some(vec![18089, 20221]));
+        assert_eq!(later("3.5.16", Violation, &both[..1]), Some(vec![20221]));
+        assert_eq!(later("3.5.16", Violation, &both), None, "it has the fix of 18089");
+        assert_eq!(later("3.5.7", Violation, &[WatchProgressAhead]), None, "the bug itself");
+        assert_eq!(later("3.5.8", Violation, &[StaleRead]), None, "no bug of watches");
+        for outcome in [Violation, HarnessError, Inconclusive, InsufficientCoverage] {
+            assert_eq!(later("3.5.8", outcome, &[]), None, "{outcome:?}");
         }
     }
 }
