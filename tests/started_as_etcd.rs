@@ -206,6 +206,29 @@ fn versions_are_printed_and_unknown_flags_refused() {
     assert!(said.contains("--data-dir"), "it names the flag that was meant: {said}");
 }
 
+/// kubeadm serves metrics on plain HTTP while the client port requires certificates.
+#[test]
+fn the_metrics_listener_serves_only_health_and_metrics() {
+    const METRICS: &str = "127.83.42.2:2381";
+    let words = format!(
+        "--data-dir D --listen-client-urls http://127.83.42.2:2379 --listen-peer-urls http://127.83.42.2:2380 \
+         --listen-metrics-urls http://{METRICS}"
+    );
+    let mut server = Server::start(folder(), &words, &[]);
+    server.wait(METRICS);
+    for path in ["/metrics", "/health", "/livez", "/readyz"] {
+        let response = ask(METRICS, "GET", path, "").expect("a response");
+        assert!(response.starts_with("HTTP/1.1 200"), "{path}: {response}");
+    }
+    let put = r#"{"key": "Zm9v", "value": "YmFy"}"#;
+    for path in ["/v3/kv/put", "/v3/kv/range", "/etcdserverpb.KV/Put", "/version"] {
+        let response = post(METRICS, path, put);
+        assert!(response.starts_with("HTTP/1.1 404"), "{path}: {response}");
+    }
+    let range = post("127.83.42.2:2379", "/v3/kv/range", r#"{"key": "Zm9v"}"#);
+    assert!(range.starts_with("HTTP/1.1 200") && !range.contains("kvs"), "{range}");
+}
+
 /// The usual requests of load balancers, Prometheus and shell scripts.
 #[test]
 fn http_has_health_metrics_and_the_api_as_json() {

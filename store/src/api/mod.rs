@@ -82,6 +82,12 @@ pub fn router_with<C: Consensus>(
     Routes::from(http::add_to(routes.into_axum_router(), consensus).fallback(unknown))
 }
 
+/// Creates the routes of a `--listen-metrics-urls` listener: health checks and metrics only. Operators leave this
+/// listener open to probes and scrapers that have no credentials, so it must never reach the API.
+pub(crate) fn monitoring_router<C: Consensus>(consensus: C) -> Routes {
+    Routes::from(http::monitoring(consensus).fallback(|| std::future::ready(http::no_page())))
+}
+
 /// Answers a method of an unknown service with its name, which tonic's own answer lacks. A request that is not gRPC
 /// gets a 404 page.
 async fn unknown(uri: Uri, headers: HeaderMap) -> Response<Body> {

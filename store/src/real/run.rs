@@ -71,8 +71,8 @@ async fn serve_until(
     let locks = lock_data_dir(&config.data_dir)?;
     let tls = Tls::open(&config, &upkeep)?;
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
-    let mut client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
-    client_listeners.extend(listen(&upkeep.metrics_urls, tls.clients.as_ref()).await?);
+    let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
+    let metrics_listeners = listen(&upkeep.metrics_urls, tls.clients.as_ref()).await?;
     let evidence = match &config.evidence {
         None => None,
         Some(path) => Some(EvidenceFile::create(path).map_err(|source| NodeError::Evidence {
@@ -113,9 +113,13 @@ async fn serve_until(
         by_certificate: upkeep.client_tls.client_cert_auth,
         token_ttl: upkeep.token_ttl.unwrap_or(TOKEN_TTL),
     };
-    for (listener, acceptor) in client_listeners {
-        let clock = *env.clock();
-        let routes = api::router_with(node.clone(), move || clock.monotonic(), watches, users.clone());
+    let clock = *env.clock();
+    let client_routes = || api::router_with(node.clone(), move || clock.monotonic(), watches, users.clone());
+    let clients = client_listeners.into_iter().map(|listener| (listener, client_routes()));
+    let monitors = metrics_listeners
+        .into_iter()
+        .map(|listener| (listener, api::monitoring_router(node.clone())));
+    for ((listener, acceptor), routes) in clients.chain(monitors) {
         let server = Server::builder().accept_http1(true).add_routes(routes);
         servers.spawn(server.serve_with_incoming(incoming(listener, Side::Client, acceptor)));
     }
@@ -128,7 +132,6 @@ async fn serve_until(
             }
         }
     };
-    let clock = *env.clock();
     let compacting = async {
         match upkeep.retention {
             Some(retention) => compact(node.clone(), retention, || clock.monotonic()).await,

@@ -17,10 +17,13 @@ use crate::service::{Consensus, ETCD_VERSION};
 /// Adds these pages to the gRPC services.
 pub(super) fn add_to<C: Consensus>(grpc: Router, consensus: C) -> Router {
     let gateway = gateway::router(grpc.clone());
-    let pages = health::router(consensus.clone())
-        .route("/version", get(version))
-        .route("/metrics", get(move || std::future::ready(metrics::page(&consensus))));
+    let pages = monitoring(consensus).route("/version", get(version));
     grpc.merge(pages).merge(gateway)
+}
+
+/// Returns the health checks and `/metrics`. These pages expose no keys and change nothing.
+pub(super) fn monitoring<C: Consensus>(consensus: C) -> Router {
+    health::router(consensus.clone()).route("/metrics", get(move || std::future::ready(metrics::page(&consensus))))
 }
 
 /// Answers that a page does not exist.
