@@ -229,6 +229,28 @@ fn the_metrics_listener_serves_only_health_and_metrics() {
     assert!(range.starts_with("HTTP/1.1 200") && !range.contains("kvs"), "{range}");
 }
 
+#[test]
+fn a_data_directory_of_etcd_is_rejected_and_left_unchanged() {
+    let folder = folder();
+    let data = folder.path().join("D");
+    fs::create_dir_all(data.join("member/snap")).expect("created");
+    fs::write(data.join("member/snap/db"), "etcd's database").expect("written");
+    let words = "--data-dir D --name n1 --listen-client-urls http://127.83.42.3:2379 \
+                 --listen-peer-urls http://127.83.42.3:2380";
+    let mut server = Server::start(folder, words, &[]);
+    let deadline = Instant::now() + BOUND;
+    while server.child.try_wait().expect("our child").is_none() {
+        assert!(Instant::now() < deadline, "it did not exit: {}", server.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let log = server.log();
+    assert_eq!(server.child.wait().expect("exited").code(), Some(4), "{log}");
+    assert!(log.contains("\n  etcdctl snapshot save etcd.db\n"), "{log}");
+    assert!(log.contains("restore etcd.db --data-dir NEW_DIR --name n1 "), "{log}");
+    let count = |path: &Path| fs::read_dir(path).expect("listed").count();
+    assert_eq!((count(&data), count(&data.join("member"))), (1, 1));
+}
+
 /// The usual requests of load balancers, Prometheus and shell scripts.
 #[test]
 fn http_has_health_metrics_and_the_api_as_json() {

@@ -16,6 +16,7 @@ mod config;
 mod credentials;
 mod disk;
 mod env;
+mod etcd_data;
 mod evidence;
 mod log;
 mod privacy;

@@ -19,6 +19,7 @@ use super::config::{NodeConfig, NodeError, Upkeep};
 use super::credentials::{BCRYPT_COST, Credentials};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
+use super::etcd_data;
 use super::evidence::EvidenceFile;
 use super::log::say;
 use super::privacy;
@@ -68,6 +69,7 @@ async fn serve_until(
     upkeep: Upkeep,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
+    etcd_data::reject(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
     let tls = Tls::open(&config, &upkeep)?;
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
