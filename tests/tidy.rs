@@ -53,9 +53,9 @@ const ARROWS: [(&str, &[&str]); 15] = [
 
 /// The only files that may allow themselves to use real time, threads and sleep.
 const REAL_WORLD: [&str; 10] = [
-    "disk/src/",
+    "worlds/process/disk/src/",
     "store/src/real/",
-    "world-process/src/",
+    "worlds/process/src/",
     "src/cli/",
     "src/runner/holdings.rs",
     "checker/src/budget.rs",
@@ -112,26 +112,30 @@ fn sources() -> Vec<PathBuf> {
     found
 }
 
+/// Returns the manifest of each workspace member, by its package name without `tribunal-`.
+fn members() -> BTreeMap<String, toml::Table> {
+    let workspace = manifest("");
+    let directories = workspace["workspace"]["members"].as_array().expect("members");
+    let named = |directory: &toml::Value| {
+        let manifest = manifest(directory.as_str().expect("a path"));
+        let name = manifest["package"]["name"].as_str().expect("a name");
+        (name.trim_start_matches("tribunal-").to_owned(), manifest)
+    };
+    directories.iter().map(named).collect()
+}
+
 #[test]
 fn only_the_drawn_arrows_exist() {
-    let members = manifest("")["workspace"]["members"]
-        .as_array()
-        .expect("members")
-        .clone();
-    let members: BTreeSet<String> = members
-        .iter()
-        .filter_map(|member| member.as_str().map(str::to_owned))
-        .collect();
+    let members = members();
     let drawn: BTreeMap<&str, &[&str]> = ARROWS.into_iter().collect();
     assert_eq!(
-        members,
-        drawn.keys().map(|name| (*name).to_owned()).collect(),
+        members.keys().collect::<Vec<_>>(),
+        drawn.keys().collect::<Vec<_>>(),
         "a crate is missing in the drawing"
     );
     for (name, allowed) in drawn {
-        let manifest = manifest(name);
         for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
-            for dependency in dependencies(&manifest, table) {
+            for dependency in dependencies(&members[name], table) {
                 assert!(
                     allowed.contains(&dependency.as_str()),
                     "{name} knows {dependency} ({table}); the drawing has no such arrow"
@@ -143,8 +147,7 @@ fn only_the_drawn_arrows_exist() {
 
 #[test]
 fn each_crate_obeys_the_common_lints() {
-    for (name, _) in ARROWS {
-        let manifest = manifest(name);
+    for (name, manifest) in members() {
         let inherits = manifest
             .get("lints")
             .and_then(|lints| lints.get("workspace"))

@@ -239,7 +239,7 @@ async fn a_cut_of_responses_lets_a_put_through_and_a_cut_of_requests_delays_it()
     run.close().await;
 }
 
-/// The times that a skewed process reads are tested in `world-process/src/vdso.rs`.
+/// The times that a skewed process reads are tested in `worlds/process/src/vdso.rs`.
 #[cfg(target_arch = "x86_64")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {

@@ -1,6 +1,6 @@
-//! Generates `proto/src/generated/` from `proto/proto/`, without protoc: protox parses the `.proto` files, and
+//! Generates `store/proto/src/generated/` from `store/proto/proto/`, without protoc: protox parses the `.proto` files, and
 //! tonic-prost-build writes the Rust code. Run it after each change to them, from anywhere in the repository: `cargo
-//! run --manifest-path proto/generate/Cargo.toml`.
+//! run --manifest-path store/proto/generate/Cargo.toml`.
 
 use std::error::Error;
 use std::path::Path;

@@ -2,7 +2,7 @@
 //!
 //! The `.proto` files in `proto/` are our own, but the names and numbers of messages, fields and methods are those of
 //! etcd v3.5 and later, which clients rely on. Byte fields are [`bytes::Bytes`], which share the buffer from which the
-//! message was decoded. `proto/generate` generates the code in `generated/`.
+//! message was decoded. `store/proto/generate` generates the code in `generated/`.
 //!
 //! Not included: the options of etcd's HTTP gateway and of its version checks.
 
