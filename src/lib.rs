@@ -1,17 +1,13 @@
 //! Tribunal tests whether replicated key-value stores lose or invent data.
 //!
-//! The library behind the binary of the same name: the worlds in which a cluster runs, a run from its plan to its
-//! report, campaigns of many runs, and the command line. Generic parts are in crates of their own.
+//! This crate is the command line. To run tests from Rust, use [`runner`], which is also published on its own as
+//! `tribunal-runner`.
 
-pub mod campaigns;
 pub mod cli;
-pub mod runner;
-pub mod testing;
-mod threads;
-pub mod world;
+mod compat;
 
-/// Deprecated alias of [`runner`].
-#[deprecated(note = "renamed to `runner`")]
-pub mod campaign {
-    pub use crate::runner::*;
-}
+pub use tribunal_runner as runner;
+pub use tribunal_testing as testing;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -8,7 +8,27 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 15] = [
+const ARROWS: [(&str, &[&str]); 17] = [
+    ("testing", &[]),
+    (
+        "runner",
+        &[
+            "checker",
+            "env",
+            "exploration",
+            "history",
+            "maelstrom",
+            "nemesis",
+            "proto",
+            "reports",
+            "simulation",
+            "store",
+            "workload",
+            "world",
+            "world-process",
+            "world-simulation",
+        ],
+    ),
     ("disk", &[]),
     ("history", &[]),
     ("maelstrom", &[]),
@@ -57,7 +77,7 @@ const REAL_WORLD: [&str; 10] = [
     "store/src/real/",
     "worlds/process/src/",
     "src/cli/",
-    "src/runner/holdings.rs",
+    "runner/src/holdings.rs",
     "checker/src/budget.rs",
     "benches/",
     "tests/",

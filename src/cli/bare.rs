@@ -9,9 +9,9 @@ use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::{Finding, Property, Report, Sequence};
 
 use super::output;
-use crate::runner::outcome::{ExitPolicy, outcome};
-use crate::runner::run_dir::{RunDir, STAMP};
-use crate::runner::{nanos, write_report};
+use tribunal_runner::outcome::{ExitPolicy, outcome};
+use tribunal_runner::run_dir::{RunDir, STAMP};
+use tribunal_runner::{nanos, write_report};
 
 /// Flags of every such command.
 #[derive(Clone, Debug, Args)]

@@ -20,10 +20,10 @@ use tribunal_workload::{Call, Client as _};
 
 use super::values::{nodes, positive_duration};
 use super::{EXIT_HARNESS, complain};
-use crate::runner::outcome::EXIT_USAGE;
-use crate::runner::run_dir::RunDir;
-use crate::world::NoRecorder;
-use crate::world::process::{Cluster, ClusterConfig, System, TonicClient};
+use tribunal_runner::outcome::EXIT_USAGE;
+use tribunal_runner::run_dir::RunDir;
+use tribunal_world::NoRecorder;
+use tribunal_world_process::{Cluster, ClusterConfig, System, TonicClient};
 
 /// Number of keys that are written and read.
 const KEYS: u64 = 10_000;

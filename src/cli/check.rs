@@ -22,14 +22,14 @@ use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
 use super::{output, say_if_slow};
-use crate::runner::again::{self, Source};
-use crate::runner::judge::{counted, grouped};
-use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
-use crate::runner::run_dir;
-use crate::runner::run_dir::STAMP;
-use crate::runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
+use tribunal_runner::again::{self, Source};
+use tribunal_runner::judge::{counted, grouped};
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir;
+use tribunal_runner::run_dir::STAMP;
+use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]

@@ -22,7 +22,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::getppid;
 use tribunal_disk::{Control, DiskError};
 
-use crate::world::process::{CANNOT_EXECUTE, NOT_FOUND, own_executable};
+use tribunal_world_process::{CANNOT_EXECUTE, NOT_FOUND, own_executable};
 
 /// Exit code if the parent is gone or the system refuses the death signal: the harness could not start a child.
 const NO_PARENT: u8 = 4;

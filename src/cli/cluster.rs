@@ -20,9 +20,9 @@ use super::exit::{Exit, usage};
 use super::interrupt;
 use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
-use crate::runner::run_dir::{RunDir, STAMP};
-use crate::world::NoRecorder;
-use crate::world::process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
+use tribunal_runner::run_dir::{RunDir, STAMP};
+use tribunal_world::NoRecorder;
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
 
 /// Time for which faults are drawn in advance: nobody keeps such a cluster for longer.
 const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);

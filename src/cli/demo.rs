@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::exit::{Exit, usage};
 use super::run::{RunArgs, execute};
-use crate::runner::outcome::ExitPolicy;
+use tribunal_runner::outcome::ExitPolicy;
 
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]

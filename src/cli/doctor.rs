@@ -19,12 +19,12 @@ use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, 
 
 use super::exit::{Exit, usage};
 use super::interrupt::until_interrupted;
-use crate::runner::outcome::exit_code;
-use crate::runner::program::program;
-use crate::runner::run_dir::{RunDir, STAMP};
-use crate::world::process::system::file::{ClientKind, Nodes, SystemFile};
-use crate::world::process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
 use tribunal_history::report::RunOutcome;
+use tribunal_runner::outcome::exit_code;
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::{RunDir, STAMP};
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile};
+use tribunal_world_process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
 
 /// Flags of `tribunal doctor`.
 #[derive(Clone, Debug, Args)]
@@ -76,7 +76,7 @@ async fn examine(args: &DoctorArgs, file: Arc<SystemFile>) -> anyhow::Result<u32
     let began = Instant::now();
     let nodes = file.count().unwrap_or(3);
     let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
-    let cluster = Cluster::start(config, Arc::new(crate::world::NoRecorder)).await;
+    let cluster = Cluster::start(config, Arc::new(tribunal_world::NoRecorder)).await;
     let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
     let took = began.elapsed().as_secs_f64();
     answer!("ok     {nodes} nodes are ready after {took:.1} s");

@@ -1,7 +1,7 @@
 //! The end of a command: an exit code, or an error that has one.
 
-use crate::runner::outcome::EXIT_USAGE;
-use crate::runner::run_dir::RunDirError;
+use tribunal_runner::outcome::EXIT_USAGE;
+use tribunal_runner::run_dir::RunDirError;
 
 /// The result of a command.
 pub type Exit = Result<u8, Fatal>;

@@ -13,10 +13,10 @@ use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
 use tribunal_reports::plural;
 
 use super::output;
-use crate::runner::judge::counted;
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
+use tribunal_runner::judge::counted;
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// Options for following a history.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
 use super::exit::{Exit, usage};
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// Flags of `tribunal init`.
 #[derive(Clone, Debug, Args)]

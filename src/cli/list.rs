@@ -6,8 +6,8 @@ use tribunal_nemesis::Script;
 use tribunal_workload::Workload;
 
 use super::values::WorldName;
-use crate::world::process::system::shipped::SHIPPED;
-use crate::world::process::system::versions::Versions;
+use tribunal_world_process::system::shipped::SHIPPED;
+use tribunal_world_process::system::versions::Versions;
 
 /// Flags of `tribunal list`.
 #[derive(Clone, Debug, Args)]

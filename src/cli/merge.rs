@@ -9,7 +9,7 @@ use tribunal_history::campaign::{CampaignPlan, Shard};
 
 use super::campaign::FinishArgs;
 use super::exit::{Exit, usage};
-use crate::campaigns::folder::{self, difference, load_plan};
+use tribunal_runner::campaigns::folder::{self, difference, load_plan};
 
 /// Flags of `tribunal merge`.
 #[derive(Clone, Debug, Args)]

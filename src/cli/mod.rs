@@ -51,8 +51,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use self::exit::{Exit, Fatal, usage};
-use crate::runner::outcome::EXIT_USAGE;
-use crate::runner::program::program;
+use tribunal_runner::outcome::EXIT_USAGE;
+use tribunal_runner::program::program;
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;

@@ -11,9 +11,9 @@ use tribunal_reports::printed;
 
 use super::follow::sentence;
 use super::output;
-use crate::runner::recorder::Counts;
-use crate::runner::{Progress, Stage};
-use crate::threads::lock;
+use tribunal_runner::recorder::Counts;
+use tribunal_runner::threads::lock;
+use tribunal_runner::{Progress, Stage};
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);

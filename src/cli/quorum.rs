@@ -26,12 +26,12 @@ use super::bare::{Bare, ReportArgs};
 use super::exit::{Exit, Fatal, usage};
 use super::interrupt::until_interrupted;
 use super::values::{Seeds, positive_duration, sizes};
-use crate::runner::judge::safety;
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
-use crate::runner::run_dir::{self, RunDir, STAMP};
-use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
-use crate::world::{NoRecorder, World as _};
+use tribunal_runner::judge::safety;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::{self, RunDir, STAMP};
+use tribunal_world::{NoRecorder, World as _};
+use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
 
 /// Flags of `tribunal quorum`.
 #[derive(Clone, Debug, Args)]

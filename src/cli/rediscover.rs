@@ -18,8 +18,8 @@ use tribunal_history::{AnomalyClass, Finding, Report};
 use super::exit::{Exit, usage};
 use super::run::{RunArgs, with_progress};
 use super::values::positive_duration;
-use crate::runner::outcome::{ExitPolicy, exit_code};
-use crate::runner::program::program;
+use tribunal_runner::outcome::{ExitPolicy, exit_code};
+use tribunal_runner::program::program;
 
 /// A published bug.
 struct Bug {

@@ -13,9 +13,9 @@ use super::exit::{Exit, usage};
 use super::run::RunArgs;
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, interrupt, output, reseed};
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::simulated::{self, Looked};
-use crate::runner::{Plan, Quiet, RunError, record};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::simulated::{self, Looked};
+use tribunal_runner::{Plan, Quiet, RunError, record};
 
 /// Flags of `tribunal replay`.
 #[derive(Clone, Debug, Args)]

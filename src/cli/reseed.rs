@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
-use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::runner::reseed::{Point, curve, step};
-use crate::runner::shrink::{chosen, failure_modes, first_finding};
-use crate::runner::{Plan, Quiet, simulated};
-use crate::threads::cores;
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::reseed::{Point, curve, step};
+use tribunal_runner::shrink::{chosen, failure_modes, first_finding};
+use tribunal_runner::threads::cores;
+use tribunal_runner::{Plan, Quiet, simulated};
 
 /// Number of runs at each instant: enough to tell "now and then" from "always".
 const SEEDS: u32 = 8;

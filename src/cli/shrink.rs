@@ -15,13 +15,13 @@ use super::exit::{Exit, usage};
 use super::replay::plan_of;
 use super::values::positive_duration;
 use super::{interrupt, say_if_slow};
-use crate::runner::judge::counted;
-use crate::runner::outcome::{EXIT_USAGE, ExitPolicy};
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
-use crate::runner::shrink::{Size, Tried, chosen, failure_modes, shrink};
-use crate::runner::simulated::Looked;
-use crate::runner::{Plan, Quiet, record, run_dir, simulated};
+use tribunal_runner::judge::counted;
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
+use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, shrink};
+use tribunal_runner::simulated::Looked;
+use tribunal_runner::{Plan, Quiet, record, run_dir, simulated};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]

@@ -8,8 +8,8 @@ use tribunal_store::real::{RestoreConfig, RestoreError, restore};
 use super::exit::{Exit, usage};
 use super::interrupt::block_on;
 use super::node::initial_cluster;
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]

@@ -10,13 +10,13 @@ use tribunal_history::campaign::{CampaignPlan, CampaignSummary};
 use tribunal_history::{Record as _, RecordError};
 use tribunal_reports::campaign as pages;
 
-use crate::campaigns::cases::Planned;
-use crate::campaigns::folder::{self, Folder, FolderError};
-use crate::campaigns::summary::{Against, Tally};
 use crate::cli::exit::{Exit, Fatal, usage};
 use crate::cli::{output, terminal};
-use crate::runner::outcome::{ExitPolicy, FailOn};
-use crate::runner::run_dir::RunDir;
+use tribunal_runner::campaigns::cases::Planned;
+use tribunal_runner::campaigns::folder::{self, Folder, FolderError};
+use tribunal_runner::campaigns::summary::{Against, Tally};
+use tribunal_runner::outcome::{ExitPolicy, FailOn};
+use tribunal_runner::run_dir::RunDir;
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]

@@ -12,15 +12,15 @@ use tribunal_history::{PropertyClass, Report};
 use tribunal_reports::visible;
 
 use super::resolve::Case;
-use crate::campaigns::cases::Planned;
-use crate::campaigns::failure::failures;
-use crate::campaigns::folder::{Folder, FolderError, RUNS_DIR};
 use crate::cli::interrupt;
 use crate::cli::progress::ManyRuns;
 use crate::cli::run::on_processes;
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::{Plan, Quiet, SystemUnderTest, simulated};
-use crate::threads::{lock, on_threads};
+use tribunal_runner::campaigns::cases::Planned;
+use tribunal_runner::campaigns::failure::failures;
+use tribunal_runner::campaigns::folder::{Folder, FolderError, RUNS_DIR};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::threads::{lock, on_threads};
+use tribunal_runner::{Plan, Quiet, SystemUnderTest, simulated};
 
 /// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.
 const AROUND: Duration = Duration::from_secs(10);

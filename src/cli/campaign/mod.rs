@@ -16,14 +16,14 @@ use tribunal_reports::plural;
 
 use super::exit::{Exit, usage};
 use super::values::positive_duration;
-use crate::campaigns::cases::{cases, combinations, runs};
-use crate::campaigns::file::CampaignFile;
-use crate::campaigns::folder::{self};
-use crate::runner::judge::counted;
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
-use crate::runner::run_dir::STAMP;
-use crate::threads::cores;
+use tribunal_runner::campaigns::cases::{cases, combinations, runs};
+use tribunal_runner::campaigns::file::CampaignFile;
+use tribunal_runner::campaigns::folder::{self};
+use tribunal_runner::judge::counted;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::STAMP;
+use tribunal_runner::threads::cores;
 
 pub(super) use finish::FinishArgs;
 

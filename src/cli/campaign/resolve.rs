@@ -6,9 +6,9 @@ use std::ops::Range;
 use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
-use crate::campaigns::cases::Combination;
-use crate::campaigns::file::{CampaignFile, FileError};
 use crate::cli::run::RunArgs;
+use tribunal_runner::campaigns::cases::Combination;
+use tribunal_runner::campaigns::file::{CampaignFile, FileError};
 
 /// Flags of `tribunal run` that only the campaign may set.
 const OURS: [&str; 10] = [

@@ -17,7 +17,7 @@ use tokio::net::UnixListener;
 use tribunal_history::{Direction, Fault, NodeId, Select};
 use tribunal_nemesis::Target as _;
 
-use crate::world::process::ClusterTarget;
+use tribunal_world_process::ClusterTarget;
 
 /// Name of the socket in the cluster's folder.
 const SOCKET: &str = "control";

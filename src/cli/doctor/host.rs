@@ -13,11 +13,11 @@ use tribunal_nemesis::{is_certain, kinds_in};
 
 use crate::cli::run::{RunArgs, interrupted, on_processes};
 use crate::cli::{EXIT_HARNESS, complain, progress};
-use crate::runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use crate::runner::program::program;
-use crate::runner::{Plan, SystemUnderTest};
-use crate::world::process::{own_executable, try_own_disks};
 use tribunal_history::report::RunOutcome;
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
+use tribunal_runner::program::program;
+use tribunal_runner::{Plan, SystemUnderTest};
+use tribunal_world_process::{own_executable, try_own_disks};
 
 /// Flags of the run. Some faults need five nodes.
 const WORDS: [&str; 5] = [

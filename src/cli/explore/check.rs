@@ -14,8 +14,8 @@ use super::report::{Exploration, report};
 use crate::cli::bare::ReportArgs;
 use crate::cli::values::{positive_duration, size};
 use crate::cli::{interrupt, limits};
-use crate::runner::judge::grouped;
-use crate::runner::program::program;
+use tribunal_runner::judge::grouped;
+use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]

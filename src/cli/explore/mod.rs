@@ -14,7 +14,7 @@ use tribunal_exploration::{Defect, Layer, Settings};
 use super::bare::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
 use super::say_if_slow;
-use crate::runner::run_dir;
+use tribunal_runner::run_dir;
 
 /// Flags of `tribunal explore`.
 #[derive(Clone, Debug, Args)]

@@ -14,9 +14,9 @@ use super::report::{in_one_line, print_steps, sequence};
 use crate::cli::bare::{Bare, ReportArgs};
 use crate::cli::interrupt;
 use crate::cli::progress::Throttle;
-use crate::runner::judge::{coverage, grouped, safety};
-use crate::runner::program::program;
-use crate::threads::{cores, find_first};
+use tribunal_runner::judge::{coverage, grouped, safety};
+use tribunal_runner::program::program;
+use tribunal_runner::threads::{cores, find_first};
 
 /// Flags of `tribunal explore replay`.
 #[derive(Clone, Debug, Args)]

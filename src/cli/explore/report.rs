@@ -10,7 +10,7 @@ use tribunal_history::{
 
 use super::check::{Part, Stopped};
 use crate::cli::bare::{Bare, ReportArgs};
-use crate::runner::judge::{coverage, grouped, safety};
+use tribunal_runner::judge::{coverage, grouped, safety};
 
 /// An exploration and the options of its report.
 pub struct Exploration<'a> {

@@ -17,11 +17,11 @@ use crate::cli::interrupt;
 use crate::cli::replay::plan_of;
 use crate::cli::simulate::Passed;
 use crate::cli::values::{Seeds, seeds};
-use crate::runner::evidence::{RunEvidence, read_folder};
-use crate::runner::judge::{coverage, grouped, safety};
-use crate::runner::program::program;
-use crate::runner::{Plan, nanos, record, simulated};
-use crate::threads::{cores, lock, on_threads};
+use tribunal_runner::evidence::{RunEvidence, read_folder};
+use tribunal_runner::judge::{coverage, grouped, safety};
+use tribunal_runner::program::program;
+use tribunal_runner::threads::{cores, lock, on_threads};
+use tribunal_runner::{Plan, nanos, record, simulated};
 
 /// Flags of `tribunal explore validate`.
 #[derive(Clone, Debug, Args)]

@@ -13,7 +13,7 @@ use crate::cli::bare::ReportArgs;
 use crate::cli::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
-use crate::runner::program::program;
+use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]

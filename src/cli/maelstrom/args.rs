@@ -16,8 +16,8 @@ use super::topology::Topology;
 use super::workload::{Shape, Workload};
 use crate::cli::run::draw_seed;
 use crate::cli::values::{PerNode, consistency, per_node};
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// Flags of `tribunal maelstrom test`.
 #[derive(Clone, Debug, Args)]

@@ -18,10 +18,10 @@ use self::node::NodeArgs;
 use super::exit::{Exit, usage};
 use super::run::interrupted;
 use super::{interrupt, output, terminal};
-use crate::runner::recorder::{Closed, Recorder};
-use crate::runner::run_dir::{RunDir, STAMP};
-use crate::runner::{RunError, write_report};
-use crate::world::process::ToolEnv;
+use tribunal_runner::recorder::{Closed, Recorder};
+use tribunal_runner::run_dir::{RunDir, STAMP};
+use tribunal_runner::{RunError, write_report};
+use tribunal_world_process::ToolEnv;
 
 mod args;
 mod journal;

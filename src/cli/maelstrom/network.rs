@@ -18,9 +18,9 @@ use tribunal_maelstrom::{Body, Message, excerpt};
 use super::journal::{Entry, Journal, client_name, clipped};
 use super::services::{Service, Services};
 use super::values::value;
-use crate::runner::nanos;
-use crate::runner::recorder::Recorder;
-use crate::threads::lock;
+use tribunal_runner::nanos;
+use tribunal_runner::recorder::Recorder;
+use tribunal_runner::threads::lock;
 
 /// Largest number of bytes that wait for one node to read them, and that are in transit between nodes.
 const HELD_BYTES_MAX: usize = 128 << 20;

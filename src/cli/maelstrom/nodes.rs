@@ -22,10 +22,10 @@ use tribunal_history::{Incarnation, NodeId, NodeState};
 use tribunal_maelstrom::Lines;
 
 use super::network::Network;
-use crate::runner::recorder::Recorder;
-use crate::threads::lock;
-use crate::world::ClusterRecorder as _;
-use crate::world::process::{Child, Launch, Spawner, Surroundings, log_tail, own_executable};
+use tribunal_runner::recorder::Recorder;
+use tribunal_runner::threads::lock;
+use tribunal_world::ClusterRecorder as _;
+use tribunal_world_process::{Child, Launch, Spawner, Surroundings, log_tail, own_executable};
 
 /// Name of the folder for the logs in the run directory.
 pub const LOGS: &str = "node-logs";

@@ -9,7 +9,7 @@ use tribunal_history::{Direction, Fault, NemesisAction, NodeId, Select};
 use tribunal_nemesis::NemesisRecorder as _;
 
 use super::network::Network;
-use crate::runner::recorder::Recorder;
+use tribunal_runner::recorder::Recorder;
 
 /// A partition of the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,13 +15,13 @@ use super::args::Plan;
 use super::journal;
 use super::judge::{self, Judged};
 use super::run::{LastReads, Seen};
-use crate::runner::RunError;
-use crate::runner::judge::{counted, coverage, grouped, headline, property, safety, severity, troubles};
-use crate::runner::outcome::{ExitPolicy, outcome};
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
-use crate::runner::run_dir::RunDir;
-use crate::world::process::sha256_file;
+use tribunal_runner::RunError;
+use tribunal_runner::judge::{counted, coverage, grouped, headline, property, safety, severity, troubles};
+use tribunal_runner::outcome::{ExitPolicy, outcome};
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::RunDir;
+use tribunal_world_process::sha256_file;
 
 /// Name of the diagram in the run directory.
 const DRAWING: &str = "messages.svg";

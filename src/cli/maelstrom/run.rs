@@ -21,9 +21,9 @@ use super::nodes::{Ended, Nodes};
 use super::partitions::{self, Active};
 use super::workload::{Load, Op, Workload};
 use crate::cli::progress::Throttle;
-use crate::runner::recorder::Recorder;
-use crate::threads::lock;
-use crate::world::ClusterRecorder as _;
+use tribunal_runner::recorder::Recorder;
+use tribunal_runner::threads::lock;
+use tribunal_world::ClusterRecorder as _;
 
 /// Time limit for a node to answer its first message: a virtual machine starts within it on a busy machine.
 const START_WITHIN: Duration = Duration::from_secs(30);

@@ -24,9 +24,9 @@ use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};
 
-use crate::runner::judge::{grouped, safety};
-use crate::world::World as _;
-use crate::world::process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
+use tribunal_runner::judge::{grouped, safety};
+use tribunal_world::World as _;
+use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;

@@ -9,9 +9,9 @@ use tribunal_history::{Manifest, Record as _};
 use tribunal_workload::Lie;
 
 use crate::cli::values::{PerNode, WorldName, nodes, per_node, positive_duration, rate, size};
-use crate::runner::outcome::FailOn;
-use crate::runner::plan::shell_word;
-use crate::world::process::System;
+use tribunal_runner::outcome::FailOn;
+use tribunal_runner::plan::shell_word;
+use tribunal_world_process::System;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
 const VALUE_BYTES_MAX: i64 = 1 << 16;

@@ -9,9 +9,9 @@ use self::args::repeated;
 use self::tally::Tally;
 use super::exit::{Exit, usage};
 use super::{complain, interrupt, output, progress, terminal};
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::{Plan, Progress, RunError, SystemUnderTest, simulated};
-use crate::world::process::System;
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::{Plan, Progress, RunError, SystemUnderTest, simulated};
+use tribunal_world_process::System;
 
 mod args;
 mod plan;
@@ -94,5 +94,5 @@ pub(super) fn on_processes(
     shown: &(impl Progress + ?Sized),
     interrupt: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    interrupt::block_on(crate::runner::run::run(plan, system, policy, shown, interrupt))
+    interrupt::block_on(tribunal_runner::run::run(plan, system, policy, shown, interrupt))
 }

@@ -12,11 +12,11 @@ use tribunal_workload::Workload;
 
 use super::RunArgs;
 use crate::cli::values::{PerNode, WorldName, consistency};
-use crate::runner::plan::Simulated;
-use crate::runner::{Plan, SystemUnderTest, record};
-use crate::world::process::system::file::Nodes;
-use crate::world::process::{DiskMode, Snapshots, System, SystemFile, own_executable, try_own_disks};
-use crate::world::simulation::swarm::{self, Shape};
+use tribunal_runner::plan::Simulated;
+use tribunal_runner::{Plan, SystemUnderTest, record};
+use tribunal_world_process::system::file::Nodes;
+use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile, own_executable, try_own_disks};
+use tribunal_world_simulation::swarm::{self, Shape};
 
 /// Faults that only need the system's processes and their links.
 const USUAL: [FaultKind; 5] = [
@@ -86,7 +86,7 @@ impl RunArgs {
         };
         let mut possible = match self.world {
             WorldName::Process => system.kinds(),
-            WorldName::Simulation => crate::world::simulation::ABILITIES.into(),
+            WorldName::Simulation => tribunal_world_simulation::ABILITIES.into(),
         };
         let mut weather = swarm::environment(seed);
         if workload == Workload::Lease {
@@ -471,7 +471,7 @@ pub(in crate::cli) fn draw_seed() -> anyhow::Result<u64> {
 mod tests {
     use super::super::args::SETTINGS;
     use super::*;
-    use crate::runner::program::program;
+    use tribunal_runner::program::program;
 
     #[test]
     fn the_pauses_for_leases_overlap_no_other_fault() {

@@ -14,9 +14,9 @@ use tribunal_history::{AnomalyClass, Record as _, Report, Schedule, Step};
 
 use super::{ShrinkArgs, list};
 use crate::cli::run::{RunArgs, with_progress};
-use crate::runner::Plan;
-use crate::runner::judge::counted;
-use crate::runner::outcome::{ExitPolicy, exit_code};
+use tribunal_runner::Plan;
+use tribunal_runner::judge::counted;
+use tribunal_runner::outcome::{ExitPolicy, exit_code};
 
 /// Number of runs without a failure after which a schedule counts as passing.
 const TRIES: u32 = 3;
@@ -172,5 +172,5 @@ impl Shrinker {
 pub(super) fn is_one(dir: &Path) -> bool {
     let manifest = tribunal_history::Manifest::load_within(dir, "run.json").context("no run");
     manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
-        && !dir.join(crate::runner::record::PLAN_FILE).exists()
+        && !dir.join(tribunal_runner::record::PLAN_FILE).exists()
 }

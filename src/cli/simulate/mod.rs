@@ -22,7 +22,7 @@ use super::exit::{Exit, usage_unless_unwritable};
 use super::run::{RunArgs, draw_seed};
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
 use super::{interrupt, output, say_if_slow};
-use crate::runner::run_dir;
+use tribunal_runner::run_dir;
 pub use worker::{WorkerArgs, run as run_worker};
 
 /// Flags of `tribunal simulate`.

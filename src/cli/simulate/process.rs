@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use tribunal_history::{Record as _, SeedOutcome};
 
 use super::sweep::Sweep;
-use crate::runner::program;
-use crate::threads::lock;
-use crate::world::process::own_executable;
+use tribunal_runner::program;
+use tribunal_runner::threads::lock;
+use tribunal_world_process::own_executable;
 
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";

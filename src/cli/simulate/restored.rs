@@ -7,8 +7,8 @@ use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
 use tribunal_store::defect::Defect;
 
-use crate::runner::nanos;
-use crate::world::simulation::restored::{self, Outcome};
+use tribunal_runner::nanos;
+use tribunal_world_simulation::restored::{self, Outcome};
 
 /// Runs a seed, with a planted bug if one is given.
 pub(super) fn run(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {

@@ -9,10 +9,10 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 use tribunal_reports::plural;
 
 use super::OLD_COPIES;
-use crate::runner::judge::{counted, grouped};
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::plan::shell_word;
-use crate::runner::program::program;
+use tribunal_runner::judge::{counted, grouped};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// The sums of the results so far.
 pub(super) struct Totals {

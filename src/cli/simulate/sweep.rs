@@ -17,8 +17,8 @@ use super::seeds::Supply;
 use super::summary::Totals;
 use crate::cli::progress::ManyRuns;
 use crate::cli::values::Seeds;
-use crate::runner::outcome::ExitPolicy;
-use crate::threads::{cores, lock};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::threads::{cores, lock};
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
 const DIRS_MAX: usize = 50;

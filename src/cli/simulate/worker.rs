@@ -10,8 +10,8 @@ use tribunal_history::{FaultKind, Record as _, Report, SeedOutcome};
 use super::{Passed, restored};
 use crate::cli::exit::{Exit, usage};
 use crate::cli::interrupt;
-use crate::runner::outcome::ExitPolicy;
-use crate::runner::{Quiet, simulated};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::{Quiet, simulated};
 
 /// Flags of `tribunal __seeds`.
 #[derive(Clone, Debug, Args)]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::{History, Judged, finding, safety};
-use crate::runner::judge::counted;
+use tribunal_runner::judge::counted;
 
 const ID: &str = "counter";
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tribunal_history::{AnomalyClass, Ending, Finding, Operation, Outcome, Value};
 
 use super::{FINDINGS_MAX, History, Judged, brief, finding, safety};
-use crate::runner::judge::{counted, grouped};
+use tribunal_runner::judge::{counted, grouped};
 
 /// The names of a set and its elements.
 pub struct Words {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{AnomalyClass, Ending, Fields, Finding, Operation, Outcome, Value};
 
 use super::{FINDINGS_MAX, History, Judged, brief, finding, safety};
-use crate::runner::judge::counted;
+use tribunal_runner::judge::counted;
 
 const ID: &str = "kafka";
 

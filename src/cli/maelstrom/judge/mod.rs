@@ -16,7 +16,7 @@ use tribunal_history::{
 
 use super::journal::clipped;
 use super::workload::Workload;
-use crate::runner::judge::{consistent, counted, safety, strongest};
+use tribunal_runner::judge::{consistent, counted, safety, strongest};
 
 mod counter;
 mod growing;

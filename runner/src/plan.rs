@@ -13,9 +13,9 @@ use tribunal_workload::{Generator, Lane, Lie, MessageSettings, Messages, Registe
 
 use super::pauses;
 use super::program::program;
-use crate::world::process::system::file::ClientKind;
-use crate::world::process::{DiskMode, Snapshots, System, SystemFile};
-use crate::world::simulation::swarm;
+use tribunal_world_process::system::file::ClientKind;
+use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile};
+use tribunal_world_simulation::swarm;
 
 /// Number of members that a cluster of processes grows to: two of five may fail.
 const GROWN_TO: u16 = 5;

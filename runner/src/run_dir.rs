@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tribunal_history::file;
 
 /// Format of the start time in the name of a run directory.
-pub(crate) const STAMP: &str = "%Y-%m-%dT%H-%M-%SZ";
+pub const STAMP: &str = "%Y-%m-%dT%H-%M-%SZ";
 
 /// A run directory that this run made and owns. [`file::create_dir`] describes who can read it.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! # fn main() -> std::io::Result<()> {
-//! use tribunal::testing::TestCluster;
+//! use tribunal_testing::TestCluster;
 //!
 //! let cluster = TestCluster::start(&["--nemesis", "kill,partition", "--seed", "7"])?;
 //! let endpoints = cluster.endpoints(); // for the client of your application

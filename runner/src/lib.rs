@@ -2,6 +2,7 @@
 
 pub mod again;
 pub mod agreement;
+pub mod campaigns;
 pub mod evidence;
 mod files;
 pub mod holdings;
@@ -22,6 +23,7 @@ pub mod sensitivity;
 pub mod shrink;
 pub mod simulated;
 pub mod streamed;
+pub mod threads;
 
 use std::fmt;
 use std::io;
@@ -120,13 +122,13 @@ impl RunError {
 }
 
 /// Returns a time in nanoseconds, as records have it.
-pub(crate) fn nanos(time: Duration) -> u64 {
+pub fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Writes every file of the report into `dir`. The report lists the files that are there, its own among them.
 /// `traces` has the steps that led to each finding, as far as they are known.
-pub(crate) fn write_report(
+pub fn write_report(
     report: &mut Report,
     dir: &RunDir,
     events: &[Event],

@@ -14,7 +14,7 @@ use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Pr
 
 use super::agreement::grouped_by;
 use super::judge::{counted, grouped, safety};
-use crate::world::process::{Cluster, ToolRuntime};
+use tribunal_world_process::{Cluster, ToolRuntime};
 
 /// Interval between polls of replicas that are still catching up.
 const LOOK: Duration = Duration::from_millis(200);

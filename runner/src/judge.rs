@@ -26,8 +26,8 @@ use super::outcome::{ExitPolicy, outcome};
 use super::plan::{Plan, shell_word};
 use super::program::program;
 use super::sensitivity;
-use crate::world::process::System;
-use crate::world::simulation::Audited;
+use tribunal_world_process::System;
+use tribunal_world_simulation::Audited;
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -559,12 +559,12 @@ pub fn property(id: &str, title: &str, class: PropertyClass, verdict: Outcome, d
 }
 
 /// Creates a safety property.
-pub(crate) fn safety(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
+pub fn safety(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
     property(id, title, PropertyClass::Safety, verdict, detail)
 }
 
 /// Creates a coverage property.
-pub(crate) fn coverage(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
+pub fn coverage(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
     property(id, title, PropertyClass::Coverage, verdict, detail)
 }
 
@@ -626,7 +626,7 @@ pub fn counted(number: usize, noun: &str) -> String {
 }
 
 /// Lists violations of a protocol, each with its number of occurrences.
-pub(crate) fn troubles(troubles: &BTreeMap<String, u64>) -> String {
+pub fn troubles(troubles: &BTreeMap<String, u64>) -> String {
     let mut each = troubles.iter().map(|(what, times)| match times {
         1 => what.clone(),
         times => format!("{what} ({} times)", grouped(*times)),

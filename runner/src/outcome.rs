@@ -63,7 +63,7 @@ impl Default for ExitPolicy {
 
 impl ExitPolicy {
     /// Creates the default policy, with the exit codes 0 and 1 swapped if a violation is expected.
-    pub(crate) fn new(expect_fail: bool) -> Self {
+    pub fn new(expect_fail: bool) -> Self {
         Self {
             fail_on: FailOn::ALL.into(),
             expect_fail,
@@ -71,7 +71,7 @@ impl ExitPolicy {
     }
 
     /// Returns the verdict of a run with this outcome.
-    pub(crate) fn verdict(&self, outcome: RunOutcome, headline: String) -> RunVerdict {
+    pub fn verdict(&self, outcome: RunOutcome, headline: String) -> RunVerdict {
         RunVerdict {
             outcome,
             exit_code: self.code(outcome),

@@ -34,8 +34,8 @@ use tribunal_workload::{Access, Call, Client as _, Failure, Response, Service, c
 use super::agreement::{Agreement, Difference, Members, grouped_by};
 use super::judge::counted;
 use super::nanos;
-use crate::world::NoRecorder;
-use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
+use tribunal_world::NoRecorder;
+use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
 /// Folder in a run directory for the files of the fresh clusters, which are not needed afterwards.
 pub const FOLDER: &str = "again";

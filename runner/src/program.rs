@@ -17,7 +17,7 @@ pub fn program() -> &'static str {
         let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
         variable(VARIABLE).unwrap_or_else(|| {
             // Cargo sets it for the programs that it runs, and for tests of other packages that start this program.
-            let is_by_cargo = variable("CARGO_PKG_NAME").is_some_and(|name| name == env!("CARGO_PKG_NAME"));
+            let is_by_cargo = variable("CARGO_PKG_NAME").is_some_and(|name| name == "tribunal");
             called(env::args().next().as_deref(), is_by_cargo)
         })
     })

@@ -15,8 +15,8 @@ use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::failure;
 
 use super::failure::is_of_invariant;
-use crate::runner::judge::{counted, grouped, property};
-use crate::runner::outcome::{ExitPolicy, outcome};
+use crate::judge::{counted, grouped, property};
+use crate::outcome::{ExitPolicy, outcome};
 
 /// Largest number of runs that are named for each failure and case.
 const EXAMPLES_MAX: usize = 3;
@@ -397,7 +397,7 @@ mod tests {
     use tribunal_history::campaign::{CampaignCase, Shard};
 
     use super::*;
-    use crate::runner::outcome::FailOn;
+    use crate::outcome::FailOn;
 
     fn plan(accepted: &[(&str, &str)]) -> CampaignPlan {
         CampaignPlan {

@@ -19,7 +19,7 @@ use super::phases::Phases;
 use super::plan::Simulated;
 use super::recorder::{Closed, Recorder};
 use super::{Plan, Progress, Quiet, RunError, Stage, files, nanos, record};
-use crate::world::simulation::{Heard, SimulatedCluster, SimulationWorld};
+use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 
 /// Virtual time between updates of the display and checks for Ctrl-C.
 const SLICE: Duration = Duration::from_secs(1);

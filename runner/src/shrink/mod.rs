@@ -24,7 +24,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Rep
 use self::cut::{cut, vary};
 use self::issued::{Issued, issued, kept};
 use crate::threads::{cores, find_first};
-use crate::world::simulation::swarm::calm;
+use tribunal_world_simulation::swarm::calm;
 
 mod cut;
 mod issued;
@@ -145,7 +145,7 @@ pub fn chosen(report: &Report) -> Option<FailureMode<'_>> {
 }
 
 /// Returns the earliest finding that violates a property.
-pub(crate) fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Finding> {
+pub fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Finding> {
     let findings = report.findings.iter().filter(|finding| finding.property == property);
     findings.min_by_key(|finding| finding.time_ns)
 }

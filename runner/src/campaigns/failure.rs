@@ -16,7 +16,7 @@ use tribunal_history::campaign::Failure;
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
 
 use super::file::plain;
-use crate::runner::evidence::ACKNOWLEDGED;
+use crate::evidence::ACKNOWLEDGED;
 
 /// Returns the failures of a run with the faults `nemesis`, each once.
 pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {

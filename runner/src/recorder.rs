@@ -24,7 +24,7 @@ use tribunal_workload::{Completion, Recorder as WorkloadRecorder};
 
 use super::nanos;
 use crate::threads::lock;
-use crate::world::ClusterRecorder;
+use tribunal_world::ClusterRecorder;
 
 /// Records the history of a run. Clones write to the same history.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ use super::recorder::{Closed, Recorder};
 use super::run_dir::RunDir;
 use super::streamed::{self, EVENTS_HELD_MAX, Followed};
 use super::{Plan, Progress, RunError, Stage, SystemUnderTest, record, reproduce, write_report};
-use crate::world::process::{System, own_executable, sha256_file};
+use tribunal_world_process::{System, own_executable, sha256_file};
 
 /// Makes the run directory, and saves the plan before anything is started.
 pub(super) fn begin(plan: &Plan) -> Result<(RunDir, Schedule, Digests), RunError> {

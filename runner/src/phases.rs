@@ -15,8 +15,8 @@ use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::judge::Observed;
 use super::recorder::Recorder;
 use super::{Plan, Progress, Stage};
-use crate::world::simulation::swarm;
-use crate::world::{TaskLost, World};
+use tribunal_world::{TaskLost, World};
+use tribunal_world_simulation::swarm;
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
 const CLIENTS_WITHIN: Duration = Duration::from_secs(60);

@@ -22,7 +22,7 @@ use super::phases::Phases;
 use super::recorder::Recorder;
 use super::run_dir::RunDir;
 use super::{Plan, Progress, RunError, Stage, files};
-use crate::world::process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit};
+use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit};
 
 /// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
 const TICK: Duration = Duration::from_millis(100);
