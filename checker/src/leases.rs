@@ -17,9 +17,9 @@ use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Event, NodeState, O
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
-use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::spec::etcd_kv::Refusal;
 use crate::spec::{Fields, ParseOperation};
+use crate::verdict::{JudgeError, Judgement, Options, only};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lease";

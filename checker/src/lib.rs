@@ -58,15 +58,20 @@
 
 pub mod budget;
 pub mod consistency;
+mod entries;
 pub mod explain;
 pub mod generate;
+mod invariants;
 pub mod judge;
 pub mod leases;
 pub mod linearizability;
 pub mod locks;
 pub mod minimise;
+mod objects;
 pub mod online;
 pub mod raft;
+mod random;
+mod registry;
 pub mod requests;
 pub mod revisions;
 mod running;
@@ -75,6 +80,7 @@ mod sort;
 pub mod spec;
 mod tokens;
 pub mod transactions;
+mod verdict;
 pub mod watches;
 mod weaker;
 

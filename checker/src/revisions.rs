@@ -14,14 +14,16 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency;
+use crate::entries::entries;
 use crate::explain::{Anomaly, circumstances, client, draw, seconds};
-use crate::judge::{JudgeError, Judgement, Options, entries, judge_paired, only};
 use crate::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Entry, HardSpot, Partition, brute};
+use crate::objects::judge_paired;
 use crate::spec::Recorded;
 use crate::spec::erased::{self, reader, restore};
 use crate::spec::etcd_kv::{EtcdKv, Op, Values, erasable};
+use crate::verdict::{JudgeError, Judgement, Options, only};
 use crate::weaker::serializable_reads::{mark_again, unmarked};
 
 mod long;

@@ -20,12 +20,14 @@ use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Phase, Seq};
 
 use crate::budget::Budget;
-use crate::judge::{JudgeError, Options, read, specifications};
+use crate::entries::read;
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Linearization, initial};
+pub use crate::registry::sensitivity;
 use crate::revisions;
 use crate::spec::erased::{Entry, Partition, Reader, reader};
 use crate::spec::{Erased, EtcdKv, Recorded, Spec};
+use crate::verdict::{JudgeError, Options};
 
 pub(crate) mod transactions;
 
@@ -94,20 +96,6 @@ pub struct Sensitivity {
     /// Keys that were not read after the faults were healed; none if the history has no such moment, or if keys are not
     /// separate objects.
     pub unread_after_heal: Option<Vec<String>>,
-}
-
-/// Injects up to `each` errors of each kind, as far as the options allow. None if the history does not pass or cannot
-/// be decided within them, or if this is not supported for the specification.
-pub fn sensitivity(
-    specification: &str,
-    events: &[Event],
-    each: usize,
-    options: &Options,
-) -> Result<Option<Sensitivity>, JudgeError> {
-    match specifications().iter().find(|known| known.name == specification) {
-        Some(known) => (known.sensitivity)(events, each, options),
-        None => Ok(None),
-    }
 }
 
 /// Like [`sensitivity`], for a custom specification.

@@ -4,6 +4,7 @@
 mod differential;
 mod formats;
 mod judge;
+mod layers;
 mod minimise;
 mod naming;
 mod public;

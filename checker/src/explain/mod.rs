@@ -287,14 +287,6 @@ pub(crate) fn if_any(count: usize, phrase: impl FnOnce(usize) -> String) -> Stri
     if count == 0 { String::new() } else { phrase(count) }
 }
 
-/// Formats a count: `1 key`, `20 keys`.
-pub(crate) fn keys(count: usize) -> String {
-    match count {
-        1 => "1 key".to_owned(),
-        count => format!("{count} keys"),
-    }
-}
-
 /// Formats a time since the start of the run.
 pub use tribunal_history::time::moment as seconds;
 

@@ -16,8 +16,8 @@ use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
-use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::spec::{Fields, ParseOperation};
+use crate::verdict::{JudgeError, Judgement, Options, only};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lock";

@@ -15,10 +15,10 @@ use tribunal_history::{CompletionView, Ending, EventView, InvocationView, NodeId
 
 use super::key::Stop;
 use super::{Follow, Followed, Reason, Violation, in_order};
-use crate::judge::JudgeError;
 use crate::linearizability::QuickMap;
 use crate::spec::erased::{Entry, Op, Reader, Ret};
 use crate::spec::{Erased, Spec};
+use crate::verdict::JudgeError;
 
 /// One object, which receives its events in order: each operation when it begins, with its outcome.
 pub trait Object: Clone + Send {

@@ -36,10 +36,11 @@
 use tribunal_history::operation::PairError;
 use tribunal_history::{Event, EventView, Seq};
 
-use crate::judge::{JudgeError, specifications};
+pub use crate::registry::follow;
 use crate::spec::erased::reader;
 use crate::spec::words::Words;
 use crate::spec::{FifoQueue, Recorded, Set};
+use crate::verdict::JudgeError;
 
 mod antichain;
 mod blocks;
@@ -79,13 +80,6 @@ pub trait Follow: Send {
 
     /// Returns statistics on the history so far.
     fn followed(&self) -> Followed;
-}
-
-/// Returns the online checker for a specification; none if there is none, so that a history can only be judged at its
-/// end.
-pub fn follow(specification: &str) -> Option<Box<dyn Follow>> {
-    let known = specifications().iter().find(|known| known.name == specification)?;
-    known.follow.map(|follow| follow())
 }
 
 /// Returns the online checker for any specification.

@@ -18,10 +18,10 @@ use super::key::{Key, Stop};
 use super::order::Order;
 use super::value_id::ValueId;
 use super::{Follow, Followed, Reason, Violation, in_order};
-use crate::judge::JudgeError;
 use crate::linearizability::QuickMap;
 use crate::spec::Fields;
 use crate::spec::words::{Request, Words, Wrong};
+use crate::verdict::JudgeError;
 
 /// Follows all keys of a history of the specification `S`.
 pub struct Zones<S> {

@@ -25,11 +25,11 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, seconds};
-use crate::judge::{JudgeError, Judgement, Options, only};
 use crate::linearizability::revision_order::{self, Conflict, Refused, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::running::Greatest;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
+use crate::verdict::{JudgeError, Judgement, Options, only};
 use compactions::{Compaction, Compactions};
 use parse::{Call, parse};
 

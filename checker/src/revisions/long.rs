@@ -10,10 +10,11 @@ use tribunal_history::operation::pair;
 use tribunal_history::{Event, Outcome, Seq};
 
 use super::{SEARCH_STEPS_MAX, counted, judgement, model_of};
-use crate::judge::{JudgeError, Judgement, Options, entries};
+use crate::entries::entries;
 use crate::linearizability::revision_order::{self, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::spec::EtcdKv;
+use crate::verdict::{JudgeError, Judgement, Options};
 
 /// Number of events that are parsed together.
 const TOGETHER: usize = 1 << 16;

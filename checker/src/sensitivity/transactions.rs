@@ -18,9 +18,9 @@ use tribunal_history::{Ending, Event, Operation, Outcome, Value};
 use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::judge::{JudgeError, Judgement, Options};
 use crate::spec::fields;
 use crate::transactions::{Kind, judge_operations};
+use crate::verdict::{JudgeError, Judgement, Options};
 
 /// Injects up to `each` errors of each kind.
 pub(crate) fn of(

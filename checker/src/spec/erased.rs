@@ -27,13 +27,12 @@ use std::sync::Arc;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::{Class, ParseOperation, Passage, Recorded, Spec};
-use crate::linearizability;
 
 /// An operation of any specification, with its result and its times.
-pub type Entry = linearizability::Entry<Erased>;
+pub type Entry = super::Entry<Erased>;
 
 /// The operations on one object of any specification.
-pub type Partition<'a> = linearizability::Partition<'a, Erased>;
+pub type Partition<'a> = super::Partition<'a, Erased>;
 
 /// The state of an object of any specification. The default is an unknown object; the first operation determines its
 /// specification.
@@ -112,7 +111,7 @@ impl Ret {
 }
 
 /// Erases the specification of an entry.
-pub fn erase<S: Spec>(entry: &linearizability::Entry<S>) -> Entry {
+pub fn erase<S: Spec>(entry: &super::Entry<S>) -> Entry {
     if let Some(erased) = (entry as &dyn Any).downcast_ref::<Entry>() {
         return erased.clone();
     }
@@ -124,8 +123,8 @@ pub fn erase<S: Spec>(entry: &linearizability::Entry<S>) -> Entry {
 /// # Panics
 ///
 /// If the entry is of another specification.
-pub fn restore<S: Spec>(entry: &Entry) -> linearizability::Entry<S> {
-    if let Some(restored) = (entry as &dyn Any).downcast_ref::<linearizability::Entry<S>>() {
+pub fn restore<S: Spec>(entry: &Entry) -> super::Entry<S> {
+    if let Some(restored) = (entry as &dyn Any).downcast_ref::<super::Entry<S>>() {
         return restored.clone();
     }
     entry.with((entry.op.of::<S>().clone(), restored::<S>(entry.ret.as_ref()).cloned()))

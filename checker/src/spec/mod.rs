@@ -15,11 +15,11 @@ use tribunal_history::{Operation, Seq, Value};
 
 pub mod cas_register;
 pub mod counter;
+pub(crate) mod entry;
 pub mod erased;
 pub mod etcd_kv;
 pub(crate) mod fields;
 pub mod fifo_queue;
-pub(crate) mod invariants;
 pub mod kv;
 mod many;
 pub mod multi_register;
@@ -34,6 +34,7 @@ pub mod words;
 
 pub use cas_register::CasRegister;
 pub use counter::Counter;
+pub(crate) use entry::{Entry, Partition};
 pub use erased::Erased;
 pub use etcd_kv::EtcdKv;
 pub use fields::Fields;

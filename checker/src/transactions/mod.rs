@@ -16,9 +16,9 @@ use tribunal_history::operation::pair_without_values;
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{self, Anomaly, capital, client, if_any, seconds};
-use crate::judge::{JudgeError, Judgement, Options, only};
+use crate::explain::{Anomaly, capital, client, if_any, labelled, seconds};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
+use crate::verdict::{self, JudgeError, Judgement, Options, only};
 
 mod certificate;
 mod cycles;
@@ -297,7 +297,7 @@ impl<'a> Case<'a, '_> {
             detail: format!(
                 "{} transactions on {}, {reads} reads of what others left, {} indeterminate, {} failed",
                 self.operations.len(),
-                explain::keys(self.parsed.keys.len()),
+                verdict::keys(self.parsed.keys.len()),
                 counted.indeterminate,
                 counted.failed
             ),
@@ -531,7 +531,7 @@ impl<'a> Case<'a, '_> {
         DrawnOperation {
             input: values.input.clone(),
             output: values.output.clone(),
-            ..explain::labelled(operation, self.label(index))
+            ..labelled(operation, self.label(index))
         }
     }
 

@@ -10,8 +10,8 @@ use tribunal_history::{Event, Operation, Outcome, Value};
 use super::parse::{Kind, Values};
 use super::{judge_operations, judge_parsed};
 use crate::consistency::Consistency;
-use crate::judge::{JudgeError, Judgement, Options};
 use crate::spec::fields;
+use crate::verdict::{JudgeError, Judgement, Options};
 
 /// The model that is judged here.
 const MODEL: Consistency = Consistency::SerializableLinearizablePerKey;

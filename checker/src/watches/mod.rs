@@ -29,7 +29,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
-use crate::judge::{JudgeError, Judgement, Options, only};
+use crate::verdict::{JudgeError, Judgement, Options, only};
 use read::{Changes, Fact, Response, Watch};
 
 /// The name of the specification and of the property.

@@ -11,10 +11,11 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
+use crate::entries::read;
 use crate::explain::{self, Anomaly, client, draw};
-use crate::judge::{JudgeError, Judgement, Options, read};
 use crate::spec::erased::Reader;
 use crate::transactions;
+use crate::verdict::{JudgeError, Judgement, Options};
 
 mod sequential;
 pub(crate) mod serializable_reads;

@@ -12,7 +12,7 @@ use std::mem;
 use super::Frame;
 use super::facts::{self, Aspect, Due, FEW_KEYS, Facts, Needed, Reach};
 use super::search::{Failure, Misfit, Search, Segment};
-use crate::generate::Draw;
+use crate::random::Draw;
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Op, Request, Txn, TxnRet};
 

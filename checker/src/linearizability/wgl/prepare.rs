@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use crate::generate::Draw;
 use crate::linearizability::{Partition, QuickMap, initial};
+use crate::random::Draw;
 use crate::sort::sort_by_number;
 use crate::spec::{Class, Spec};
 

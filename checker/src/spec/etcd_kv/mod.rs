@@ -46,7 +46,7 @@ use ecow::EcoString;
 use tribunal_history::Value;
 
 use super::{Class, Spec};
-use crate::linearizability::Entry;
+use crate::spec::Entry;
 
 mod as_recorded;
 mod change;

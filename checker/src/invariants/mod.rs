@@ -12,11 +12,11 @@ use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Value};
 
-use super::ParseOperation;
-use super::fields::label;
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled};
-use crate::judge::{JudgeError, Judgement, NOTHING_OBSERVED, Options, only};
+use crate::spec::ParseOperation;
+use crate::spec::fields::label;
+use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, only};
 
 mod bank;
 mod causal_reverse;

@@ -1,0 +1,222 @@
+//! Checks a history of objects for linearizability: split by key, search, re-check, shrink, explain.
+
+use std::any::TypeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use itertools::Itertools;
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+
+use crate::budget::{Budget, Limit};
+use crate::consistency::Consistency::Linearizable;
+use crate::entries::{Entries, entries, read};
+use crate::explain::{self, Facts, if_any};
+use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
+use crate::linearizability::{HardSpot, Partition};
+use crate::minimise::minimise_erased;
+use crate::sort::sort_by_number;
+use crate::spec::erased::{self, Reader, erase};
+use crate::spec::{CasRegister, Kv, ParseOperation, Recorded, Register, Spec};
+use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, keys};
+
+/// Judges linearizability, given the `operations` that were paired from `events`.
+pub(crate) fn judge_paired(
+    reader: &dyn Reader,
+    events: &[Event],
+    operations: &[Operation],
+    options: &Options,
+) -> Result<Judgement, JudgeError> {
+    let clock = Budget::new(options.steps, options.time, options.memory_bytes);
+    let judged = match COMPILED.iter().find(|(own, _)| own() == reader.specification()) {
+        Some((_, decide)) => decide(operations, clock.clone())?,
+        None => {
+            let observes = |op: &erased::Op, ret: &erased::Ret| reader.observes(op, ret);
+            Judged::new(&read(reader, operations)?, observes, clock.clone())
+        }
+    };
+    let mut judgement = Judgement {
+        partitions: judged.objects.len(),
+        reads: judged.reads,
+        steps: judged.steps,
+        engine: judged.engines.iter().join(", "),
+        ..Judgement::counted(reader.name(), Linearizable, operations)
+    };
+    let mut errors: Vec<String> = Vec::new();
+    let mut open: Vec<String> = Vec::new();
+    let mut illegal: Vec<&Object> = Vec::new();
+    for object in &judged.objects {
+        match &object.decision {
+            // Only a replay makes this decision.
+            Decision::Linearizable(_) => judgement.certificates_verified += 1,
+            Decision::Refuted(error) => errors.push(format!("{}: {error}", object.name())),
+            Decision::NotLinearizable => illegal.push(object),
+            Decision::Unknown {
+                limit,
+                steps,
+                hard_spot,
+            } => open.push(object.undecided(reader, operations, *limit, *steps, hard_spot)),
+        }
+    }
+    let shown = illegal.len().min(options.findings_max);
+    for (index, object) in illegal.iter().take(shown).enumerate() {
+        let time = match (options.time, clock.time_left()) {
+            (Some(_), Some(Duration::ZERO)) if index > 0 => break,
+            (Some(time), Some(left)) => (left / (shown - index) as u32).max(time / 20),
+            _ => Duration::MAX,
+        };
+        let minimal = minimise_erased(&object.entries, options.minimise_steps, time);
+        judgement.steps += minimal.steps;
+        if minimal.proved_again == Some(false) {
+            errors.push(format!(
+                "{}: one search finds no order and another finds one for the same {} operations",
+                object.name(),
+                minimal.entries.len()
+            ));
+            continue;
+        }
+        judgement.findings.push(explain::explain(&Facts {
+            events,
+            operations,
+            partition: &Partition::new(object.key.clone(), &object.entries),
+            minimal: &minimal,
+            reader,
+        }));
+    }
+    // A finding with a narrow name says most, so it comes before those without one.
+    sort_by_number(&mut judgement.findings, |finding| finding.time_ns);
+    sort_by_number(&mut judgement.findings, |finding| {
+        u64::from(finding.class == AnomalyClass::NotLinearizable)
+    });
+    conclude(&mut judgement, illegal.len(), &open, &errors);
+    Ok(judgement)
+}
+
+/// The decisions on a history, before they are explained.
+struct Judged {
+    objects: Vec<Object>,
+    /// Operations that ended ok and observed a value.
+    reads: usize,
+    engines: BTreeSet<Engine>,
+    steps: u64,
+}
+
+struct Object {
+    key: Option<String>,
+    decision: Decision,
+    /// Its operations in order of invocation; empty if the object is linearizable.
+    entries: Vec<erased::Entry>,
+}
+
+/// Specifications with compiled code of their own for reading and deciding, since people have long histories of them:
+/// by the common code, a million operations take 1.4 to 1.7 times as long.
+static COMPILED: [(fn() -> TypeId, Decide); 3] = [
+    (TypeId::of::<Register>, decide_as::<Register>),
+    (TypeId::of::<CasRegister>, decide_as::<CasRegister>),
+    (TypeId::of::<Kv>, decide_as::<Kv>),
+];
+
+type Decide = fn(&[Operation], Budget) -> Result<Judged, ParseOperation>;
+
+fn decide_as<S: Recorded>(operations: &[Operation], budget: Budget) -> Result<Judged, ParseOperation> {
+    Ok(Judged::new(&entries::<S>(operations)?, S::observes, budget))
+}
+
+impl Judged {
+    /// Decides all partitions within `budget`, whose time began before the operations were read.
+    fn new<S: Spec>(entries: &Entries<S>, observes: impl Fn(&S::Op, &S::Ret) -> bool, mut budget: Budget) -> Self {
+        let partitions = entries.partitions();
+        let Decisions { decisions, engines } = decide(&partitions, &mut budget);
+        let reads = entries.done.iter().filter(|entry| {
+            let ret = entry.ret.as_ref().filter(|_| entry.is_required());
+            ret.is_some_and(|ret| observes(&entry.op, ret))
+        });
+        let objects = partitions
+            .into_iter()
+            .zip(decisions)
+            .map(|(partition, decision)| Object {
+                key: partition.key,
+                entries: match decision {
+                    Decision::Linearizable(_) => Vec::new(),
+                    _ => partition.entries.into_iter().map(erase).collect(),
+                },
+                decision,
+            });
+        Self {
+            reads: reads.count(),
+            objects: objects.collect(),
+            engines,
+            steps: budget.steps_used(),
+        }
+    }
+}
+
+impl Object {
+    fn name(&self) -> &str {
+        self.key.as_deref().unwrap_or("the object")
+    }
+
+    /// Describes why the object is undecided: the hard spot, the steps spent, and the limit to raise.
+    fn undecided(
+        &self,
+        reader: &dyn Reader,
+        operations: &[Operation],
+        limit: Option<Limit>,
+        steps: u64,
+        hard_spot: &HardSpot,
+    ) -> String {
+        let key = self.name();
+        let Some(limit) = limit else {
+            return format!("{key} was not decided, since another key is violated already");
+        };
+        let raise = limit.flag();
+        if steps == 0 {
+            return format!("{key} was not looked at: raise {raise}");
+        }
+        let index = hard_spot.blocked.map(|entry| {
+            let operation = &operations[self.entries[entry as usize].id];
+            let time = explain::seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
+            format!(
+                " at {time}, where {} ends with {} operations open and {} indeterminate",
+                reader.label(operation),
+                hard_spot.open,
+                hard_spot.in_doubt
+            )
+        });
+        format!(
+            "{key} is undecided after {steps} steps{}: raise {raise}",
+            index.unwrap_or_default()
+        )
+    }
+}
+
+/// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
+fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: &[String]) {
+    let (keys, verified) = (keys(judgement.partitions), judgement.certificates_verified);
+    judgement.detail = judgement.counts();
+    if !judgement.findings.is_empty() {
+        let name = |finding: &Finding| {
+            let key = finding.key.as_deref().unwrap_or("the object");
+            match finding.class {
+                AnomalyClass::NotLinearizable => key.to_owned(),
+                class => format!("{key} ({})", class.title()),
+            }
+        };
+        let named = judgement.findings.iter().map(name).join(", ");
+        let more = if_any(illegal - judgement.findings.len(), |n| format!(" and {n} more"));
+        let left = if_any(open.len(), |n| format!(", {n} not decided"));
+        let why = format!("no legal order for {named}{more}; {verified} of {keys} have one{left}");
+        judgement.conclude(Outcome::Fail, &why);
+    } else if !errors.is_empty() {
+        judgement.contradicted(&errors.join("; "));
+    } else if illegal > 0 {
+        judgement.conclude(Outcome::Fail, &format!("no legal order for {illegal} of {keys}"));
+    } else if !open.is_empty() {
+        const SHOWN: usize = 3;
+        let more = if_any(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
+        judgement.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
+    } else if judgement.reads == 0 {
+        judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
+    } else {
+        judgement.detail += &format!("; {verified} linearizations replayed");
+    }
+}

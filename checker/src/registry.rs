@@ -1,0 +1,184 @@
+//! The table of built-in specifications, and the functions that look one up by name.
+//!
+//! This module imports every check, and no check imports it. To add a specification, add it to `ALL`.
+
+use itertools::Itertools;
+use tribunal_history::Event;
+use tribunal_history::operation::pair;
+
+use crate::consistency::Consistency::{self, Invariant, Linearizable};
+use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
+use crate::objects::judge_paired;
+use crate::online::{self, Follow};
+use crate::sensitivity::{self, Sensitivity};
+use crate::spec::erased::{Reader, reader};
+use crate::spec::{
+    CasRegister, Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Register, Set,
+    UniqueIds, UnorderedQueue,
+};
+use crate::transactions::{self, Kind};
+use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::{leases, locks, requests, watches, weaker};
+
+/// A specification that histories can be judged by.
+#[derive(Clone, Copy, Debug)]
+pub struct Specification {
+    /// Its name.
+    pub name: &'static str,
+    /// A one-line summary.
+    pub summary: &'static str,
+    /// The default model: the strongest that the specification knows. An etcd history with reads marked serializable is
+    /// judged by [`Consistency::SerializableReads`] instead.
+    pub consistency: Consistency,
+    pub(crate) judge: Judge,
+    /// Creates the online checker, if the specification has one.
+    pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
+    /// See [`sensitivity`](crate::sensitivity::sensitivity).
+    pub(crate) sensitivity: Sense,
+}
+
+/// Judges a history.
+type Judge = fn(&[Event], &Options) -> Result<Judgement, JudgeError>;
+
+/// Injects a number of errors of each kind into a history, and reports which ones would have been detected.
+type Sense = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, JudgeError>;
+
+/// Returns a specification that is neither followed online nor measured for sensitivity.
+const fn offline(name: &'static str, summary: &'static str, consistency: Consistency, judge: Judge) -> Specification {
+    Specification {
+        name,
+        summary,
+        consistency,
+        judge,
+        follow: None,
+        sensitivity: |_, _, _| Ok(None),
+    }
+}
+
+const fn specification<S: Recorded>() -> Specification {
+    Specification {
+        follow: Some(online::searched::<S>),
+        sensitivity: sensitivity::of::<S>,
+        ..offline(S::NAME, S::SUMMARY, Linearizable, judge_as::<S>)
+    }
+}
+
+const fn invariant<I: invariants::Invariant>() -> Specification {
+    offline(I::NAME, I::SUMMARY, Invariant, invariants::judge::<I>)
+}
+
+/// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
+static ALL: [Specification; 22] = [
+    invariant::<Bank>(),
+    Specification {
+        follow: Some(online::zones::<CasRegister>),
+        ..specification::<CasRegister>()
+    },
+    invariant::<CausalReverse>(),
+    specification::<Counter>(),
+    Specification {
+        judge: crate::revisions::judge,
+        sensitivity: sensitivity::of_etcd,
+        ..specification::<EtcdKv>()
+    },
+    offline(
+        requests::SPECIFICATION,
+        requests::SUMMARY,
+        Linearizable,
+        requests::judge,
+    ),
+    Specification {
+        follow: Some(online::fifo),
+        ..specification::<FifoQueue>()
+    },
+    specification::<Kv>(),
+    offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge),
+    Specification {
+        name: transactions::LIST_APPEND,
+        summary: "transactions that append to lists and read them",
+        consistency: Consistency::StrictSerializable,
+        judge: transactions::judge_lists,
+        follow: None,
+        sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
+    },
+    offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge),
+    offline(
+        transactions::LONG_FORK,
+        "transactions that write one register or read several, as of one snapshot each",
+        Consistency::SnapshotIsolation,
+        transactions::judge_long_fork,
+    ),
+    specification::<MultiRegister>(),
+    specification::<Mutex>(),
+    specification::<ReentrantMutex>(),
+    Specification {
+        follow: Some(online::zones::<Register>),
+        ..specification::<Register>()
+    },
+    Specification {
+        name: transactions::RW_REGISTER,
+        summary: "transactions that write registers and read them",
+        consistency: Consistency::StrictSerializable,
+        judge: transactions::judge_registers,
+        follow: None,
+        sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
+    },
+    Specification {
+        follow: Some(online::set),
+        ..specification::<Set>()
+    },
+    invariant::<TotalQueue>(),
+    specification::<UniqueIds>(),
+    specification::<UnorderedQueue>(),
+    offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::judge),
+];
+
+/// Returns all specifications, by name.
+pub fn specifications() -> &'static [Specification] {
+    &ALL
+}
+
+/// Judges `events` by the specification with this name.
+pub fn judge(specification: &str, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    match specifications().iter().find(|known| known.name == specification) {
+        Some(known) => (known.judge)(events, options),
+        None => Err(JudgeError::NoSuchSpecification {
+            name: specification.to_owned(),
+            known: specifications().iter().map(|known| known.name).join(", "),
+        }),
+    }
+}
+
+/// Judges `events` by the specification `S`, which may be your own.
+pub fn judge_as<S: Recorded>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    judge_by(reader::<S>(), events, options)
+}
+
+fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
+        return weaker::judge(reader, model, events, options);
+    }
+    only(&Consistency::OF_OBJECTS, reader.name(), options)?;
+    judge_paired(reader, events, &pair(events)?, options)
+}
+
+/// Returns the online checker for a specification; none if there is none, so that a history can only be judged at its
+/// end.
+pub fn follow(specification: &str) -> Option<Box<dyn Follow>> {
+    let known = specifications().iter().find(|known| known.name == specification)?;
+    known.follow.map(|follow| follow())
+}
+
+/// Injects up to `each` errors of each kind, as far as the options allow. None if the history does not pass or cannot
+/// be decided within them, or if this is not supported for the specification.
+pub fn sensitivity(
+    specification: &str,
+    events: &[Event],
+    each: usize,
+    options: &Options,
+) -> Result<Option<Sensitivity>, JudgeError> {
+    match specifications().iter().find(|known| known.name == specification) {
+        Some(known) => (known.sensitivity)(events, each, options),
+        None => Ok(None),
+    }
+}

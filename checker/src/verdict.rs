@@ -1,0 +1,204 @@
+//! What every check takes and returns: options, the verdict, and the reasons why a history cannot be checked.
+
+use std::time::Duration;
+
+use itertools::Itertools;
+use tribunal_history::operation::PairError;
+use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
+
+use crate::consistency::Consistency;
+use crate::spec::ParseOperation;
+
+/// Limits and options of a judgement.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Maximum number of search steps for all partitions together; a step is one attempt to linearize an operation.
+    pub steps: u64,
+    /// Time limit for the search and for shrinking what it finds; `None` for no limit. At least one counterexample is
+    /// shrunk for a twentieth of it, however long the search took.
+    pub time: Option<Duration>,
+    /// Memory limit of the search, in bytes, roughly.
+    pub memory_bytes: u64,
+    /// Maximum number of steps for shrinking one counterexample.
+    pub minimise_steps: u64,
+    /// Maximum number of counterexamples that are shrunk and explained.
+    pub findings_max: usize,
+    /// True if the history has every change since the store was created, so that a revision that no operation can have
+    /// made is a violation. Otherwise such a revision leaves the verdict open. Only `etcd-kv` uses it.
+    pub owns_store: bool,
+    /// The model to judge by; `None` for the strongest that the specification knows.
+    pub consistency: Option<Consistency>,
+}
+
+impl Default for Options {
+    /// One minute, 4 GiB, and more steps than fit into a minute.
+    fn default() -> Self {
+        Self {
+            steps: 10_000_000_000,
+            time: Some(Duration::from_secs(60)),
+            memory_bytes: 4 << 30,
+            minimise_steps: 20_000_000,
+            findings_max: 8,
+            owns_store: false,
+            consistency: None,
+        }
+    }
+}
+
+/// The verdict on a history, with its evidence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Judgement {
+    /// The outcome for the property that [`Judgement::consistency`] names.
+    pub outcome: Outcome,
+    /// The model that the history was judged by.
+    pub consistency: Consistency,
+    /// The specification that the history was judged by.
+    pub specification: String,
+    /// The number of objects, each judged by itself.
+    pub partitions: usize,
+    /// The number of recorded operations.
+    pub operations: usize,
+    /// The number of operations that ended ok and observed a value.
+    pub reads: usize,
+    /// The number of indeterminate operations.
+    pub indeterminate: usize,
+    /// The number of definite failures.
+    pub failed: usize,
+    /// The number of partitions whose linearization was replayed and found right.
+    pub certificates_verified: usize,
+    /// Search steps, including those for shrinking.
+    pub steps: u64,
+    /// The engines that decided.
+    pub engine: String,
+    /// A summary for people: the counts, or why the verdict is open and which limit to raise.
+    pub detail: String,
+    /// The findings, in the order in which they became complete; those without a narrow name come last.
+    pub findings: Vec<Finding>,
+}
+
+impl From<Judgement> for Vec<Judgement> {
+    fn from(only: Judgement) -> Self {
+        vec![only]
+    }
+}
+
+impl Judgement {
+    /// Returns a judgement that passes and has only the counts of the operations.
+    pub(crate) fn counted(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
+        let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
+        Self {
+            outcome: Outcome::Pass,
+            consistency,
+            specification: specification.to_owned(),
+            partitions: 1,
+            operations: operations.len(),
+            reads: 0,
+            indeterminate: count(Ending::Info),
+            failed: count(Ending::Fail),
+            certificates_verified: 0,
+            steps: operations.len() as u64,
+            engine: String::new(),
+            detail: String::new(),
+            findings: Vec::new(),
+        }
+    }
+
+    /// Describes the numbers of operations and keys.
+    pub(crate) fn counts(&self) -> String {
+        let keys = keys(self.partitions);
+        format!(
+            "{} operations on {keys}, {} of them observed a value, {} indeterminate, {} failed",
+            self.operations, self.reads, self.indeterminate, self.failed
+        )
+    }
+
+    /// Sets the outcome, and puts its reason before the detail.
+    pub(crate) fn conclude(&mut self, outcome: Outcome, why: &str) {
+        self.outcome = outcome;
+        self.detail = format!("{why}; {}", self.detail);
+    }
+
+    /// Records that two parts of the checker disagree.
+    pub(crate) fn contradicted(&mut self, error: &str) {
+        self.outcome = Outcome::Error;
+        self.detail = format!("the checker contradicts itself, please report it: {error}");
+    }
+
+    /// Concludes from the findings of an engine that checked `reads` results. The detail is the sentence of the first
+    /// finding, or `passed` if there is none.
+    pub(crate) fn found(self, engine: &str, reads: usize, findings: Vec<Finding>, passed: String) -> Self {
+        let (outcome, detail) = match findings.first() {
+            Some(first) => (Outcome::Fail, first.sentence.clone()),
+            None if reads == 0 => (Outcome::Vacuous, passed),
+            None => (Outcome::Pass, passed),
+        };
+        Self {
+            outcome,
+            reads,
+            engine: engine.to_owned(),
+            detail,
+            findings,
+            ..self
+        }
+    }
+}
+
+/// Reasons why a history cannot be judged.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub enum JudgeError {
+    /// No specification has this name.
+    #[error("no specification is called {name:?}; there are: {known}")]
+    NoSuchSpecification {
+        /// The name.
+        name: String,
+        /// The names that exist.
+        known: String,
+    },
+    /// The specification cannot be judged by this model.
+    #[error("{specification} cannot be judged by the model {consistency}; it can be by: {known}")]
+    NoSuchConsistency {
+        /// The specification.
+        specification: String,
+        /// The model.
+        consistency: String,
+        /// The models that it can be judged by.
+        known: String,
+    },
+    /// The events contradict each other.
+    #[error(transparent)]
+    Pair(#[from] PairError),
+    /// The specification cannot read an operation.
+    #[error(transparent)]
+    Parse(#[from] ParseOperation),
+}
+
+impl JudgeError {
+    /// Returns the event that is at fault, if there is one.
+    pub fn event(&self) -> Option<Seq> {
+        match self {
+            Self::Pair(error) => Some(error.event()),
+            Self::Parse(error) => Some(error.seq),
+            Self::NoSuchSpecification { .. } | Self::NoSuchConsistency { .. } => None,
+        }
+    }
+}
+
+/// Returns an error if the requested model is not one of `known`.
+pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options) -> Result<(), JudgeError> {
+    match options.consistency.filter(|model| !known.contains(model)) {
+        None => Ok(()),
+        Some(other) => Err(JudgeError::NoSuchConsistency {
+            specification: specification.to_owned(),
+            consistency: other.to_string(),
+            known: known.iter().map(|model| model.name()).join(", "),
+        }),
+    }
+}
+
+/// The reason why a history of objects proves nothing.
+pub(crate) const NOTHING_OBSERVED: &str = "no operation observed a value, so nothing could have been wrong";
+
+/// Returns "1 key" or "N keys".
+pub(crate) fn keys(count: usize) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+}
