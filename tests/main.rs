@@ -1,5 +1,6 @@
 //! Tests of the whole of Tribunal: its command line, its worlds and the rules for its source. They are one binary,
-//! since each binary would link the whole crate. A new file is a module here.
+//! since each binary would link the whole crate. A new file is a module here. Tests that take more than a few
+//! seconds belong in `tests/e2e/`.
 
 mod campaign;
 mod ci_examples;
@@ -7,14 +8,13 @@ mod cli;
 mod conformance;
 mod durable;
 mod foreign;
-mod maelstrom;
-mod own_store;
 mod process_world;
 mod received;
 mod released;
-mod requests;
 mod simulation_world;
+mod smoke;
 mod started_as_etcd;
+mod support;
 mod text;
 mod tidy;
 mod verdicts;

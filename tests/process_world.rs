@@ -1,4 +1,4 @@
-//! The process world from outside: links, child processes, and a cluster of real etcd.
+//! The process world from outside: links, child processes and their disks. Clusters are in `tests/e2e/`.
 //!
 //! No test waits for a fixed time in the hope that something has happened by then: each wait is for an event, with a
 //! time limit that only a broken machine reaches.
@@ -9,12 +9,8 @@
 )]
 
 mod children;
-mod cluster;
 mod disks;
-mod effects;
-mod life;
 mod links;
-mod members;
 
 use std::time::{Duration, Instant};
 
@@ -33,5 +29,5 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Returns the path of Tribunal's binary, which starts the child processes.
 fn tribunal() -> std::path::PathBuf {
-    env!("CARGO_BIN_EXE_tribunal").into()
+    crate::support::program().into()
 }

@@ -236,7 +236,9 @@ fn the_command_line_prints_in_one_place() {
 #[test]
 fn every_test_file_is_run() {
     for path in sources() {
-        let is_test_file = path.parent().is_some_and(|folder| folder.ends_with("tests"));
+        let is_test_file = path
+            .parent()
+            .is_some_and(|folder| folder.ends_with("tests") || folder.ends_with("tests/e2e"));
         let main = path.with_file_name("main.rs");
         if !is_test_file || path == main || !root().join(&main).exists() {
             continue;

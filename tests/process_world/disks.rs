@@ -22,7 +22,7 @@ impl Program {
     /// Starts the script; none if the system does not support such disks.
     fn start(script: &str, faults: &Faults) -> Option<Self> {
         if let Err(reason) = try_own_disks(&tribunal()) {
-            println!("skipped: {reason}");
+            crate::support::skip(reason);
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");

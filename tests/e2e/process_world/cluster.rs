@@ -161,16 +161,9 @@ async fn a_cluster_has_nodes() {
 
 /// Returns the installed etcd, or none after printing why; panics if etcd is required.
 fn etcd() -> Option<System> {
-    match System::parse("etcd", "volatile", &[]) {
-        Ok(system) => Some(system),
-        Err(error) if std::env::var_os("TRIBUNAL_REQUIRE_PEERS").is_some_and(|value| value == "1") => {
-            panic!("TRIBUNAL_REQUIRE_PEERS is set: {error}")
-        }
-        Err(error) => {
-            println!("skipped: {error}");
-            None
-        }
-    }
+    System::parse("etcd", "volatile", &[])
+        .map_err(crate::support::skip)
+        .ok()
 }
 
 struct Running {

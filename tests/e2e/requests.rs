@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use tribunal_history::{AnomalyClass, Outcome, Record as _, Report, SweepSummary};
 
 fn tribunal(words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+    let mut command = Command::new(crate::support::program());
     command.args(words).output().expect("the binary runs")
 }
 
@@ -110,12 +110,7 @@ fn members_of_an_unmodified_etcd_come_to_differ() {
     let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let is_known = |version: &String| ["3.4.", "3.5.", "3.6."].iter().any(|known| version.contains(known));
     if !version.as_ref().is_ok_and(is_known) {
-        let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
-        assert!(
-            !is_required || version.is_ok(),
-            "TRIBUNAL_REQUIRE_PEERS is set, and there is no etcd"
-        );
-        println!("skipped: it takes an etcd 3.4, 3.5 or 3.6: {version:?}");
+        crate::support::skip(format!("it takes an etcd 3.4, 3.5 or 3.6: {version:?}"));
         return;
     }
     let report = run(&["--system=etcd", "--time-limit=60s"]);

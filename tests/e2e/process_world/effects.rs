@@ -184,7 +184,7 @@ async fn a_node_with_bad_links_accepts_no_put_until_the_fault_ends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_bad_disk_accepts_no_put_until_the_fault_ends() {
     if let Err(reason) = try_own_disks(&tribunal()) {
-        println!("skipped: {reason}");
+        crate::support::skip(reason);
         return;
     }
     let mut run = start_with(builtin(tribunal()), |config| {

@@ -156,7 +156,7 @@ async fn a_node_runs_another_version_for_a_while() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_forgets_on_a_disk_that_forgets_keeps_what_it_synced() {
     if let Err(reason) = try_own_disks(&tribunal()) {
-        println!("skipped: {reason}");
+        crate::support::skip(reason);
         return;
     }
     let System::Builtin(store) = builtin(tribunal()) else {

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use tribunal_history::{AnomalyClass, Outcome, Record as _, Report};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_tribunal");
+use crate::support::program;
 
 fn test(folder: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(program());
     command
         .args(["maelstrom", "test", "--json", "--seed", "1", "--runs-dir"])
         .arg(folder)
@@ -43,7 +43,7 @@ fn example(workload: &str, is_wrong: bool) -> (i32, Report) {
         "-w",
         workload,
         "--bin",
-        PROGRAM,
+        program(),
         "--node-count",
         "3",
         "--concurrency",

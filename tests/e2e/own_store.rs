@@ -13,7 +13,7 @@ use tribunal_history::report::FaultSummary;
 use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
 
 fn tribunal(folder: &Path, arguments: &[&str]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+    let mut command = Command::new(crate::support::program());
     let Output { status, stdout, stderr } = command
         .args(arguments)
         .current_dir(folder)
@@ -35,13 +35,8 @@ fn has(program: &str) -> bool {
         .arg(if program == "go" { "version" } else { "--version" })
         .output()
         .is_ok();
-    let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
-    assert!(
-        is_there || !is_required,
-        "TRIBUNAL_REQUIRE_PEERS is set, and there is no {program}"
-    );
     if !is_there {
-        eprintln!("skipped: there is no {program}");
+        crate::support::skip(format!("there is no {program}"));
     }
     is_there
 }

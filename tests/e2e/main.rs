@@ -1,0 +1,18 @@
+//! End-to-end tests: real clusters in real time, and simulations that are slow in a debug build.
+//!
+//! `cargo test` does not build them. They mostly wait, so run several at a time, preferably against a release binary:
+//!
+//! ```sh
+//! cargo build --release
+//! TRIBUNAL_BIN=target/release/tribunal cargo test --workspace --test e2e -- --test-threads=4
+//! ```
+//!
+//! A new file is a module here. Start the binary with [`support::program`], and report a missing prerequisite with
+//! [`support::skip`].
+
+mod maelstrom;
+mod own_store;
+mod process_world;
+mod requests;
+#[path = "../support.rs"]
+mod support;
