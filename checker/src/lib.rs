@@ -66,6 +66,7 @@ pub mod judge;
 pub mod leases;
 pub mod linearizability;
 pub mod locks;
+mod maelstrom;
 pub mod minimise;
 mod objects;
 pub mod online;

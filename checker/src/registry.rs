@@ -8,6 +8,7 @@ use tribunal_history::operation::pair;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
+use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
 use crate::objects::judge_paired;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
@@ -35,6 +36,15 @@ pub struct Specification {
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
     /// See [`sensitivity`](crate::sensitivity::sensitivity).
     pub(crate) sensitivity: Sense,
+    /// See [`Specification::property`].
+    pub(crate) property: Option<(&'static str, &'static str)>,
+}
+
+impl Specification {
+    /// Returns the id and the title of its property in reports, if the property is not named after a consistency model.
+    pub fn property(&self) -> Option<(&'static str, &'static str)> {
+        self.property
+    }
 }
 
 /// Judges a history.
@@ -52,6 +62,7 @@ const fn offline(name: &'static str, summary: &'static str, consistency: Consist
         judge,
         follow: None,
         sensitivity: |_, _, _| Ok(None),
+        property: None,
     }
 }
 
@@ -67,15 +78,25 @@ const fn invariant<I: invariants::Invariant>() -> Specification {
     offline(I::NAME, I::SUMMARY, Invariant, invariants::judge::<I>)
 }
 
+const fn guarantee<G: Guarantee>() -> Specification {
+    Specification {
+        sensitivity: maelstrom::sensitivity::<G>,
+        property: Some(G::PROPERTY),
+        ..offline(G::NAME, G::SUMMARY, Invariant, maelstrom::check::<G>)
+    }
+}
+
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
-static ALL: [Specification; 22] = [
+static ALL: [Specification; 28] = [
     invariant::<Bank>(),
+    guarantee::<Broadcast>(),
     Specification {
         follow: Some(online::zones::<CasRegister>),
         ..specification::<CasRegister>()
     },
     invariant::<CausalReverse>(),
     specification::<Counter>(),
+    guarantee::<Echo>(),
     Specification {
         judge: crate::revisions::judge,
         sensitivity: sensitivity::of_etcd,
@@ -91,6 +112,9 @@ static ALL: [Specification; 22] = [
         follow: Some(online::fifo),
         ..specification::<FifoQueue>()
     },
+    guarantee::<GCounter>(),
+    guarantee::<GSet>(),
+    guarantee::<Kafka>(),
     specification::<Kv>(),
     offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge),
     Specification {
@@ -99,6 +123,7 @@ static ALL: [Specification; 22] = [
         consistency: Consistency::StrictSerializable,
         judge: transactions::judge_lists,
         follow: None,
+        property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
     },
     offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge),
@@ -110,6 +135,7 @@ static ALL: [Specification; 22] = [
     ),
     specification::<MultiRegister>(),
     specification::<Mutex>(),
+    guarantee::<PnCounter>(),
     specification::<ReentrantMutex>(),
     Specification {
         follow: Some(online::zones::<Register>),
@@ -121,6 +147,7 @@ static ALL: [Specification; 22] = [
         consistency: Consistency::StrictSerializable,
         judge: transactions::judge_registers,
         follow: None,
+        property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
     },
     Specification {

@@ -76,7 +76,7 @@ pub struct Caught {
 }
 
 impl Caught {
-    fn none(mutation: Mutation) -> Self {
+    pub(crate) fn none(mutation: Mutation) -> Self {
         Self {
             mutation,
             tried: 0,

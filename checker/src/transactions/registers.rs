@@ -115,7 +115,10 @@ impl<'a, 'p> Registers<'a, 'p> {
             return None;
         }
         let Some(written) = parsed.writer(key, value) else {
-            let rest = || format!("as {}, which nobody ever wrote", shown(value));
+            let rest = || match value {
+                Value::Int(0) => "as 0, which nobody ever wrote: an unwritten key must read as null".to_owned(),
+                _ => format!("as {}, which nobody ever wrote", shown(value)),
+            };
             directs.read(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
         };

@@ -1,0 +1,39 @@
+//! A service that returns each request unchanged.
+//!
+//! | function | input | output when ok |
+//! |---|---|---|
+//! | `echo` | `{"value":"text"}` | the same value, alone or as `{"echo":"text"}` |
+
+use tribunal_history::{AnomalyClass, Outcome};
+
+use super::{Guarantee, History, Violations};
+use crate::spec::fields::brief;
+use crate::spec::{Fields, ParseOperation};
+
+/// The guarantee of the `echo` workload.
+pub(crate) struct Echo;
+
+impl Guarantee for Echo {
+    const NAME: &'static str = "echo";
+    const SUMMARY: &'static str = "a service that returns each request unchanged: echo";
+    const PROPERTY: (&'static str, &'static str) = ("echo", "Each echo equals its request");
+
+    fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
+        if let Some(other) = history.operations.iter().find(|other| other.function != "echo") {
+            return Err(Fields::named(Self::NAME, other).wrong_function("echo"));
+        }
+        for echo in history.successful("echo") {
+            let sent = Fields::named(Self::NAME, echo).value()?;
+            if echo.output != *sent && echo.output.get("echo") != Some(sent) {
+                found.add(AnomalyClass::WrongAnswer, &[echo], || {
+                    let (sent, returned) = (brief(sent), brief(&echo.output));
+                    format!("{} received {sent} and returned {returned}.", echo.node)
+                });
+            }
+        }
+        Ok(match history.successful("echo").count() {
+            0 => (Outcome::Vacuous, "no request succeeded".to_owned()),
+            count => (Outcome::Pass, format!("{count} of {count} came back unchanged")),
+        })
+    }
+}

@@ -1,0 +1,250 @@
+//! The specifications of Maelstrom's workloads that are not about linearizability or isolation: echoes, eventually
+//! consistent sets and counters, and logs with offsets.
+//!
+//! An eventually consistent object may be stale until its *final reads*, which are the reads after the phase event
+//! [`Phase::FinalReads`]. The last final read of each client must show every acknowledged write. If a history has no
+//! phase events at all, its last read is final, provided that it began after all writes had completed.
+//!
+//! Source: `doc/workloads.md` of <https://github.com/jepsen-io/maelstrom>.
+
+use std::collections::BTreeMap;
+
+use itertools::Itertools as _;
+use tribunal_history::operation::pair;
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Phase, ProcessId, Seq};
+
+use crate::budget::Budget;
+use crate::consistency::Consistency;
+use crate::explain::{Anomaly, labelled};
+use crate::sensitivity::{Caught, Mutation, Sensitivity};
+use crate::spec::ParseOperation;
+use crate::spec::fields::label;
+use crate::verdict::{JudgeError, Judgement, Options, only};
+
+mod counter;
+mod echo;
+mod kafka;
+mod set;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use counter::{GCounter, PnCounter};
+pub(crate) use echo::Echo;
+pub(crate) use kafka::Kafka;
+pub(crate) use set::{Broadcast, GSet};
+
+/// Most findings of one class.
+const FINDINGS_OF_CLASS_MAX: usize = 3;
+
+/// The guarantee of one workload.
+pub(crate) trait Guarantee {
+    /// The name of the specification in flags and files.
+    const NAME: &'static str;
+    /// A description in one line.
+    const SUMMARY: &'static str;
+    /// The id and the title of its property in reports.
+    const PROPERTY: (&'static str, &'static str);
+
+    /// Adds the violations in `history` to `found`. Returns the outcome and its reason in case there are none.
+    fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation>;
+
+    /// Returns an acknowledged write like `operation` that no read shows; `None` if `operation` changes nothing.
+    fn lost_twin(_operation: &Operation) -> Option<Operation> {
+        None
+    }
+}
+
+/// The operations of a history.
+pub(crate) struct History<'a> {
+    /// The operations in order of invocation.
+    operations: Vec<&'a Operation>,
+    /// The event after which reads are final; `None` if there are no final reads.
+    finals_after: Option<Seq>,
+}
+
+/// The last successful final read of a client.
+struct FinalRead<'a> {
+    read: &'a Operation,
+    /// True if the previous final read had another result, so that the node may still have been catching up.
+    is_changing: bool,
+}
+
+impl<'a> History<'a> {
+    fn new(events: &[Event], operations: &'a [Operation]) -> Self {
+        let phases = events.iter().filter_map(|event| match event {
+            Event::Phase(event) => Some((event.phase, event.seq)),
+            _ => None,
+        });
+        let phases = phases.collect_vec();
+        let is_read = |operation: &&Operation| matches!(operation.function.as_str(), "read" | "poll");
+        let last_read = || {
+            let read = operations
+                .iter()
+                .filter(is_read)
+                .rfind(|read| read.ending == Ending::Ok)?;
+            let mut writes = operations
+                .iter()
+                .filter(|other| !is_read(other) && other.ending == Ending::Ok);
+            let is_after_writes = writes.all(|write| write.completed < Some(read.invoked));
+            is_after_writes.then(|| Seq(read.invoked.0.saturating_sub(1)))
+        };
+        Self {
+            operations: operations.iter().collect(),
+            finals_after: match phases.iter().find(|(phase, _)| *phase == Phase::FinalReads) {
+                Some((_, seq)) => Some(*seq),
+                None if phases.is_empty() => last_read(),
+                None => None,
+            },
+        }
+    }
+
+    fn of(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        let operations = self.operations.iter().copied();
+        operations.filter(move |operation| operation.function == function)
+    }
+
+    fn successful(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        self.of(function).filter(|operation| operation.ending == Ending::Ok)
+    }
+
+    fn is_final(&self, operation: &Operation) -> bool {
+        self.finals_after.is_some_and(|after| operation.invoked > after)
+    }
+
+    /// Returns the last final read of each client. `is_same` compares the results of two reads.
+    fn final_reads(&self, is_same: impl Fn(&Operation, &Operation) -> bool) -> Vec<FinalRead<'a>> {
+        let mut last: BTreeMap<ProcessId, FinalRead<'a>> = BTreeMap::new();
+        for read in self.successful("read").filter(|read| self.is_final(read)) {
+            let before = last.get(&read.process);
+            let is_changing = before.is_some_and(|before| !is_same(before.read, read));
+            last.insert(read.process, FinalRead { read, is_changing });
+        }
+        // After an indeterminate operation, a client continues to read as another process.
+        for read in self.of("read").filter(|read| read.ending == Ending::Info) {
+            last.remove(&read.process);
+        }
+        last.into_values().collect()
+    }
+
+    /// Returns the reason why the final reads, which have this function, do not cover every node.
+    fn missing_final_reads(&self, function: &'static str) -> Option<String> {
+        let mut has_responded = BTreeMap::new();
+        for read in self.of(function).filter(|read| self.is_final(read)) {
+            *has_responded.entry(read.node).or_insert(false) |= read.ending == Ending::Ok;
+        }
+        let silent = has_responded.iter().filter(|(_, has_responded)| !**has_responded);
+        match silent.map(|(node, _)| node).join(", ") {
+            _ if has_responded.is_empty() => Some("the history has no final reads".to_owned()),
+            silent if silent.is_empty() => None,
+            silent => Some(format!("no final read succeeded on {silent}")),
+        }
+    }
+
+    /// Returns the outcome of a set or counter without violations. `behind` are the final reads that lack writes but
+    /// were still changing.
+    fn converged(&self, acknowledged: usize, behind: &[&Operation], passed: String) -> (Outcome, String) {
+        if acknowledged == 0 {
+            (Outcome::Vacuous, "no write was acknowledged".to_owned())
+        } else if let Some(reason) = self.missing_final_reads("read") {
+            (Outcome::Vacuous, reason)
+        } else if behind.is_empty() {
+            (Outcome::Pass, passed)
+        } else {
+            let nodes = behind.iter().map(|read| read.node).sorted().dedup().join(", ");
+            let reason = format!("{nodes} had not converged and was still changing; raise --recovery-time");
+            (Outcome::Unknown, reason)
+        }
+    }
+}
+
+/// The violations in a history.
+#[derive(Default)]
+pub(crate) struct Violations<'a> {
+    /// The first few of each class, with their operations and sentences.
+    shown: Vec<(AnomalyClass, Vec<&'a Operation>, String)>,
+    counts: BTreeMap<&'static str, usize>,
+}
+
+impl<'a> Violations<'a> {
+    fn add(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: impl FnOnce() -> String) {
+        let count = self.counts.entry(class.title()).or_default();
+        *count += 1;
+        if *count <= FINDINGS_OF_CLASS_MAX {
+            self.shown.push((class, operations.to_vec(), sentence()));
+        }
+    }
+}
+
+/// Checks a history against the guarantee `G`.
+pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    only(&[Consistency::Invariant], G::NAME, options)?;
+    let operations = pair(events)?;
+    let mut found = Violations::default();
+    let (mut outcome, mut detail) = G::check(&History::new(events, &operations), &mut found)?;
+    if !found.counts.is_empty() {
+        let mut counts = found.counts.iter().map(|(class, count)| format!("{count} × {class}"));
+        (outcome, detail) = (Outcome::Fail, counts.join(", "));
+    }
+    found.shown.sort_by_key(|(class, ..)| *class != AnomalyClass::LostWrite);
+    let shown = found.shown.into_iter().take(options.findings_max);
+    let findings = shown.map(|(class, shown, sentence)| {
+        let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
+        let draw = |id| labelled(&operations[id], label(&operations[id]));
+        Anomaly::new(class, shown.iter().map(index), sentence).finding(G::PROPERTY.0, events, operations.len(), draw)
+    });
+    let has_result = |operation: &&Operation| !operation.output.is_null();
+    Ok(Judgement {
+        outcome,
+        detail,
+        reads: operations.iter().filter(has_result).count(),
+        engine: "invariant".to_owned(),
+        findings: findings.collect(),
+        ..Judgement::counted(G::NAME, Consistency::Invariant, &operations)
+    })
+}
+
+/// Injects up to `each` lost writes and as many false failures, and counts those that the final reads reveal.
+pub(crate) fn sensitivity<G: Guarantee>(
+    events: &[Event],
+    each: usize,
+    options: &Options,
+) -> Result<Option<Sensitivity>, JudgeError> {
+    let budget = Budget::new(options.steps, options.time, options.memory_bytes);
+    let operations = pair(events)?;
+    let mut history = History::new(events, &operations);
+    let is_needed = |operation: &&Operation| history.is_final(operation) || G::lost_twin(operation).is_some();
+    history.operations = operations.iter().filter(is_needed).collect();
+    let writes = history.operations.iter().enumerate();
+    let writes = writes.filter(|(_, write)| write.ending == Ending::Ok);
+    let writes = writes.filter_map(|(index, write)| Some((index, G::lost_twin(write)?)));
+    let writes = writes.collect_vec();
+    if writes.is_empty() || each == 0 {
+        return Ok(None);
+    }
+    let mut caught = [Mutation::LostAcknowledgement, Mutation::FalseFailure].map(Caught::none);
+    for (index, twin) in writes.iter().step_by(writes.len().div_ceil(each)) {
+        if budget.time_left().is_some_and(|left| left.is_zero()) {
+            break;
+        }
+        let failed = Operation {
+            ending: Ending::Fail,
+            ..history.operations[*index].clone()
+        };
+        for result in &mut caught {
+            let mut operations = history.operations.clone();
+            match result.mutation {
+                Mutation::FalseFailure => operations[*index] = &failed,
+                _ => operations.insert(*index, twin),
+            }
+            let mut found = Violations::default();
+            G::check(&History { operations, ..history }, &mut found)?;
+            result.tried += 1;
+            result.caught += usize::from(!found.counts.is_empty());
+        }
+    }
+    Ok(Some(Sensitivity {
+        caught: caught.to_vec(),
+        keys: 1,
+        unread_after_heal: None,
+    }))
+}

@@ -1,0 +1,236 @@
+//! Small histories, each with one thing that is wrong or only looks wrong.
+
+use tribunal_history::AnomalyClass::{
+    DuplicateElements, FailedTookEffect, LostWrite, PhantomValue, SessionGuarantee, WrongAnswer,
+};
+use tribunal_history::Ending::{Fail, Info, Ok};
+use tribunal_history::{Completion, Invocation, NodeId, PhaseEvent};
+
+use super::*;
+
+/// An operation: its node, function, input, ending and output.
+type Row<'a> = (u16, &'a str, &'a str, Ending, &'a str);
+
+/// The start of the final reads.
+const FINAL: Row<'static> = (0, "", "null", Ok, "null");
+
+const PASS: (Outcome, Vec<AnomalyClass>) = (Outcome::Pass, Vec::new());
+
+/// Returns the events of operations that follow each other at intervals of 2 ms. Each node has one client.
+fn events(rows: &[Row<'_>]) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (index, &(node, function, input, ending, output)) in (1..).zip(rows) {
+        let (seq, time_ns, process) = (Seq(2 * index), 2_000_000 * index, ProcessId(node.into()));
+        if function.is_empty() {
+            let phase = Phase::FinalReads;
+            events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
+            continue;
+        }
+        events.push(Event::Invoke(Invocation {
+            seq,
+            time_ns,
+            process,
+            node: NodeId(node),
+            function: function.to_owned(),
+            input: serde_json::from_str(input).expect("an input"),
+        }));
+        let mut end = Completion::new(Seq(seq.0 + 1), time_ns, process);
+        end.output = serde_json::from_str(output).expect("an output");
+        events.push(match ending {
+            Ok => Event::Ok(end),
+            Fail => Event::Fail(end),
+            Info => Event::Info(end),
+        });
+    }
+    events
+}
+
+/// Returns the outcome of a history and the classes of its findings.
+fn checked<G: Guarantee>(rows: &[Row<'_>]) -> (Outcome, Vec<AnomalyClass>) {
+    let result = check::<G>(&events(rows), &Options::default()).expect("a well-formed history");
+    let classes = result.findings.iter().map(|finding| finding.class);
+    (result.outcome, classes.collect())
+}
+
+fn violation(class: AnomalyClass) -> (Outcome, Vec<AnomalyClass>) {
+    (Outcome::Fail, vec![class])
+}
+
+const ONE: Row<'static> = (1, "broadcast", r#"{"value":1}"#, Ok, "null");
+const TWO: Row<'static> = (1, "broadcast", r#"{"value":2}"#, Ok, "null");
+
+fn read(node: u16, result: &str) -> Row<'_> {
+    (node, "read", "null", Ok, result)
+}
+
+#[test]
+fn only_final_reads_must_have_every_message() {
+    let broadcast = checked::<Broadcast>;
+    let (has, lacks) = (read(2, "[1]"), read(2, "[]"));
+    assert_eq!(broadcast(&[ONE, read(2, "null"), FINAL, read(1, "[1]"), has]), PASS);
+    assert_eq!(broadcast(&[ONE, FINAL, lacks, has]), PASS);
+    assert_eq!(
+        broadcast(&[ONE, has, FINAL, lacks, read(1, "[1]")]),
+        violation(LostWrite)
+    );
+    assert_eq!(broadcast(&[ONE, FINAL, has, lacks]), violation(LostWrite));
+    assert_eq!(broadcast(&[ONE, FINAL, read(1, "[1,1]")]), violation(DuplicateElements));
+    assert_eq!(broadcast(&[has, ONE, FINAL, has]), violation(PhantomValue));
+    let attempt = |ending| (1, "broadcast", r#"{"value":1}"#, ending, "null");
+    assert_eq!(broadcast(&[attempt(Fail), FINAL, has]), violation(FailedTookEffect));
+    assert_eq!(broadcast(&[attempt(Fail), ONE, FINAL, has]), PASS);
+    for result in ["[2]", "[1,2]"] {
+        assert_eq!(broadcast(&[TWO, attempt(Info), FINAL, read(2, result)]), PASS);
+    }
+    assert_eq!(
+        broadcast(&[ONE, lacks, has]),
+        PASS,
+        "without phases, the last read decides"
+    );
+    assert_eq!(broadcast(&[ONE, has, lacks]), violation(LostWrite));
+}
+
+#[test]
+fn a_set_that_was_not_tested_does_not_pass() {
+    let outcome = |rows: &[Row<'_>]| checked::<Broadcast>(rows).0;
+    assert_eq!(outcome(&[FINAL, read(1, "[]")]), Outcome::Vacuous);
+    assert_eq!(outcome(&[ONE, read(1, "[1]"), FINAL]), Outcome::Vacuous);
+    assert_eq!(outcome(&[ONE, read(1, "[1]"), TWO]), Outcome::Vacuous);
+    let silent = (2, "read", "null", Fail, "null");
+    assert_eq!(outcome(&[ONE, FINAL, read(1, "[1]"), silent]), Outcome::Vacuous);
+    assert_eq!(
+        outcome(&[ONE, TWO, FINAL, read(1, "[]"), read(1, "[1]")]),
+        Outcome::Unknown
+    );
+}
+
+#[test]
+fn stable_latencies_end_at_the_last_stale_read() {
+    let rows = [ONE, TWO, read(2, "[2]"), read(2, "[2]"), FINAL, read(2, "[1,2]")];
+    let result = check::<Broadcast>(&events(&rows), &Options::default()).expect("a well-formed history");
+    let expected = "stable-latencies {0 0, 0.5 6, 0.95 6, 0.99 6, 1 6} ms";
+    assert!(result.detail.ends_with(expected), "{}", result.detail);
+}
+
+#[test]
+fn a_counter_may_omit_only_indeterminate_additions() {
+    let add = |delta, ending| (1, "add", delta, ending, "null");
+    let three = add(r#"{"value":3}"#, Ok);
+    let others = [add(r#"{"value":7}"#, Fail), add(r#"{"value":-2}"#, Info)];
+    let outcome = |last| checked::<PnCounter>(&[three, others[0], others[1], FINAL, read(2, last)]).0;
+    let expected = [Outcome::Pass, Outcome::Pass, Outcome::Fail, Outcome::Fail];
+    assert_eq!(["3", "1", "2", "10"].map(outcome), expected);
+    assert_eq!(checked::<GCounter>(&[three, FINAL, read(2, "0")]), violation(LostWrite));
+    assert_eq!(
+        checked::<GCounter>(&[three, FINAL, read(2, "6")]),
+        violation(WrongAnswer)
+    );
+
+    // The sums of 40 powers of two are too many to list.
+    let powers = (0..40)
+        .map(|power| format!(r#"{{"value":{}}}"#, 1_u64 << power))
+        .collect_vec();
+    let mut rows = powers
+        .iter()
+        .map(|power| (1, "add", power.as_str(), Info, "null"))
+        .collect_vec();
+    rows.extend([three, FINAL, read(2, "123456"), read(3, "2")]);
+    assert_eq!(checked::<GCounter>(&rows), violation(LostWrite));
+}
+
+#[test]
+fn an_echo_equals_its_request() {
+    let echo = |response| checked::<Echo>(&[(1, "echo", r#"{"value":"a"}"#, Ok, response)]);
+    assert_eq!(echo(r#""a""#), PASS);
+    assert_eq!(echo(r#""b""#), violation(WrongAnswer));
+}
+
+const FIRST: Row<'static> = (1, "send", r#"{"key":"k","message":10}"#, Ok, r#"{"offset":0}"#);
+const SECOND: Row<'static> = (1, "send", r#"{"key":"k","message":11}"#, Ok, r#"{"offset":4}"#);
+const BOTH: Row<'static> = poll(r#"{"messages":{"k":[[0,10],[4,11]]}}"#);
+
+const fn poll(result: &str) -> Row<'_> {
+    (2, "poll", r#"{"offsets":{"k":0}}"#, Ok, result)
+}
+
+#[test]
+fn each_way_to_break_a_log_has_a_class() {
+    let kafka = checked::<Kafka>;
+    let (head, tail) = (
+        poll(r#"{"messages":{"k":[[0,10]]}}"#),
+        poll(r#"{"messages":{"k":[[4,11]]}}"#),
+    );
+    let from_one = |result| (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, result);
+    assert_eq!(kafka(&[FIRST, SECOND, head, BOTH]), PASS);
+    assert_eq!(kafka(&[FIRST, SECOND, head, FINAL]).0, Outcome::Vacuous);
+    assert_eq!(kafka(&[FIRST, SECOND, FINAL, head]).0, Outcome::Unknown);
+    for empty in [r#"{"messages":{}}"#, r#"{"messages":{"k":null}}"#] {
+        assert_eq!(
+            kafka(&[FIRST, SECOND, FINAL, head, from_one(empty)]),
+            violation(LostWrite)
+        );
+    }
+    assert_eq!(kafka(&[FIRST, SECOND, tail]), violation(LostWrite));
+    assert_eq!(kafka(&[FIRST, SECOND, BOTH, tail]), violation(SessionGuarantee));
+    assert_eq!(kafka(&[FIRST, SECOND, from_one(BOTH.4)]), violation(SessionGuarantee));
+    assert_eq!(kafka(&[FIRST, BOTH]), violation(PhantomValue));
+    let same_offset = (1, "send", SECOND.2, Ok, FIRST.4);
+    assert_eq!(kafka(&[FIRST, same_offset, head]), violation(WrongAnswer));
+    let twice = poll(r#"{"messages":{"k":[[0,10],[1,10]]}}"#);
+    assert_eq!(kafka(&[FIRST, twice]), violation(DuplicateElements));
+}
+
+#[test]
+fn a_listed_offset_must_not_skip_uncommitted_messages() {
+    let commit = (3, "commit_offsets", r#"{"offsets":{"k":0}}"#, Info, "null");
+    for (offset, expected) in [(-1, PASS), (0, PASS), (1, PASS), (5, violation(WrongAnswer))] {
+        let listed = format!(r#"{{"offsets":{{"k":{offset}}}}}"#);
+        let list = (2, "list_committed_offsets", r#"{"keys":["k"]}"#, Ok, listed.as_str());
+        assert_eq!(
+            checked::<Kafka>(&[FIRST, SECOND, BOTH, commit, list]),
+            expected,
+            "{offset}"
+        );
+    }
+}
+
+#[test]
+fn logs_may_be_in_jepsens_form() {
+    let send = (
+        1,
+        "send",
+        r#"{"value":[["send","p",5]]}"#,
+        Ok,
+        r#"[["send","p",[0,5]]]"#,
+    );
+    let other = (
+        1,
+        "send",
+        r#"{"value":[["send","p",6]]}"#,
+        Ok,
+        r#"[["send","p",[0,6]]]"#,
+    );
+    let poll = |result| (2, "poll", r#"{"value":[["poll"]]}"#, Ok, result);
+    let five = poll(r#"[["poll",{"p":[[0,5]]}]]"#);
+    assert_eq!(checked::<Kafka>(&[send, five]), PASS);
+    assert_eq!(checked::<Kafka>(&[send, other, five]), violation(WrongAnswer));
+    assert_eq!(
+        checked::<Kafka>(&[send, poll(r#"[["poll",{}]]"#)]),
+        violation(LostWrite)
+    );
+}
+
+#[test]
+fn injected_errors_are_caught_unless_indeterminate_writes_hide_them() {
+    fn caught<G: Guarantee>(rows: &[Row<'_>]) -> Vec<(usize, usize)> {
+        let result = sensitivity::<G>(&events(rows), 20, &Options::default());
+        let kinds = result.expect("a well-formed history").expect("it has writes").caught;
+        kinds.iter().map(|kind| (kind.caught, kind.tried)).collect()
+    }
+    assert_eq!(caught::<Broadcast>(&[ONE, TWO, FINAL, read(2, "[1,2]")]), [(2, 2); 2]);
+    let end = (2, "poll", r#"{"offsets":{"k":5}}"#, Ok, r#"{"messages":{}}"#);
+    assert_eq!(caught::<Kafka>(&[FIRST, SECOND, FINAL, BOTH, end]), [(2, 2); 2]);
+    let add = |node, ending| (node, "add", r#"{"value":1}"#, ending, "null");
+    let rows = [add(1, Ok), add(3, Info), FINAL, read(2, "2")];
+    assert_eq!(caught::<GCounter>(&rows), [(0, 1), (1, 1)]);
+}
