@@ -41,7 +41,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
     ("checker", &["history"]),
     ("reports", &["history"]),
     ("exploration", &["history"]),
-    ("world", &["env", "history", "nemesis", "proto", "store", "workload"]),
+    ("world", &["env", "history", "nemesis", "proto", "workload"]),
     (
         "world-process",
         &[

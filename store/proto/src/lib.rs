@@ -6,6 +6,9 @@
 //!
 //! Not included: the options of etcd's HTTP gateway and of its version checks.
 
+pub mod error;
+pub mod method;
+
 /// Stored keys and changes to them (package `mvccpb`).
 pub mod mvccpb {
     #![allow(

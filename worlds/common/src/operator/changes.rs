@@ -20,7 +20,7 @@ use tribunal_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
 };
-use tribunal_store::service::{ApiError, method};
+use tribunal_proto::{error::ApiError, method};
 
 use super::requests::{Answer, Refusal};
 use super::{AdminApi, Departure, PAUSE, names};

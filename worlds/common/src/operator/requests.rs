@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tribunal_nemesis::Effect;
-use tribunal_store::service::ApiError;
+use tribunal_proto::error::ApiError;
 
 /// The shared result of a task; none until the first response.
 #[derive(Clone, Debug, Default)]

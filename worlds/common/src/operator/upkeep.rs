@@ -12,7 +12,7 @@ use tribunal_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, MoveLeaderRequest,
     MoveLeaderResponse, RangeRequest, RangeResponse,
 };
-use tribunal_store::service::method;
+use tribunal_proto::method;
 
 use super::requests::{Answer, Refusal};
 use super::{AdminApi, Operator, PAUSE, names};
