@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::{Event, FaultKind, NemesisAction, NemesisEvent, Outcome, Property, PropertyClass, Schedule};
+use tribunal_history::{
+    Event, Fault, FaultKind, NemesisAction, NemesisEvent, Outcome, Property, PropertyClass, Schedule,
+};
 
 /// Effects of the faults in a run, by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,49 +71,69 @@ impl Coverage {
     /// luck to take effect, are listed but do not decide. The detail begins with the kinds that violate the property,
     /// if any, followed by ` · all kinds: `.
     pub fn property(&self) -> Property {
-        let is_missed = |(kind, counts): &(&FaultKind, &KindCoverage)| counts.effective == 0 && is_certain(**kind);
-        let missed: Vec<String> = self.kinds.iter().filter(is_missed).map(describe).collect();
-        let verdict = match (self.kinds.is_empty(), self.not_tried.is_empty()) {
+        self.property_with(&[], &[])
+    }
+
+    /// Like [`Coverage::property`], with each of the faults `names` ([`Fault::Recorded`]) counted separately in `events`.
+    pub fn property_with(&self, names: &[&str], events: &[Event]) -> Property {
+        let kinds = self
+            .kinds
+            .iter()
+            .filter(|(kind, _)| names.is_empty() || **kind != FaultKind::Recorded);
+        let mut rows: Vec<Row<'_>> = kinds
+            .map(|(kind, counts)| (kind.name(), is_certain(*kind), counts.clone()))
+            .collect();
+        let not_tried = self.not_tried.iter().filter(|kind| **kind != FaultKind::Recorded);
+        let mut not_tried: Vec<&str> = not_tried.map(|kind| kind.name()).collect();
+        for name in names {
+            let named = Fault::Recorded {
+                name: (*name).to_owned(),
+            };
+            let own = events
+                .iter()
+                .filter(|event| matches!(event, Event::Nemesis(event) if event.fault == named));
+            match Self::of(&Schedule::default(), own).kinds.pop_first() {
+                Some((_, counts)) => rows.push((name, true, counts)),
+                None => not_tried.push(name),
+            }
+        }
+        let is_missed = |(_, is_certain, counts): &&Row<'_>| *is_certain && counts.effective == 0;
+        let missed: Vec<String> = rows.iter().filter(is_missed).map(describe).collect();
+        let verdict = match (rows.is_empty(), not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
             (true, false) => Outcome::Fail,
             (false, _) if !missed.is_empty() => Outcome::Fail,
             (false, _) => Outcome::Pass,
         };
+        let mut parts: Vec<String> = rows.iter().map(describe).collect();
+        if parts.is_empty() {
+            parts.push("no fault was tried".to_owned());
+        }
+        if !not_tried.is_empty() {
+            parts.push(format!("not tried: {}", not_tried.join(", ")));
+        }
+        let all = parts.join("; ");
         Property {
             id: "faults-effective".to_owned(),
             title: "Faults took effect".to_owned(),
             class: PropertyClass::Coverage,
             verdict,
             detail: match missed.as_slice() {
-                [] => self.detail(),
-                missed => format!(
-                    "never took effect: {} · all kinds: {}",
-                    missed.join("; "),
-                    self.detail()
-                ),
+                [] => all,
+                missed => format!("never took effect: {} · all kinds: {all}", missed.join("; ")),
             },
         }
     }
-
-    /// Returns the counts in one line.
-    fn detail(&self) -> String {
-        let mut parts: Vec<String> = self.kinds.iter().map(describe).collect();
-        if parts.is_empty() {
-            parts.push("no fault was tried".to_owned());
-        }
-        if !self.not_tried.is_empty() {
-            let names: Vec<&str> = self.not_tried.iter().map(|kind| kind.name()).collect();
-            parts.push(format!("not tried: {}", names.join(", ")));
-        }
-        parts.join("; ")
-    }
 }
 
-/// Formats the counts of a kind, with the reason for its last miss.
-fn describe((kind, counts): (&FaultKind, &KindCoverage)) -> String {
+/// The name of a fault, whether it must take effect, and its counts.
+type Row<'a> = (&'a str, bool, KindCoverage);
+
+/// Formats the counts of a fault, with the reason for its last miss.
+fn describe((name, _, counts): &Row<'_>) -> String {
     let miss = counts.miss.as_ref().map(|miss| format!(" ({miss})"));
     format!(
-        "{kind} {} of {}{}",
+        "{name} {} of {}{}",
         counts.effective,
         counts.tried,
         miss.unwrap_or_default()
@@ -126,7 +148,7 @@ pub fn is_certain(kind: FaultKind) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{Fault, NodeId, Select, Seq, Step};
+    use tribunal_history::{NodeId, Select, Seq, Step};
 
     use super::*;
 

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
-use tribunal_history::{FaultKind, NemesisAction, NodeId, Schedule, Step};
+use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Step};
 
 use crate::resolve::{View, targets, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Target};
@@ -207,7 +207,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             leader,
             restarted: self.target.restarted(),
         };
-        let nodes = match targets(&step.fault, &view) {
+        let chosen = match &step.fault {
+            Fault::Recorded { name } => self.target.choose(name),
+            _ => None,
+        };
+        let nodes = match chosen.map_or_else(|| targets(&step.fault, &view), Ok) {
             Ok(nodes) => nodes,
             Err(error) => {
                 self.record(number, NemesisAction::Error, &[], &error.to_string());

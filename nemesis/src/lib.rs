@@ -28,6 +28,6 @@ pub use drive::{Driven, StepEnd, StepOutcome, drive};
 pub use kinds::{ParseKinds, parse_kinds};
 pub use plan::Plan;
 pub use resolve::{ResolveError, View, resolve, targets};
-pub use schedule::{draw, together};
+pub use schedule::{draw, draw_with, together};
 pub use script::Script;
 pub use target::{Effect, FaultError, NemesisRecorder, Target};

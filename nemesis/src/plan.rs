@@ -127,10 +127,15 @@ impl Plan {
     /// Returns the mean time between the starts of two faults in a track: as requested (at least 0.2 s), or such that
     /// every applicable kind has its turn in the time given, between 2 s and 4 s.
     pub fn interval(&self) -> Duration {
+        self.interval_with(0)
+    }
+
+    /// Like [`Plan::interval`], with room for this many named faults.
+    pub(crate) fn interval_with(&self, named: usize) -> Duration {
         if let Some(interval) = self.interval {
             return interval.max(INTERVAL_MIN);
         }
-        let cards = self.applicable().len().div_ceil(usize::from(self.tracks.max(1)));
+        let cards = (self.applicable().len() + named).div_ceil(usize::from(self.tracks.max(1)));
         let cards = u32::try_from(cards).unwrap_or(u32::MAX).max(1);
         let room = self.time_limit.saturating_sub(WARM_UP + TAIL);
         (room / cards).clamp(INTERVAL_DEFAULT_MIN, INTERVAL_DEFAULT)

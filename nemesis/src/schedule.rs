@@ -59,14 +59,22 @@ const DELAY_PERCENT_MAX: u64 = 10;
 /// Draws the schedule of `plan`: the same plan gives the same schedule. Requested kinds without a step are listed in
 /// `not_tried`.
 pub fn draw(plan: &Plan) -> Schedule {
+    draw_with(plan, &[])
+}
+
+/// Like [`draw`], with additional faults that have only a name. They come first, take turns with the other kinds
+/// afterward, and appear in the schedule as [`Fault::Recorded`].
+pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
     assert!(plan.nodes > 0, "a cluster has nodes");
     let kinds = plan.applicable();
     let first_label = u32::from(plan.first_track) << TRACK_SHIFT;
     let mut deck: Vec<FaultKind> = kinds.iter().copied().collect();
     deck.shuffle(&mut plan.rng(first_label, Aspect::Deck));
+    let named = names.iter().copied().map(Card::Named);
+    let deck: Vec<Card<'_>> = named.chain(deck.into_iter().map(Card::Kind)).collect();
     let mut climb = plan.climbs.then(|| Climb::new(plan));
 
-    let interval = millis(plan.interval());
+    let interval = millis(plan.interval_with(names.len()));
     let end = millis(plan.time_limit.saturating_sub(TAIL));
     let tracks = u32::from(plan.tracks.max(1));
     let mut open: BTreeSet<u32> = (0..tracks).collect();
@@ -78,11 +86,11 @@ pub fn draw(plan: &Plan) -> Schedule {
             let card = u64::from(number) * u64::from(tracks) + u64::from(track);
             let label = first_label + ((track << TRACK_SHIFT) | number);
             let drawn = match &mut climb {
-                Some(climb) => climb.next(),
+                Some(climb) => climb.next().map(Card::Kind),
                 None => usize::try_from(card)
                     .ok()
                     .and_then(|card| deck.get(card).copied())
-                    .or_else(|| any_kind(plan, &kinds, label)),
+                    .or_else(|| any_card(plan, &kinds, names, label)),
             };
             let Some(drawn) = drawn else {
                 break 'slots;
@@ -94,17 +102,21 @@ pub fn draw(plan: &Plan) -> Schedule {
             if slot > end {
                 open.remove(&track);
             }
-            let feasible = if climb.is_some() {
-                Some(drawn)
-            } else {
-                feasible(plan, &kinds, drawn, &mut members)
+            let fault = match drawn {
+                Card::Named(name) => Fault::Recorded { name: name.to_owned() },
+                Card::Kind(drawn) => {
+                    let feasible = match climb {
+                        Some(_) => Some(drawn),
+                        None => feasible(plan, &kinds, drawn, &mut members),
+                    };
+                    let Some(kind) = feasible else {
+                        continue;
+                    };
+                    let earlier = counts.entry(kind).or_default();
+                    *earlier += 1;
+                    aim(plan, kind, label, *earlier - 1)
+                }
             };
-            let Some(kind) = feasible else {
-                continue;
-            };
-            let earlier = counts.entry(kind).or_default();
-            let fault = aim(plan, kind, label, *earlier);
-            *earlier += 1;
             let (delay, duration_ms) = time(plan, &fault, label, interval);
             let at_ms = slot.saturating_add(delay);
             if at_ms.saturating_add(duration_ms) > end {
@@ -131,6 +143,13 @@ pub fn draw(plan: &Plan) -> Schedule {
         steps,
         not_tried: plan.kinds.difference(&tried).copied().collect(),
     }
+}
+
+/// The fault of a slot, before its parameters are drawn.
+#[derive(Clone, Copy)]
+enum Card<'a> {
+    Kind(FaultKind),
+    Named(&'a str),
 }
 
 /// Merges several schedules of one run. Each keeps its own pace, so that faults of two of them overlap. Their plans
@@ -171,13 +190,17 @@ fn feasible(plan: &Plan, kinds: &BTreeSet<FaultKind>, kind: FaultKind, members: 
 }
 
 /// Returns a random kind: first the group, then one of its kinds, so that the many kinds of partitions do not crowd out
-/// kills, which alone lose unsynced data.
-fn any_kind(plan: &Plan, kinds: &BTreeSet<FaultKind>, label: u32) -> Option<FaultKind> {
+/// kills, which alone lose unsynced data. Each named fault is a group.
+fn any_card<'a>(plan: &Plan, kinds: &BTreeSet<FaultKind>, names: &[&'a str], label: u32) -> Option<Card<'a>> {
     let rng = &mut plan.rng(label, Aspect::Kind);
     let groups: BTreeSet<&str> = kinds.iter().map(|kind| kind.group()).collect();
-    let group = *groups.into_iter().collect::<Vec<_>>().choose(rng)?;
+    let groups: Vec<&str> = groups.into_iter().collect();
+    let index = *(0..groups.len() + names.len()).collect::<Vec<_>>().choose(rng)?;
+    let Some(&group) = groups.get(index) else {
+        return Some(Card::Named(names[index - groups.len()]));
+    };
     let in_group: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.group() == group).collect();
-    in_group.choose(rng).copied()
+    in_group.choose(rng).copied().map(Card::Kind)
 }
 
 /// Returns the start of a fault after the beginning of its slot, and its duration, in milliseconds.

@@ -27,6 +27,12 @@ pub trait Target: Send + 'static {
         None
     }
 
+    /// Returns the nodes for the next turn of a fault that has only a name ([`Fault::Recorded`]), or `None` if the
+    /// target does not know that name.
+    fn choose(&mut self, _name: &str) -> Option<Vec<NodeId>> {
+        None
+    }
+
     /// Applies `fault` to `nodes`, as far as possible at the same instant.
     fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
 

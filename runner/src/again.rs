@@ -10,10 +10,11 @@ use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
 use tribunal_reports::plural;
 
-use super::judge::{consistent, counted, grouped, headline, tested, unseen};
-use super::outcome::{ExitPolicy, outcome};
+use super::judge::{consistent, counted, grouped, tested, unseen};
+use super::outcome::ExitPolicy;
 use super::plan::shell_word;
 use super::program::program;
+use super::report::Draft;
 use super::run_dir::RunDir;
 use super::sensitivity;
 use super::streamed::Counted;
@@ -66,15 +67,6 @@ pub fn write(
     properties.extend(Some(tested).filter(|tested| tested.verdict != Outcome::Pass));
     properties.extend(seen);
     let operations = counts.operations();
-    let verdict = outcome(&properties, false);
-    let headline = headline(verdict, &properties, &findings, || {
-        format!(
-            "{} {} on {}{unseen}",
-            plural(operations, "operation"),
-            model.adjective(),
-            counted(partitions, "key")
-        )
-    });
     let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());
     let mut command = format!("{} check --spec {}", program(), source.specification);
     if let Some(value) = source.initial {
@@ -83,35 +75,32 @@ pub fn write(
     if is_requested {
         command += &format!(" --consistency {model}");
     }
-    let mut report = Report {
-        run: RunSummary {
-            name: source.history.display().to_string(),
-            seed,
-            workload: source.specification.to_owned(),
-            system: source.manifest.map_or_else(
-                || "a recorded history".to_owned(),
-                |manifest| manifest.system_version.clone(),
-            ),
-            nodes: counts.nodes,
-            clients: counts.clients,
-            defect: config("defect"),
-            started: source.manifest.map(|manifest| manifest.started.clone()),
-            duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
-            disk: None,
-        },
-        verdict: policy.verdict(verdict, headline),
-        properties,
-        findings,
-        operations: counts.functions,
-        faults: tribunal_reports::fault_summaries(events, counts.end_ns),
-        leaders: tribunal_reports::leader_spans(events, counts.end_ns),
-        not_tried: Vec::new(),
-        commands: vec![format!(
-            "{command} {}",
-            shell_word(&source.history.display().to_string())
-        )],
-        files: Vec::new(),
+    let run = RunSummary {
+        name: source.history.display().to_string(),
+        seed,
+        workload: source.specification.to_owned(),
+        system: source.manifest.map_or_else(
+            || "a recorded history".to_owned(),
+            |manifest| manifest.system_version.clone(),
+        ),
+        nodes: counts.nodes,
+        clients: counts.clients,
+        defect: config("defect"),
+        started: source.manifest.map(|manifest| manifest.started.clone()),
+        duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
+        disk: None,
     };
+    let mut draft = Draft::new(run, events, counts.end_ns);
+    (draft.properties, draft.findings, draft.operations) = (properties, findings, counts.functions);
+    draft.commands = vec![format!(
+        "{command} {}",
+        shell_word(&source.history.display().to_string())
+    )];
+    let headline = draft.headline(|| {
+        let (operations, keys) = (plural(operations, "operation"), counted(partitions, "key"));
+        format!("{operations} {} on {keys}{unseen}", model.adjective())
+    });
+    let mut report = draft.finish(policy, headline);
     super::write_report(&mut report, &dir, events, &[])
         .with_context(|| format!("the report of {} operations cannot be written", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))

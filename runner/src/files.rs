@@ -10,18 +10,19 @@ use tribunal_history::jsonl::{self, ReadError, Reader};
 use tribunal_history::report::{FunctionCounts, RunOutcome};
 use tribunal_history::{AnomalyClass, Event, Manifest, Phase, Record as _, Report, Schedule};
 
-use super::judge::{self, Observed, Recording};
+use super::judge::{Checked, Observed};
 use super::outcome::ExitPolicy;
 use super::recorder::{Closed, Recorder};
 use super::run_dir::RunDir;
 use super::streamed::{self, EVENTS_HELD_MAX, Followed};
-use super::{Plan, Progress, RunError, Stage, SystemUnderTest, record, reproduce, write_report};
+use super::{Progress, RunError, Stage, Test, record, reproduce, write_report};
 use tribunal_world_process::{System, own_executable, sha256_file};
 
 /// Makes the run directory, and saves the plan before anything is started.
-pub(super) fn begin(plan: &Plan) -> Result<(RunDir, Schedule, Digests), RunError> {
+pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, Digests), RunError> {
+    let plan = &test.plan;
     let dir = RunDir::create(&plan.runs_dir, &plan.name, &plan.started, plan.seed)?;
-    let schedule = plan.schedule();
+    let schedule = test.schedule();
     let manifest = Manifest {
         argv: plan.argv.clone(),
         config: plan.config.clone(),
@@ -30,16 +31,16 @@ pub(super) fn begin(plan: &Plan) -> Result<(RunDir, Schedule, Digests), RunError
         tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
         tribunal_sha256: String::new(),
         system: plan.config.get("system").cloned().unwrap_or_default(),
-        system_version: plan.defendant.title(),
+        system_version: test.backend.title(),
         system_sha256: None,
         host: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
     };
     let path = dir.path().join("run.json");
     manifest.save(&path).map_err(RunError::write(&path))?;
-    let digests = Digests::begin(manifest, plan.defendant.program(), path);
+    let digests = Digests::begin(manifest, test.backend.program(), path);
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
-    if let Some(record) = record::of(plan, &schedule) {
+    if let Some(record) = test.to_plan().and_then(|plan| record::of(&plan, &schedule)) {
         let path = dir.path().join(record::PLAN_FILE);
         record.save(&path).map_err(RunError::write(path))?;
     }
@@ -81,13 +82,13 @@ impl Digests {
 
 /// Judges the recorded history and writes the report.
 pub(super) fn end(
-    plan: &Plan,
+    test: &Test,
     dir: &RunDir,
     schedule: &Schedule,
     recorder: &Recorder,
     seen: &Observed,
     policy: &ExitPolicy,
-    shown: &(impl Progress + ?Sized),
+    shown: &dyn Progress,
 ) -> Result<Report, RunError> {
     shown.stage(Stage::Check);
     recorder.phase(Phase::End);
@@ -97,17 +98,16 @@ pub(super) fn end(
     // A long history takes seconds to compress and to read.
     let (read, compressed) = std::thread::scope(|scope| {
         let compressing = scope.spawn(|| jsonl::compress(&history));
-        (read(plan, closed), compressing.join())
+        (read(test, closed), compressing.join())
     });
     let (events, streamed) = read.map_err(unreadable)?;
-    let recorded = match streamed {
-        Some((counts, judgement)) => Recording {
+    let checked = match streamed {
+        Some((counts, judgement)) => Checked {
             events: &events,
-            is_whole: false,
             counts,
-            judgement: Ok(judgement),
+            results: vec![judgement.into()],
         },
-        None => Recording::whole(plan, &events),
+        None => test.check(&events),
     };
 
     shown.stage(Stage::Report);
@@ -115,12 +115,12 @@ pub(super) fn end(
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    let mut report = judge::report(plan, dir.path(), schedule, recorded, seen, policy);
-    if !plan.keep_data && report.verdict.outcome == RunOutcome::Pass {
+    let mut report = test.report(dir.path(), schedule, checked, seen, policy);
+    if !test.plan.keep_data && report.verdict.outcome == RunOutcome::Pass {
         remove_data(dir);
     }
     write_panics(dir, seen)?;
-    write_reproduction(plan, dir, &report, seen)?;
+    write_reproduction(test, dir, &report, seen)?;
     write_report(&mut report, dir, &events, &[])?;
     Ok(report)
 }
@@ -130,15 +130,18 @@ type Summed = (Vec<FunctionCounts>, Judgement);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
 /// returned, with the counts and the judgement of the operations.
-fn read(plan: &Plan, closed: Closed) -> Result<(Vec<Event>, Option<Summed>), ReadError> {
+fn read(test: &Test, closed: Closed) -> Result<(Vec<Event>, Option<Summed>), ReadError> {
     let (path, count) = match closed {
         Closed::Memory(events) => return Ok((events, None)),
         Closed::File { path, count } => (path, count),
     };
-    if count > EVENTS_HELD_MAX {
+    if let Some(specification) = test.specification()
+        && test.checks.len() == 1
+        && count > EVENTS_HELD_MAX
+    {
         let mut reader = Reader::open(&path)?;
         let events = std::iter::from_fn(|| reader.next_event().transpose());
-        let followed = streamed::judge(plan.workload.specification(), plan.check.consistency, events)?;
+        let followed = streamed::judge(specification, test.plan.check.consistency, events)?;
         if let Followed::Holds(streamed) = followed {
             return Ok((streamed.marks, Some((streamed.counted.functions, streamed.judgement))));
         }
@@ -161,8 +164,8 @@ fn write_panics(dir: &RunDir, seen: &Observed) -> Result<(), RunError> {
 }
 
 /// Writes how to reproduce the first finding without Tribunal, if etcd and etcdctl are enough for that.
-fn write_reproduction(plan: &Plan, dir: &RunDir, report: &Report, seen: &Observed) -> Result<(), RunError> {
-    let SystemUnderTest::Process(system @ System::Etcd(_)) = &plan.defendant else {
+fn write_reproduction(test: &Test, dir: &RunDir, report: &Report, seen: &Observed) -> Result<(), RunError> {
+    let Some(system @ System::Etcd(_)) = test.backend.system() else {
         return Ok(());
     };
     let name = format!("etcd {}", system.version());

@@ -16,16 +16,20 @@ use tribunal_nemesis::Coverage;
 pub use tribunal_reports::grouped;
 use tribunal_reports::{failure, plural};
 use tribunal_store::defect::Defect;
-use tribunal_workload::{NodeProgress, NodeReads, Workload, progress_property};
+use tribunal_workload::{NodeProgress, NodeReads, progress_property};
 
 use super::agreement::{Agreement, Difference};
 use super::evidence::Snapshots;
 use super::holdings::Holdings;
 use super::narrow::Small;
 use super::outcome::{ExitPolicy, outcome};
-use super::plan::{Plan, shell_word};
+use super::plan::shell_word;
 use super::program::program;
-use super::sensitivity;
+use super::report::Draft;
+use super::{CheckResult, History, Test, check};
+#[doc(hidden)]
+#[expect(deprecated, reason = "a released name")]
+pub use crate::compat::{Recording, Told, report};
 use tribunal_world_process::System;
 use tribunal_world_simulation::Audited;
 
@@ -76,168 +80,150 @@ pub struct FaultyCode {
     pub backtrace: Option<String>,
 }
 
-/// A recorded history with its counts and its judgement.
-pub struct Recording<'a> {
-    /// The events: all of them, or those that are not part of operations.
+/// A recorded history with its counts and the results of its checks.
+pub(crate) struct Checked<'a> {
+    /// All events, or those that are not part of operations if the history is too long to hold.
     pub events: &'a [Event],
-    /// True if `events` is the whole history.
-    pub is_whole: bool,
     /// The counts of operations by function.
     pub counts: Vec<FunctionCounts>,
-    /// The result of the checker.
-    pub judgement: Result<Judgement, JudgeError>,
+    /// One result for each check of the test.
+    pub results: Vec<CheckResult>,
 }
 
-/// Former name of [`Recording`].
-#[deprecated(note = "renamed to `Recording`")]
-pub type Told<'a> = Recording<'a>;
-
-impl<'a> Recording<'a> {
-    /// Judges a history that is held in memory.
-    pub fn whole(plan: &Plan, events: &'a [Event]) -> Self {
-        let judgement = tribunal_checker::judge(plan.workload.specification(), events, &plan.check);
-        let operations = tribunal_history::operation::pair(events).unwrap_or_default();
-        Self {
+impl Test {
+    /// Applies every check to a history that is held in memory.
+    pub(crate) fn check<'a>(&self, events: &'a [Event]) -> Checked<'a> {
+        let history = History::new(events, &self.plan.check).with_sensitivity(self.measures_sensitivity());
+        Checked {
             events,
-            is_whole: true,
-            counts: tribunal_reports::function_counts(&operations),
-            judgement,
+            results: self.checks.iter().map(|each| check::run(&**each, &history)).collect(),
+            counts: tribunal_reports::function_counts(history.operations()),
         }
     }
-}
 
-/// Creates the report of a run.
-pub fn report(
-    plan: &Plan,
-    dir: &Path,
-    schedule: &Schedule,
-    recorded: Recording<'_>,
-    seen: &Observed,
-    policy: &ExitPolicy,
-) -> Report {
-    let Recording {
-        events,
-        is_whole,
-        counts,
-        judgement,
-    } = recorded;
-    let end_ns = events.last().map_or(0, Event::time_ns);
-    let leaders = tribunal_reports::leader_spans(events, end_ns);
-    let faults = tribunal_reports::fault_summaries(events, end_ns);
-    let ok: u64 = counts.iter().map(|count| count.ok).sum();
+    /// A simulated run's report depends on its plan alone, so it has no measurement with a time limit.
+    pub(crate) fn measures_sensitivity(&self) -> bool {
+        self.plan.sensitivity && !self.backend.is_simulated()
+    }
 
-    let mut findings = Vec::new();
-    let requested = plan.check.consistency;
-    let model = requested.unwrap_or_else(|| strongest(plan.workload.specification()));
-    // A simulated run's report depends on its plan alone, and on no clock.
-    let shown = judgement
-        .as_ref()
-        .ok()
-        .filter(|_| !plan.defendant.is_simulated() && is_whole && plan.sensitivity);
-    let shown = shown.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time));
-    let partitions = judgement.as_ref().map_or(0, |judgement| judgement.partitions);
-    let unseen = unseen(judgement.as_ref().ok());
-    let mut properties = vec![consistent(model, judgement, &mut findings)];
-    let is_late_only = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
-    if plan.workload == Workload::Lease && seen.stall_max > STALL_MAX && findings.iter().all(is_late_only) {
-        properties.iter_mut().for_each(inconclusive_for_stalls);
-    }
-    if let Some(audited) = &seen.audited {
-        properties.extend(audited.judged.iter().map(invariant));
-        // The earliest finding comes first. The checker's findings stay in their order, the clearest first.
-        let first = |findings: &[Finding]| findings.iter().map(|finding| finding.time_ns).min();
-        let is_later = !findings.is_empty() && first(&audited.findings) > first(&findings);
-        let index = if is_later { findings.len() } else { 0 };
-        findings.splice(index..index, audited.findings.iter().cloned());
-    }
-    if let Some(agreement) = &seen.agreement {
-        properties.push(agreement.property(usize::from(plan.nodes)));
-        let small = seen.narrowed.as_ref().map(|small| small.finding.clone());
-        let found = small.or_else(|| agreement.difference.as_ref().map(Difference::finding));
-        // If the nodes were seen to violate an invariant, members that differ at the end are a consequence.
-        let cause = findings
-            .iter()
-            .rposition(|finding| finding.class == AnomalyClass::BrokenPromise);
-        let index = cause.map_or(0, |cause| cause + 1);
-        found.into_iter().for_each(|finding| findings.insert(index, finding));
-    }
-    if let Some(holdings) = &seen.holdings {
-        properties.push(holdings.property());
-        findings.extend(holdings.finding(end_ns));
-    }
-    properties.extend(seen.acknowledged.clone());
-    properties.push(progress(plan, seen));
-    properties.push(no_crash(seen));
-    properties.extend(seen.faulty_code.as_deref().map(no_panic));
-    let mut at_the_end = final_reads(seen);
-    at_the_end.detail.extend(set_sizes(plan.workload, events));
-    let lacking = seen.holdings.as_ref().filter(|_| plan.workload == Workload::Set);
-    at_the_end
-        .detail
-        .extend(lacking.and_then(|holdings| holdings.lacking(events)));
-    properties.push(at_the_end);
-    let coverage = Coverage::of(schedule, events);
-    properties.push(coverage.property());
-    properties.extend(seen.snapshots.map(Snapshots::property));
-    properties.push(leader_change(plan, schedule, leaders.len()));
-    properties.push(tested(ok, plan.ok_min));
-    properties.extend(shown);
-    properties.extend(plan.defendant.file().map(|_| clients(seen)));
-    properties.push(harness(seen));
-
-    let verdict = outcome(&properties, seen.interrupted);
-    let planted = plan.config.get("defect").filter(|_| verdict == RunOutcome::Pass);
-    properties.extend(planted.map(|names| not_caught(names)));
-    if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
-        properties.iter_mut().for_each(not_exercised_if_cut_short);
-    }
-    // Findings of one run are symptoms of one failure. Those that can be drawn are the clearest.
-    findings.sort_by_key(|finding| finding.operations.is_empty());
-    properties.sort_by_key(|property| severity(property.verdict));
-    let total: u64 = counts.iter().map(|count| count.total()).sum();
-    let effective = faults.iter().filter(|fault| fault.effective).count();
-    let changes = leaders.len().saturating_sub(1);
-    let headline = headline(verdict, &properties, &findings, || {
-        format!(
-            "{}{} operations {}, under {} and {}{}",
-            planted.map_or_else(String::new, |names| format!("the planted bug {names} did not show · ")),
-            grouped(total),
-            match plan.workload {
-                Workload::Lease => "on leases that lived as long as they should".to_owned(),
-                Workload::Watch | Workload::Kubernetes => "and watches that missed none of their changes".to_owned(),
-                Workload::Lock => "on locks whose holders never changed the same".to_owned(),
-                // Its requests concern several keys at once, so they are judged together.
-                Workload::Requests => format!("{} on {} keys", model.adjective(), plan.keys),
-                _ => format!("{} on {}{unseen}", model.adjective(), counted(partitions, "key")),
-            },
-            counted(effective, "fault"),
-            counted(changes, "leader change"),
-            untried(&coverage.not_tried)
-        )
-    });
-    let (name, commands) = naming(plan, dir);
-    Report {
-        run: RunSummary {
+    /// Creates the report of a run.
+    pub(crate) fn report(
+        &self,
+        dir: &Path,
+        schedule: &Schedule,
+        checked: Checked<'_>,
+        seen: &Observed,
+        policy: &ExitPolicy,
+    ) -> Report {
+        let Checked {
+            events,
+            counts,
+            results,
+        } = checked;
+        let plan = &self.plan;
+        let end_ns = events.last().map_or(0, Event::time_ns);
+        let (name, commands) = naming(self, dir);
+        let run = RunSummary {
             name,
             seed: Some(plan.seed),
-            workload: plan.workload.to_string(),
-            system: plan.defendant.title(),
+            workload: self.workload.name().to_owned(),
+            system: self.backend.title(),
             nodes: usize::from(plan.nodes),
             clients: plan.clients as usize,
             defect: plan.config.get("defect").or_else(|| plan.config.get("lie")).cloned(),
-            started: (!plan.defendant.is_simulated()).then(|| plan.started.clone()),
+            started: (!self.backend.is_simulated()).then(|| plan.started.clone()),
             duration_ns: end_ns,
-            disk: Some(plan.defendant.disk_of(plan.own_disks).to_owned()),
-        },
-        verdict: policy.verdict(verdict, headline),
-        properties,
-        findings,
-        operations: counts,
-        faults,
-        leaders,
-        not_tried: coverage.not_tried,
-        commands,
-        files: Vec::new(),
+            disk: Some(self.backend.disk(plan.own_disks).to_owned()),
+        };
+        let mut draft = Draft::new(run, events, end_ns);
+        let ok: u64 = counts.iter().map(|count| count.ok).sum();
+        let summary = results.first().map(|main| {
+            let model = main.model.map(Consistency::adjective).unwrap_or_default();
+            self.workload
+                .summary(&model, plan.keys)
+                .unwrap_or_else(|| main.summary.clone())
+        });
+
+        let (mut properties, mut findings, mut sensitivities) = (Vec::new(), Vec::new(), Vec::new());
+        for mut result in results {
+            let is_late = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
+            if seen.stall_max > STALL_MAX && !result.findings.is_empty() && result.findings.iter().all(is_late) {
+                inconclusive_for_stalls(&mut result.property);
+            }
+            properties.push(result.property);
+            findings.extend(result.findings);
+            sensitivities.extend(result.sensitivity);
+        }
+        if let Some(audited) = &seen.audited {
+            properties.extend(audited.judged.iter().map(invariant));
+            // The earliest finding comes first. The checker's findings stay in their order, the clearest first.
+            let first = |findings: &[Finding]| findings.iter().map(|finding| finding.time_ns).min();
+            let is_later = !findings.is_empty() && first(&audited.findings) > first(&findings);
+            let index = if is_later { findings.len() } else { 0 };
+            findings.splice(index..index, audited.findings.iter().cloned());
+        }
+        if let Some(agreement) = &seen.agreement {
+            properties.push(agreement.property(usize::from(plan.nodes)));
+            let small = seen.narrowed.as_ref().map(|small| small.finding.clone());
+            let found = small.or_else(|| agreement.difference.as_ref().map(Difference::finding));
+            // If the nodes were seen to violate an invariant, members that differ at the end are a consequence.
+            let cause = findings
+                .iter()
+                .rposition(|finding| finding.class == AnomalyClass::BrokenPromise);
+            let index = cause.map_or(0, |cause| cause + 1);
+            found.into_iter().for_each(|finding| findings.insert(index, finding));
+        }
+        if let Some(holdings) = &seen.holdings {
+            properties.push(holdings.property());
+            findings.extend(holdings.finding(end_ns));
+        }
+        properties.extend(seen.acknowledged.clone());
+        properties.push(progress(plan.liveness_bound, seen));
+        properties.push(no_crash(seen));
+        properties.extend(seen.faulty_code.as_deref().map(no_panic));
+        let mut at_the_end = final_reads(seen);
+        if self.workload.profile().is_grow_only_set {
+            at_the_end.detail.extend(set_sizes(events));
+            at_the_end
+                .detail
+                .extend(seen.holdings.as_ref().and_then(|holdings| holdings.lacking(events)));
+        }
+        properties.push(at_the_end);
+        let mut coverage = Coverage::of(schedule, events);
+        coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
+        properties.push(coverage.property_with(&self.fault_names(), events));
+        properties.extend(seen.snapshots.map(Snapshots::property));
+        properties.push(leader_change(self, schedule, draft.leaders.len()));
+        properties.push(tested(ok, plan.ok_min));
+        properties.extend(sensitivities);
+        properties.extend(self.backend.file().map(|_| clients(seen)));
+        properties.push(harness(seen));
+
+        let verdict = outcome(&properties, seen.interrupted);
+        let planted = plan.config.get("defect").filter(|_| verdict == RunOutcome::Pass);
+        properties.extend(planted.map(|names| not_caught(names)));
+        if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
+            properties.iter_mut().for_each(not_exercised_if_cut_short);
+        }
+        // Findings of one run are symptoms of one failure. Those that can be drawn are the clearest.
+        findings.sort_by_key(|finding| finding.operations.is_empty());
+        properties.sort_by_key(|property| severity(property.verdict));
+        let total: u64 = counts.iter().map(|count| count.total()).sum();
+        let effective = draft.faults.iter().filter(|fault| fault.effective).count();
+        (draft.properties, draft.findings, draft.operations) = (properties, findings, counts);
+        (draft.not_tried, draft.commands, draft.interrupted) = (coverage.not_tried, commands, seen.interrupted);
+        let headline = draft.headline(|| {
+            format!(
+                "{}{} operations {}, under {} and {}{}",
+                planted.map_or_else(String::new, |names| format!("the planted bug {names} did not show · ")),
+                grouped(total),
+                summary.unwrap_or_default(),
+                counted(effective, "fault"),
+                counted(draft.leaders.len().saturating_sub(1), "leader change"),
+                untried(&draft.not_tried)
+            )
+        });
+        draft.finish(policy, headline)
     }
 }
 
@@ -284,23 +270,27 @@ fn not_exercised_if_cut_short(property: &mut Property) {
 
 /// Returns the name of a run, and the commands that repeat it. The files of a simulated run depend only on its plan,
 /// not on where or when it is written. A run whose plan is more than a seed can only be named by its directory.
-fn naming(plan: &Plan, dir: &Path) -> (String, Vec<String>) {
+fn naming(test: &Test, dir: &Path) -> (String, Vec<String>) {
+    let plan = &test.plan;
     let word = shell_word(&dir.display().to_string());
-    match plan.simulated() {
-        Some(simulated) if simulated.is_drawn => (format!("seed {}", plan.seed), vec![plan.command()]),
+    match test.backend.simulated() {
+        Some(simulated) if simulated.is_drawn => (format!("seed {}", plan.seed), vec![test.command()]),
         Some(_) => {
             let commands = ["replay", "check"].map(|verb| format!("{} {verb} {word}", program()));
             (format!("seed {}, in part", plan.seed), commands.into())
         }
         None => {
             let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
+            if test.repeat_command.is_some() {
+                return (name.unwrap_or_default(), vec![test.command()]);
+            }
             // `run --from` starts a program only if the command line names it.
             let system = plan.config.get("system").filter(|system| System::names_program(system));
             let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
             let commands = vec![
                 format!("{} run --from {word}{system} --repeat 10", program()),
                 format!("{} check {word}", program()),
-                plan.command(),
+                test.command(),
             ];
             (name.unwrap_or_default(), commands)
         }
@@ -359,8 +349,8 @@ fn invariant(judged: &Judged) -> Property {
     safety(judged.id, &title, judged.outcome, detail)
 }
 
-fn progress(plan: &Plan, seen: &Observed) -> Property {
-    let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), plan.liveness_bound);
+fn progress(bound: Duration, seen: &Observed) -> Property {
+    let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), bound);
     if seen.progress.is_none() {
         property.detail = "the run ended before its liveness phase".to_owned();
     }
@@ -400,10 +390,7 @@ fn final_reads(seen: &Observed) -> Property {
 }
 
 /// Describes how much of a set each node returned at the end, which shows replicas that differ after a failover.
-fn set_sizes(workload: Workload, events: &[Event]) -> Option<String> {
-    if workload != Workload::Set {
-        return None;
-    }
+fn set_sizes(events: &[Event]) -> Option<String> {
     let is_final = |event: &&Event| matches!(event, Event::Phase(phase) if phase.phase == Phase::FinalReads);
     let begins = events.iter().find(is_final)?.seq();
     let operations = tribunal_history::operation::pair(events).ok()?;
@@ -456,7 +443,8 @@ fn no_panic(found: &[FaultyCode]) -> Property {
 
 /// Returns the property that leadership changed, which is required if a fault was long enough to depose a leader. A
 /// leader that only receives nothing may go on leading, since its followers still hear it.
-fn leader_change(plan: &Plan, schedule: &Schedule, leaders: usize) -> Property {
+fn leader_change(test: &Test, schedule: &Schedule, leaders: usize) -> Property {
+    let plan = &test.plan;
     let changes = leaders.saturating_sub(1);
     let deposing = |step: &Step| {
         let aimed = !matches!(step.fault.select(), Select::Nodes { .. });
@@ -467,7 +455,7 @@ fn leader_change(plan: &Plan, schedule: &Schedule, leaders: usize) -> Property {
         );
         aimed && long && deposes && plan.nodes > 1
     };
-    let (verdict, detail) = match (changes, plan.defendant.file()) {
+    let (verdict, detail) = match (changes, test.backend.file()) {
         // The system decides when another leader takes over, so a change is not required.
         (0, Some(file)) if file.leader.is_none() => (
             Outcome::Vacuous,
@@ -701,9 +689,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
-        let said = set_sizes(Workload::Set, &events);
+        let said = set_sizes(&events);
         assert_eq!(said.as_deref(), Some("; elements: 2 through n1, 0 through n2"));
-        assert_eq!(set_sizes(Workload::Set, &[]), None);
+        assert_eq!(set_sizes(&[]), None);
     }
 
     #[test]

@@ -1,9 +1,32 @@
-//! A single run from end to end: plan, run, record, judge, report.
+//! Runs clients and faults against a replicated store, checks the recorded history, and writes a report.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//! use tribunal_runner::Test;
+//!
+//! # fn main() -> anyhow::Result<()> {
+//! Test::builder()
+//!     .system("store.toml")
+//!     .nemesis("kill,partition")
+//!     .time_limit(Duration::from_secs(20))
+//!     .run()?
+//!     .assert_passed();
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! You can add your own [`Workload`] (or the shorter [`MessageWorkload`]), [`Check`], [`Fault`] and [`ClientFactory`].
+//! The built-in ones implement the same traits, and a [`Registry`] finds all of them by name.
 
 pub mod again;
 pub mod agreement;
+mod builder;
 pub mod campaigns;
+mod check;
+mod client;
+mod compat;
 pub mod evidence;
+mod fault;
 mod files;
 pub mod holdings;
 pub mod judge;
@@ -15,14 +38,19 @@ pub mod plan;
 pub mod program;
 pub mod record;
 pub mod recorder;
+mod registry;
+pub mod report;
 pub mod reproduce;
 pub mod reseed;
 pub mod run;
 pub mod run_dir;
+mod schedule;
 pub mod sensitivity;
+pub mod settings;
 pub mod shrink;
 pub mod simulated;
 pub mod streamed;
+mod test;
 pub mod threads;
 
 use std::fmt;
@@ -34,8 +62,23 @@ use tribunal_checker::online::Violation;
 use tribunal_history::{Event, Report, Sequence};
 
 #[doc(hidden)]
-pub use plan::Defendant;
+pub use compat::Defendant;
+
+pub use builder::{TestBuilder, TestResult};
+pub use check::{Check, CheckResult, History};
+pub use client::{BoxClient, ClientContext, ClientFactory, Node};
+pub use fault::Fault;
 pub use plan::{Plan, SystemUnderTest};
+pub use registry::{Entries, Registry};
+pub use settings::Settings;
+pub use test::{Backend, Test};
+pub use threads::block_on;
+pub use tribunal_history::report::RunOutcome;
+pub use tribunal_history::{FaultKind, NodeId, Operation, Value};
+pub use tribunal_maelstrom::{Body, ErrorCode};
+pub use tribunal_workload::definition::{GeneratorContext, Profile, Protocol, Workload};
+pub use tribunal_workload::{Call, Client, Draw, Failure, MessageWorkload, Request, Response};
+pub use tribunal_world_process::helper::set as use_tribunal_program;
 
 use recorder::Counts;
 use run_dir::{RunDir, RunDirError};
@@ -96,6 +139,27 @@ pub trait Progress: Send + Sync {
 pub struct Quiet;
 
 impl Progress for Quiet {}
+
+/// Makes a trait object of a reference whose target may be unsized.
+pub(crate) struct ProgressRef<'a, P: ?Sized>(pub &'a P);
+
+impl<P: Progress + ?Sized> Progress for ProgressRef<'_, P> {
+    fn stage(&self, stage: Stage) {
+        self.0.stage(stage);
+    }
+
+    fn counts(&self, elapsed: Duration, counts: &Counts) {
+        self.0.counts(elapsed, counts);
+    }
+
+    fn violated(&self, violation: &Violation) {
+        self.0.violated(violation);
+    }
+
+    fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
+        self.0.narrowed(elapsed, request, of);
+    }
+}
 
 /// An error that left a run without a report. All other errors are in the report.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! The faults of the workload `lease`: pauses that are longer than a lease, the first and most others of the leader.
+//! Pauses for workloads with leases. Each outlasts a lease, and most hit the leader.
 //!
 //! A leader that resumes after such a pause finds leases that have expired by its own clock, although clients have
 //! renewed them with its successor. Between two pauses the members agree on a leader again, and clients get new leases.
@@ -9,7 +9,6 @@ use std::time::Duration;
 use rand::RngExt as _;
 use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select, Step};
-use tribunal_workload::lease::TTL_SECONDS;
 
 /// Time before the first pause, in which the clients get leases, in milliseconds.
 const WARM_UP_MS: u64 = 1_500;
@@ -27,7 +26,7 @@ const OF_LEADER: f64 = 0.9;
 const STREAM: u64 = 2 << 32;
 
 /// Draws the pauses for a whole run with this number of nodes.
-pub fn schedule(seed: u64, nodes: u16, time_limit: Duration) -> Schedule {
+pub fn schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
@@ -35,7 +34,7 @@ pub fn schedule(seed: u64, nodes: u16, time_limit: Duration) -> Schedule {
     };
     let mut rng = seeded(seed, 0, stream);
     let end = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
-    let lease = u64::try_from(TTL_SECONDS).unwrap_or(0) * 1_000;
+    let lease = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX / 2);
     let (mut steps, mut at_ms) = (Vec::new(), WARM_UP_MS);
     loop {
         let duration_ms = lease + rng.random_range(BEYOND_MS);
@@ -67,8 +66,8 @@ mod tests {
 
     #[test]
     fn each_pause_outlasts_a_lease_and_the_leader_is_the_first() {
-        let drawn = schedule(7, 3, Duration::from_secs(60));
-        assert_eq!(drawn, schedule(7, 3, Duration::from_secs(60)));
+        let drawn = schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2));
+        assert_eq!(drawn, schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2)));
         assert!(drawn.steps.len() >= 12, "{} pauses", drawn.steps.len());
         assert!(matches!(drawn.steps[0].fault.select(), Select::Leader { .. }));
         for pair in drawn.steps.windows(2) {
@@ -83,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_run_without_time_for_a_pause_says_so() {
-        let drawn = schedule(7, 3, Duration::from_secs(3));
+        let drawn = schedule(7, 3, Duration::from_secs(3), Duration::from_secs(2));
         assert_eq!((drawn.steps, drawn.not_tried), (Vec::new(), vec![FaultKind::Pause]));
     }
 }

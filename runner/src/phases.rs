@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
-use tribunal_workload::{Client as _, Generator, Lane, Mix, RegisterSettings, Settings, Worker, Workload};
+use tribunal_workload::{Client as _, Generator, Lane, Mix, RegisterSettings, Settings, Worker};
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::judge::Observed;
 use super::recorder::Recorder;
-use super::{Plan, Progress, Stage};
+use super::{Progress, Stage, Test};
 use tribunal_world::{TaskLost, World};
 use tribunal_world_simulation::swarm;
 
@@ -25,16 +25,16 @@ const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
 const BETWEEN_STARTS: Duration = Duration::from_millis(20);
 
 /// A run on a started cluster.
-pub(super) struct Phases<'a, W, P: ?Sized> {
-    pub plan: &'a Plan,
+pub(super) struct Phases<'a, W> {
+    pub test: &'a Test,
     pub world: &'a W,
     pub recorder: &'a Recorder,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
-    pub shown: &'a P,
+    pub shown: &'a dyn Progress,
 }
 
-impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
+impl<W: World> Phases<'_, W> {
     /// Runs all phases, and adds to `seen` what they found beside the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observed) {
         let keys = self.safety(schedule, seen).await;
@@ -43,9 +43,9 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
         }
         self.shown.stage(Stage::Liveness);
         self.recorder.phase(Phase::Liveness);
-        let bound = self.plan.liveness_bound;
-        let progress = self.on_each_node(self.plan.clients, seen, move |mut seat| async move {
-            let (worker, generator) = seat.work();
+        let bound = self.test.plan.liveness_bound;
+        let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
+            let (worker, generator) = state.work();
             tribunal_workload::liveness(worker, generator, bound).await
         });
         let progress = progress.await;
@@ -55,23 +55,23 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
         seen.progress = Some(progress);
         self.shown.stage(Stage::FinalReads);
         self.recorder.phase(Phase::FinalReads);
-        let first = self.plan.clients + self.plan.nodes_max();
-        let reads = self.on_each_node(first, seen, move |mut seat| {
+        let first = self.test.plan.clients + self.test.nodes_max();
+        let reads = self.on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
             async move {
-                let (worker, generator) = seat.work();
+                let (worker, generator) = state.work();
                 tribunal_workload::final_reads(worker, generator, &keys, bound).await
             }
         });
         let reads = reads.await;
         seen.final_reads = Some(reads);
-        if self.plan.defendant.file().is_some() {
+        if self.test.backend.file().is_some() {
             // Its nodes cannot list all that they hold.
             return;
         }
         // There are no writes from here on.
         let mut rest = Agreement::default();
-        self.members(self.plan.op_timeout)
+        self.members(self.test.plan.op_timeout)
             .rest(self.world.env(), bound, &mut rest)
             .await;
         if let Some(difference) = &mut rest.difference {
@@ -83,21 +83,21 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
     async fn safety(&self, schedule: &Schedule, seen: &mut Observed) -> BTreeSet<String> {
         let nodes = self.world.homes();
-        let of_client = |number| self.seat(nodes[number as usize % nodes.len()], number);
-        let mut seats: Vec<_> = (0..self.plan.clients).map(of_client).collect();
-        self.start_clients(&mut seats).await;
+        let of_client = |number| self.client(nodes[number as usize % nodes.len()], number);
+        let mut clients: Vec<_> = (0..self.test.plan.clients).map(of_client).collect();
+        self.start_clients(&mut clients).await;
         self.shown.stage(Stage::Safety);
         self.recorder.phase(Phase::Safety);
-        let limit = self.plan.time_limit;
+        let limit = self.test.plan.time_limit;
         let mut tasks = Vec::new();
-        for (number, mut seat) in (0..).zip(seats) {
+        for (number, mut state) in (0..).zip(clients) {
             tasks.push(self.world.spawn(number, async move {
-                let (worker, generator) = seat.work();
+                let (worker, generator) = state.work();
                 tribunal_workload::work(worker, generator, limit).await
             }));
         }
         let over = Arc::new(AtomicBool::new(false));
-        let is_watched = !self.plan.defendant.is_simulated() && self.plan.defendant.file().is_none();
+        let is_watched = !self.test.backend.is_simulated() && self.test.backend.file().is_none();
         let watching = is_watched.then(|| self.watch(&over));
         let mut target = self.world.target();
         let env = self.world.env();
@@ -122,12 +122,12 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
 
     /// Compares the members repeatedly until `over` is set. In a simulation the auditor does so at every step.
     ///
-    /// A difference has consequences in later answers, so the workload that sends every kind of request ends there.
+    /// A difference has consequences in later answers, so a workload that isolates its cause ends there.
     fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
         let (members, recorder) = (self.members(ANSWER_WITHIN), self.recorder.clone());
         let (over, stop) = (Arc::clone(over), Arc::clone(self.stop));
-        let ends = self.plan.fail_fast || self.plan.workload == Workload::Requests;
-        self.world.spawn(self.plan.lanes(), async move {
+        let ends = self.test.plan.fail_fast || self.test.workload.profile().isolates_divergence;
+        self.world.spawn(self.test.client_count(), async move {
             let is_over = || over.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
             let agreement = members.watch::<W::Env>(|| recorder.elapsed(), is_over).await;
             if ends && agreement.difference.is_some() {
@@ -139,7 +139,7 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
 
     /// Returns a client for each member, to compare their contents.
     fn members(&self, within: Duration) -> Members<W::Client> {
-        let clients = (self.plan.lanes()..).zip(self.world.nodes());
+        let clients = (self.test.client_count()..).zip(self.world.nodes());
         Members::new(clients.map(|(number, node)| self.world.client(number, node).1), within)
     }
 
@@ -148,33 +148,33 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
         &self,
         first: u32,
         seen: &mut Observed,
-        task: impl Fn(Seat<W::Env, W::Client>) -> F,
+        task: impl Fn(ClientState<W::Env, W::Client>) -> F,
     ) -> Vec<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
         let places = (first..).zip(self.world.nodes());
-        let mut seats: Vec<_> = places.map(|(number, node)| self.seat(node, number)).collect();
-        self.start_clients(&mut seats).await;
-        let tasks = (first..).zip(seats);
+        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        self.start_clients(&mut clients).await;
+        let tasks = (first..).zip(clients);
         let tasks = tasks
-            .map(|(number, seat)| self.world.spawn(number, task(seat)))
+            .map(|(number, state)| self.world.spawn(number, task(state)))
             .collect();
         join(tasks, seen).await
     }
 
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
     /// clients are ready at once.
-    async fn start_clients(&self, seats: &mut [Seat<W::Env, W::Client>]) {
-        if self.plan.defendant.file().is_none() {
+    async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
+        if self.test.backend.file().is_none() {
             return;
         }
         let clock = self.world.env().clock();
         let until = clock.monotonic().saturating_add(CLIENTS_WITHIN);
-        let starts = seats.iter_mut().map(|seat| async move {
+        let starts = clients.iter_mut().map(|state| async move {
             let within = Settings::CONNECT_TIMEOUT;
-            while !self.stopped() && clock.monotonic() < until && seat.client.connect(within).await.is_err() {
+            while !self.stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
                 <W::Env as Env>::Runtime::sleep(BETWEEN_STARTS).await;
             }
         });
@@ -182,37 +182,37 @@ impl<W: World, P: Progress + ?Sized> Phases<'_, W, P> {
     }
 
     /// Returns everything that client `number` of the run needs.
-    fn seat(&self, node: NodeId, number: u32) -> Seat<W::Env, W::Client> {
+    fn client(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
         let lane = Lane {
             index: number,
-            count: self.plan.lanes(),
+            count: self.test.client_count(),
         };
-        let keys = NonZeroU32::new(self.plan.keys).unwrap_or(NonZeroU32::MIN);
-        let is_simulated = self.plan.defendant.is_simulated();
+        let keys = NonZeroU32::new(self.test.plan.keys).unwrap_or(NonZeroU32::MIN);
+        let is_simulated = self.test.backend.is_simulated();
         let settings = RegisterSettings {
             keys,
             mix: if is_simulated {
-                swarm::role(self.plan.seed, number)
+                swarm::role(self.test.plan.seed, number)
             } else {
                 Mix::default()
             },
-            value_bytes: self.plan.value_bytes,
+            value_bytes: self.test.plan.value_bytes,
             ..RegisterSettings::default()
         };
         let (env, client) = self.world.client(number, node);
-        Seat {
+        ClientState {
             env,
             client,
             recorder: self.recorder.of_client(number),
             process: ProcessId(number),
             lane,
             settings: Settings {
-                operation_timeout: self.plan.op_timeout,
-                ..Settings::at_rate(self.plan.rate, self.plan.clients)
+                operation_timeout: self.test.plan.op_timeout,
+                ..Settings::at_rate(self.test.plan.rate, self.test.plan.clients)
             },
             stop: self.stop.clone(),
-            kept: self.plan.kept_of(number),
-            generator: self.plan.generator(&settings, lane),
+            kept: self.test.kept_of(number),
+            generator: self.test.generator(settings, lane),
         }
     }
 
@@ -233,7 +233,7 @@ async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &m
 }
 
 /// A client with everything that it needs to work.
-struct Seat<E, C> {
+struct ClientState<E, C> {
     env: E,
     client: C,
     recorder: Recorder,
@@ -245,7 +245,7 @@ struct Seat<E, C> {
     generator: Box<dyn Generator>,
 }
 
-impl<E, C> Seat<E, C> {
+impl<E, C> ClientState<E, C> {
     /// Returns the client's worker and its generator.
     fn work(&mut self) -> (Worker<'_, E, C, Recorder>, &mut dyn Generator) {
         let worker = Worker {

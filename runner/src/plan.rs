@@ -1,31 +1,23 @@
-//! The plan of a run: every setting resolved, and everything random derived from the seed.
+//! The plan of a run: its resolved settings as plain data, which campaigns and shrinking can change and record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use tribunal_reports::shell_word;
 
 use tribunal_history::{Environment, FaultKind, Schedule};
 use tribunal_store::defect::Defects;
-use tribunal_store::points;
-use tribunal_workload::{Generator, Lane, Lie, MessageSettings, Messages, RegisterSettings, Workload};
+use tribunal_workload::{Lie, Workload};
+use tribunal_world_process::{Snapshots, System};
 
-use super::pauses;
-use super::program::program;
-use tribunal_world_process::system::file::ClientKind;
-use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile};
-use tribunal_world_simulation::swarm;
+use crate::Test;
 
-/// Number of members that a cluster of processes grows to: two of five may fail.
-const GROWN_TO: u16 = 5;
-
-/// Number of spare nodes if the cluster starts with [`GROWN_TO`] members or more.
-const SPARES_MIN: u16 = 2;
-
-/// The plan of a run: all settings that decide what it does.
+/// The plan of a run: all settings that decide what it does. It converts into a [`Test`].
+///
+/// By default it names a built-in workload and system. A [`Test`] keeps both as trait objects beside a `Plan<(), ()>`.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Plan<W = Workload, S = SystemUnderTest> {
     /// Folder that run directories are made in.
     pub runs_dir: PathBuf,
     /// Name of the campaign: the folder between `runs_dir` and the run.
@@ -33,11 +25,11 @@ pub struct Plan {
     /// The seed, from which everything random derives.
     pub seed: u64,
     /// The system under test, in its world.
-    pub defendant: SystemUnderTest,
+    pub defendant: S,
     /// Number of nodes that the cluster starts with.
     pub nodes: u16,
     /// The workload of the clients.
-    pub workload: Workload,
+    pub workload: W,
     /// Number of keys that the workload uses.
     pub keys: u32,
     /// Length of the longest values, in bytes; 0 for no longer than it takes to make them unique.
@@ -99,9 +91,8 @@ pub enum SystemUnderTest {
     Simulation(Box<Simulated>),
 }
 
-// The former name. Variants cannot be imported through a deprecated type alias.
 #[doc(hidden)]
-pub use SystemUnderTest as Defendant;
+pub use crate::compat::Defendant;
 
 /// The settings that only simulated runs have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,96 +110,52 @@ pub struct Simulated {
 }
 
 impl SystemUnderTest {
-    /// Returns the name and version of the system, for people.
-    pub fn title(&self) -> String {
-        match self {
-            Self::Process(system) => format!("{} {}", system.name(), system.version()).trim_end().to_owned(),
-            Self::Simulation(_) => format!("builtin {} in simulation", env!("CARGO_PKG_VERSION")),
-        }
-    }
-
-    /// Returns the path of the system's program, if it has one of its own.
-    pub fn program(&self) -> Option<&Path> {
-        match self {
-            Self::Process(system) => Some(system.program()),
-            Self::Simulation(_) => None,
-        }
-    }
-
-    /// Describes the disks of a run, for people. `own_disks` is [`Plan::own_disks`].
-    pub fn disk_of(&self, own_disks: bool) -> &'static str {
-        match self {
-            Self::Process(_) if own_disks => {
-                "volatile: un-synced writes are lost with the process, in a file system in user space"
-            }
-            Self::Process(System::Builtin(builtin)) if builtin.disk == DiskMode::Volatile => {
-                "volatile: un-synced writes are lost with the process"
-            }
-            Self::Process(system) if system.is_running() => "that of machines which we did not start",
-            Self::Process(_) => {
-                "real: un-synced writes survive SIGKILL in the page cache, so durability was not tested"
-            }
-            Self::Simulation(_) => {
-                "simulated: a kill takes the power, and un-synced writes are lost, torn or reordered"
-            }
-        }
-    }
-
-    /// Like [`Self::disk_of`] for nodes without disks of their own.
-    #[deprecated(note = "use `disk_of`")]
-    pub fn disk(&self) -> &'static str {
-        self.disk_of(false)
-    }
-
-    /// Returns true if the nodes run already, so that they outlive the run.
-    pub fn is_running(&self) -> bool {
-        matches!(self, Self::Process(system) if system.is_running())
-    }
-
-    /// Returns the system file that describes the system, if there is one.
-    pub fn file(&self) -> Option<&SystemFile> {
-        match self {
-            Self::Process(system) => system.file(),
-            Self::Simulation(_) => None,
-        }
-    }
-
     /// Returns true if the system runs in virtual time.
     pub fn is_simulated(&self) -> bool {
         matches!(self, Self::Simulation(_))
     }
 }
 
-impl Plan {
-    /// Returns the number of clients of the whole run: those of the workload, and one for each node in each of the two
-    /// phases after the heal.
-    pub fn lanes(&self) -> u32 {
-        self.clients + self.nodes_max() * 2
-    }
-
-    /// Returns how many nodes can become members besides the first ones.
-    pub fn spares(&self) -> u16 {
-        match self.defendant {
-            SystemUnderTest::Simulation(_) => swarm::spares(self.seed, self.nodes),
-            SystemUnderTest::Process(_) if !self.kinds.contains(&FaultKind::MemberGrow) => 0,
-            SystemUnderTest::Process(_) => match GROWN_TO.saturating_sub(self.nodes) {
-                0 => SPARES_MIN,
-                spares => spares,
-            },
+impl<W, S> Plan<W, S> {
+    /// Returns the same settings for another workload and system.
+    pub(crate) fn with<V, T>(self, workload: V, system: T) -> Plan<V, T> {
+        Plan {
+            workload,
+            defendant: system,
+            runs_dir: self.runs_dir,
+            name: self.name,
+            seed: self.seed,
+            nodes: self.nodes,
+            keys: self.keys,
+            value_bytes: self.value_bytes,
+            clients: self.clients,
+            rate: self.rate,
+            time_limit: self.time_limit,
+            op_timeout: self.op_timeout,
+            kinds: self.kinds,
+            faults: self.faults,
+            interval: self.interval,
+            heartbeat: self.heartbeat,
+            election: self.election,
+            snapshots: self.snapshots,
+            liveness_bound: self.liveness_bound,
+            ok_min: self.ok_min,
+            check: self.check,
+            sensitivity: self.sensitivity,
+            own_disks: self.own_disks,
+            upgrade_to: self.upgrade_to,
+            keep_data: self.keep_data,
+            fail_fast: self.fail_fast,
+            lie: self.lie,
+            argv: self.argv,
+            config: self.config,
+            given: self.given,
+            started: self.started,
         }
     }
+}
 
-    /// Returns true if the nodes make snapshots and purge their logs in this run.
-    pub fn shortens_logs(&self) -> bool {
-        let is_ours = matches!(self.defendant, SystemUnderTest::Process(System::Builtin(_)));
-        is_ours && (self.snapshots.count.is_some() || self.kinds.contains(&FaultKind::Snapshot))
-    }
-
-    /// Returns the largest number of members at a time.
-    pub fn nodes_max(&self) -> u32 {
-        u32::from(self.nodes) + u32::from(self.spares())
-    }
-
+impl Plan {
     /// Returns the settings that only simulated runs have.
     pub fn simulated(&self) -> Option<&Simulated> {
         match &self.defendant {
@@ -217,107 +164,13 @@ impl Plan {
         }
     }
 
-    /// Returns the generator of a client's operations: requests of etcd's API, or messages if the system has a client
-    /// of its own.
-    pub fn generator(&self, settings: &RegisterSettings, lane: Lane) -> Box<dyn Generator> {
-        let file = match &self.defendant {
-            SystemUnderTest::Process(System::File(file)) => file,
-            _ => return self.workload.generator(settings, lane),
-        };
-        let functions = file.functions().get(&self.workload).cloned();
-        if let ClientKind::Etcd(_) = file.client {
-            let mut settings = settings.clone();
-            if functions.is_some_and(|functions| !functions.contains("cas")) {
-                settings.mix.swaps = 0;
-            }
-            return self.workload.generator(&settings, lane);
-        }
-        let settings = MessageSettings {
-            // Nodes that were not started for this run may hold keys of another one.
-            prefix: match self.defendant.is_running() {
-                true => format!("{}-{}/", self.started, self.seed),
-                false => String::new(),
-            },
-            keys: settings.keys,
-            functions,
-        };
-        Box::new(Messages::new(self.workload, settings, lane))
-    }
-
-    /// Returns the operations that client `number` may issue, by their index; `None` if it may issue all.
-    pub fn kept_of(&self, number: u32) -> Option<BTreeSet<u32>> {
-        let kept = self.simulated()?.kept.as_ref()?;
-        Some(kept.get(&number).into_iter().flatten().copied().collect())
-    }
-
     /// Returns the faults of the run: those of the plan, or else those that the seed draws.
     pub fn schedule(&self) -> Schedule {
-        if let Some(schedule) = self.simulated().and_then(|simulated| simulated.schedule.clone()) {
-            return schedule;
-        }
-        if let Some(schedule) = &self.faults {
-            return schedule.clone();
-        }
-        let kinds = self.kinds.iter().copied().collect();
-        let mut drawn = tribunal_nemesis::Plan::new(self.seed, self.nodes, kinds, self.time_limit);
-        drawn.interval = self.interval;
-        drawn.election_timeout_max = self.election * 2;
-        drawn.spares = self.spares();
-        if self.defendant.is_simulated() {
-            let mix = swarm::faults(self.seed, &self.kinds);
-            drawn.kinds = mix.kinds;
-            drawn.tracks = mix.tracks;
-            drawn.interval = self.interval.or(Some(mix.interval));
-            let named =
-                |points: &mut dyn Iterator<Item = &points::Point>| points.map(|point| point.name.to_owned()).collect();
-            drawn.points = named(&mut points::ALL.iter());
-            drawn.rare_points = named(&mut points::ALL.iter().filter(|point| point.is_rare));
-            let faults = tribunal_nemesis::draw(&drawn);
-            if !self.kinds.contains(&FaultKind::Compact) {
-                return faults;
-            }
-            return tribunal_nemesis::together([faults, swarm::upkeep(self.seed, self.time_limit)]);
-        }
-        // Keeps the schedules of the usual faults independent of the other kinds.
-        let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
-        drawn.aims_at_restarted = !self.kinds.iter().all(is_usual);
-        drawn.aims_at_single_links = true;
-        if self.workload == Workload::Lease && drawn.kinds.remove(&FaultKind::Pause) {
-            if drawn.kinds.is_empty() {
-                return pauses::schedule(self.seed, self.nodes, self.time_limit);
-            }
-            // Other faults have no effect on a paused node, so they get the second half of the time.
-            let half = self.time_limit / 2;
-            drawn.time_limit = half;
-            let mut others = tribunal_nemesis::draw(&drawn);
-            for step in &mut others.steps {
-                step.at_ms += half.as_millis() as u64;
-            }
-            return tribunal_nemesis::together([pauses::schedule(self.seed, self.nodes, half), others]);
-        }
-        // Membership changes run beside the other faults, not in turn with them.
-        let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =
-            drawn.kinds.iter().partition(|kind| kind.group() == "membership");
-        if changes.is_empty() {
-            return tribunal_nemesis::draw(&drawn);
-        }
-        drawn.aims_at_spares = drawn.spares > 0;
-        let beside = tribunal_nemesis::Plan {
-            kinds: changes,
-            climbs: true,
-            first_track: 1,
-            ..drawn.clone()
-        };
-        drawn.kinds = others;
-        tribunal_nemesis::together([&drawn, &beside].map(tribunal_nemesis::draw))
+        Test::from(self).schedule()
     }
 
     /// Returns the command that runs this plan again, with its seed.
     pub fn command(&self) -> String {
-        let mut command = format!("{} run", program());
-        for (flag, value) in &self.given {
-            command.push_str(&format!(" --{flag} {}", shell_word(value)));
-        }
-        command
+        Test::from(self).command()
     }
 }

@@ -9,11 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tribunal_env::{AsyncRuntime as _, Clock, Env as _};
-use tribunal_history::{Report, Schedule, jsonl};
-use tribunal_workload::Workload;
+use tribunal_history::{NodeId, Report, Schedule, jsonl};
+use tribunal_workload::Liar;
+use tribunal_world::{TaskLost, World};
 
 use super::evidence::{self, Snapshots};
+use super::fault::NamedFaults;
 use super::holdings::Holdings;
 use super::judge::Observed;
 use super::narrow::{self, Small};
@@ -21,25 +24,48 @@ use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::recorder::Recorder;
 use super::run_dir::RunDir;
-use super::{Plan, Progress, RunError, Stage, files};
-use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit};
+use super::{BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files};
+#[doc(hidden)]
+pub use crate::compat::run;
+use tribunal_world_process::{
+    Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit,
+};
 
 /// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Runs `plan` on processes of `system`. When `interrupt` completes, the run ends early and is still reported.
-pub async fn run(
-    plan: &Plan,
-    system: &System,
+impl Test {
+    /// Runs the test on real processes, on the current Tokio runtime. When `interrupt` completes, the run ends early and
+    /// is still reported. Returns the report and its directory.
+    ///
+    /// # Panics
+    /// The future panics if the test is a simulation.
+    pub fn run_processes<'a>(
+        &'a self,
+        policy: &'a ExitPolicy,
+        shown: &'a dyn Progress,
+        interrupt: BoxFuture<'static, ()>,
+    ) -> LocalBoxFuture<'a, Result<(Report, PathBuf), RunError>> {
+        // Boxed, so that the run loop is compiled in this crate and not again in each caller's.
+        Box::pin(run_test(self, policy, shown, interrupt))
+    }
+}
+
+async fn run_test(
+    test: &Test,
     policy: &ExitPolicy,
-    shown: &(impl Progress + ?Sized),
-    interrupt: impl Future<Output = ()> + Send + 'static,
+    shown: &dyn Progress,
+    interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf), RunError> {
-    let (dir, schedule, digests) = files::begin(plan)?;
+    let plan = &test.plan;
+    let system = test.backend.system().expect("the test runs on processes");
+    let (dir, schedule, digests) = files::begin(test)?;
     let env = ToolEnv::new(plan.seed);
-    let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), plan.lanes())
+    let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
-    recorder.follow(plan.workload.specification());
+    if let Some(specification) = test.specification() {
+        recorder.follow(specification);
+    }
     let stop = Arc::new(AtomicBool::new(false));
     let interrupted = Arc::new(AtomicBool::new(false));
     ToolRuntime::spawn({
@@ -52,36 +78,36 @@ pub async fn run(
     });
 
     let clock = *env.clock();
-    let running = run_cluster(plan, system, env, (&dir, &schedule), (&recorder, &stop), shown);
-    let mut seen = supervise(plan, clock, (&recorder, &stop), shown, running).await;
+    let running = run_cluster(test, system, env, (&dir, &schedule), (&recorder, &stop), shown);
+    let mut seen = supervise(test, clock, (&recorder, &stop), shown, running).await;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if !seen.interrupted {
-        let again = ask_again(plan, system, &dir, &recorder, &seen, shown);
+        let again = ask_again(test, system, &dir, &recorder, &seen, shown);
         seen.narrowed = unless(&interrupted, again).await.flatten();
         // Clusters that only repeated requests leave logs that nobody needs.
         let _ = std::fs::remove_dir_all(dir.path().join(narrow::FOLDER));
     }
 
     digests.end()?;
-    let report = files::end(plan, &dir, &schedule, &recorder, &seen, policy, shown)?;
+    let report = files::end(test, &dir, &schedule, &recorder, &seen, policy, shown)?;
     Ok((report, dir.path().to_owned()))
 }
 
 /// Narrows a difference between the members down, if the requests that may have caused it can be sent again.
 async fn ask_again(
-    plan: &Plan,
+    test: &Test,
     system: &System,
     dir: &RunDir,
     recorder: &Recorder,
     seen: &Observed,
-    shown: &(impl Progress + ?Sized),
+    shown: &dyn Progress,
 ) -> Option<Small> {
     let agreement = seen
         .agreement
         .as_ref()
         .filter(|agreement| agreement.difference.is_some())?;
-    if plan.workload != Workload::Requests || recorder.flush().is_err() {
+    if !test.workload.profile().isolates_divergence || recorder.flush().is_err() {
         return None;
     }
     shown.stage(Stage::Narrow);
@@ -92,19 +118,19 @@ async fn ask_again(
 
 /// Everything between the start and the end of the cluster.
 async fn run_cluster(
-    plan: &Plan,
+    test: &Test,
     system: &System,
     env: ToolEnv,
     (dir, schedule): (&RunDir, &Schedule),
     (recorder, stop): (&Recorder, &Arc<AtomicBool>),
-    shown: &(impl Progress + ?Sized),
+    shown: &dyn Progress,
 ) -> Observed {
-    let mut seen = Observed::default();
+    let (plan, mut seen) = (&test.plan, Observed::default());
     shown.stage(Stage::Start);
     let config = ClusterConfig {
         heartbeat: plan.heartbeat,
         election: plan.election,
-        spares: plan.spares(),
+        spares: test.spares(),
         seed: plan.seed,
         snapshots: plan.snapshots,
         own_disks: plan.own_disks,
@@ -117,8 +143,12 @@ async fn run_cluster(
         Some(Ok(cluster)) => {
             seen.started = true;
             let phases = Phases {
-                plan,
-                world: &ProcessWorld::new(env, &cluster).lying(plan.lie),
+                test,
+                world: &TestWorld {
+                    test,
+                    cluster: &cluster,
+                    world: ProcessWorld::new(env, &cluster),
+                },
                 recorder,
                 stop,
                 shown,
@@ -136,7 +166,7 @@ async fn run_cluster(
             if system.writes_evidence() {
                 seen.acknowledged = Some(evidence::acknowledged(dir.path()));
             }
-            if plan.shortens_logs() {
+            if test.shortens_logs() {
                 seen.snapshots = Some(Snapshots::count(dir.path()));
             }
         }
@@ -147,6 +177,50 @@ async fn run_cluster(
         None => {}
     }
     seen
+}
+
+/// The process world with the clients and the named faults of a test.
+struct TestWorld<'a> {
+    test: &'a Test,
+    cluster: &'a Cluster,
+    world: ProcessWorld<'a>,
+}
+
+impl World for TestWorld<'_> {
+    type Env = ToolEnv;
+    type Client = Liar<BoxClient>;
+    type Target = NamedFaults<ClusterTarget>;
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.world.nodes()
+    }
+
+    fn homes(&self) -> Vec<NodeId> {
+        self.world.homes()
+    }
+
+    fn env(&self) -> &ToolEnv {
+        self.world.env()
+    }
+
+    fn target(&self) -> Self::Target {
+        let nodes = self.homes().into_iter().map(|id| Node::of(self.cluster, id));
+        NamedFaults::new(self.world.target(), &self.test.faults, nodes, self.test.seed())
+    }
+
+    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
+        let (world, node) = (&self.world, Node::of(self.cluster, node));
+        let client = self.test.client.client(&ClientContext { world, number, node });
+        (self.env().clone(), Liar::new(client, self.test.plan.lie))
+    }
+
+    fn spawn<T>(&self, number: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>
+    where
+        T: Future + Send + 'static,
+        T::Output: Send + 'static,
+    {
+        self.world.spawn(number, task)
+    }
 }
 
 /// Describes a node that exited by itself.
@@ -181,10 +255,10 @@ async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T>
 
 /// Awaits `running` while the history is written and the display refreshed.
 async fn supervise(
-    plan: &Plan,
+    test: &Test,
     clock: impl Clock,
     (recorder, stop): (&Recorder, &AtomicBool),
-    shown: &(impl Progress + ?Sized),
+    shown: &dyn Progress,
     running: impl Future<Output = Observed>,
 ) -> Observed {
     let mut running = std::pin::pin!(running);
@@ -200,7 +274,7 @@ async fn supervise(
         }
         for violation in recorder.violations() {
             shown.violated(&violation);
-            if plan.fail_fast {
+            if test.plan.fail_fast {
                 stop.store(true, Ordering::SeqCst);
             }
         }

@@ -13,12 +13,12 @@ use tribunal_env::Env as _;
 use tribunal_history::{Event, Phase, Record as _, Report, Schedule, TraceSummary};
 use tribunal_simulation::{FindingKind, Host, Settings, SimClock, Simulation, Stopped};
 
-use super::judge::{self, FaultyCode, Observed, Recording};
+use super::judge::{FaultyCode, Observed};
 use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::plan::Simulated;
 use super::recorder::{Closed, Recorder};
-use super::{Plan, Progress, Quiet, RunError, Stage, files, nanos, record};
+use super::{Plan, Progress, ProgressRef, Quiet, RunError, Stage, Test, files, nanos, record};
 use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 
 /// Virtual time between updates of the display and checks for Ctrl-C.
@@ -66,18 +66,35 @@ pub fn run(
     interrupted: &AtomicBool,
     keep_trace: bool,
 ) -> Result<(Report, PathBuf, Ended), RunError> {
-    let (dir, schedule, digests) = files::begin(plan)?;
-    let mut simulation = simulation(plan, keep_trace);
-    let recorder = Recorder::create(dir.path(), Box::new(clock(&simulation)), plan.lanes())
+    run_test(&plan.into(), policy, &ProgressRef(shown), interrupted, keep_trace)
+}
+
+/// Like [`run`], for any test in simulation.
+///
+/// # Errors
+/// If a file cannot be written.
+///
+/// # Panics
+/// If the test runs on processes.
+pub fn run_test(
+    test: &Test,
+    policy: &ExitPolicy,
+    shown: &dyn Progress,
+    interrupted: &AtomicBool,
+    keep_trace: bool,
+) -> Result<(Report, PathBuf, Ended), RunError> {
+    let (dir, schedule, digests) = files::begin(test)?;
+    let mut simulation = simulation(test, keep_trace);
+    let recorder = Recorder::create(dir.path(), Box::new(clock(&simulation)), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
     let watched = Watched::new(shown, interrupted);
-    let ended = simulate(plan, &schedule, &mut simulation, &recorder, watched);
+    let ended = simulate(test, &schedule, &mut simulation, &recorder, watched);
     // The simulation is not needed any more, and the next steps take as much memory.
     drop(simulation);
     let path = dir.path().join(record::TRACE_FILE);
     ended.summary.save(&path).map_err(RunError::write(path))?;
     digests.end()?;
-    let report = files::end(plan, &dir, &schedule, &recorder, &ended.seen, policy, shown)?;
+    let report = files::end(test, &dir, &schedule, &recorder, &ended.seen, policy, shown)?;
     Ok((report, dir.path().to_owned(), ended))
 }
 
@@ -92,7 +109,7 @@ pub fn look(
     interrupted: &AtomicBool,
     keep_trace: bool,
 ) -> Looked {
-    look_until(plan, policy, Watched::new(shown, interrupted), keep_trace)
+    look_until(plan, policy, Watched::new(&ProgressRef(shown), interrupted), keep_trace)
 }
 
 /// Like [`look`], but the run ends soon after the auditor has found this property violated.
@@ -126,27 +143,28 @@ pub fn look_reseeded(plan: &Plan, property: &str, reseed: (Duration, u64), inter
 /// # Panics
 /// If the plan is one of a run on processes.
 pub fn hear(plan: &Plan, interrupted: &AtomicBool, heard: Heard) -> Ended {
-    let mut simulation = simulation(plan, false);
-    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), plan.lanes());
+    let test = &Test::from(plan);
+    let mut simulation = simulation(test, false);
+    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.client_count());
     let watched = Watched {
         heard: Some(heard),
         ..Watched::new(&Quiet, interrupted)
     };
-    simulate(plan, &plan.schedule(), &mut simulation, &recorder, watched)
+    simulate(test, &test.schedule(), &mut simulation, &recorder, watched)
 }
 
 /// Options of a run: the display, the interruption, the property whose violation ends it, the time and the seed with
 /// which chance is drawn anew, and the receiver of the nodes' events.
-struct Watched<'a, P: ?Sized> {
-    shown: &'a P,
+struct Watched<'a> {
+    shown: &'a dyn Progress,
     interrupted: &'a AtomicBool,
     until: Option<&'a str>,
     reseed: Option<(Duration, u64)>,
     heard: Option<Heard>,
 }
 
-impl<'a, P: ?Sized> Watched<'a, P> {
-    fn new(shown: &'a P, interrupted: &'a AtomicBool) -> Self {
+impl<'a> Watched<'a> {
+    fn new(shown: &'a dyn Progress, interrupted: &'a AtomicBool) -> Self {
         Self {
             shown,
             interrupted,
@@ -157,17 +175,13 @@ impl<'a, P: ?Sized> Watched<'a, P> {
     }
 }
 
-fn look_until<P: Progress + ?Sized>(
-    plan: &Plan,
-    policy: &ExitPolicy,
-    watched: Watched<'_, P>,
-    keep_trace: bool,
-) -> Looked {
-    let schedule = plan.schedule();
-    let mut simulation = simulation(plan, keep_trace);
-    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), plan.lanes());
+fn look_until(plan: &Plan, policy: &ExitPolicy, watched: Watched<'_>, keep_trace: bool) -> Looked {
+    let test = &Test::from(plan);
+    let schedule = test.schedule();
+    let mut simulation = simulation(test, keep_trace);
+    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.client_count());
     let shown = watched.shown;
-    let ended = simulate(plan, &schedule, &mut simulation, &recorder, watched);
+    let ended = simulate(test, &schedule, &mut simulation, &recorder, watched);
     drop(simulation);
     shown.stage(Stage::Check);
     recorder.phase(Phase::End);
@@ -175,8 +189,7 @@ fn look_until<P: Progress + ?Sized>(
     let Ok(Closed::Memory(events)) = recorder.close() else {
         panic!("nothing was written");
     };
-    let recorded = Recording::whole(plan, &events);
-    let report = judge::report(plan, Path::new(""), &schedule, recorded, &ended.seen, policy);
+    let report = test.report(Path::new(""), &schedule, test.check(&events), &ended.seen, policy);
     Looked {
         report,
         events,
@@ -191,9 +204,9 @@ fn clock(simulation: &Simulation) -> SimClock {
     env.unwrap_or_else(|| panic!("the harness lives")).clock().clone()
 }
 
-fn simulation(plan: &Plan, keep_trace: bool) -> Simulation {
+fn simulation(test: &Test, keep_trace: bool) -> Simulation {
     Simulation::new(Settings {
-        seed: plan.seed,
+        seed: test.seed(),
         keep_trace,
         forget_evidence: true,
         ..Settings::default()
@@ -201,12 +214,12 @@ fn simulation(plan: &Plan, keep_trace: bool) -> Simulation {
 }
 
 /// Runs a simulation to its end.
-fn simulate<P: Progress + ?Sized>(
-    plan: &Plan,
+fn simulate(
+    test: &Test,
     schedule: &Schedule,
     simulation: &mut Simulation,
     recorder: &Recorder,
-    watched: Watched<'_, P>,
+    watched: Watched<'_>,
 ) -> Ended {
     let Watched {
         shown,
@@ -215,12 +228,13 @@ fn simulate<P: Progress + ?Sized>(
         mut reseed,
         heard,
     } = watched;
-    let Some(Simulated { defects, weather, .. }) = plan.simulated() else {
+    let plan = &test.plan;
+    let Some(Simulated { defects, weather, .. }) = test.backend.simulated() else {
         panic!("the plan is that of a run on processes");
     };
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
-        spares: plan.spares(),
+        spares: test.spares(),
         heartbeat: plan.heartbeat,
         election: plan.election,
         defects: defects.clone(),
@@ -236,7 +250,7 @@ fn simulate<P: Progress + ?Sized>(
             Ok(()) => {
                 seen.started = true;
                 let phases = Phases {
-                    plan,
+                    test,
                     world: &world,
                     recorder,
                     stop: &stop,

@@ -3,6 +3,9 @@
 use std::panic::resume_unwind;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::Duration;
+
+use anyhow::Context as _;
 
 /// Stack size of a thread, in bytes: that of the main thread, since it may run a simulation.
 const STACK_BYTES: usize = 8 << 20;
@@ -15,6 +18,31 @@ pub fn cores() -> usize {
 /// Locks a mutex, even if a thread panicked while it held it.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs a future to its end, in a runtime of its own.
+///
+/// # Errors
+/// Returns the error of the future, or that of starting the runtime.
+pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .context("the runtime does not start")?;
+    let result = runtime.block_on(future);
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    result.map_err(Into::into)
+}
+
+/// Calls `work` on a new thread, which is outside any runtime of the caller and has enough stack for a simulation.
+pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn_scoped(scope, work)?;
+        Ok(thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
 }
 
 /// Calls `work` on up to `threads` threads, and returns the results. The calling thread is always one of them, and does

@@ -6,12 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use tribunal_history::report::{RunOutcome, RunSummary};
-use tribunal_history::{Finding, Property, Report, Sequence};
+use tribunal_history::{Finding, Property, Sequence};
 
 use super::output;
-use tribunal_runner::outcome::{ExitPolicy, outcome};
-use tribunal_runner::run_dir::{RunDir, STAMP};
-use tribunal_runner::{nanos, write_report};
+use tribunal_runner::nanos;
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::report::{Draft, write_without_history};
 
 /// Flags of every such command.
 #[derive(Clone, Debug, Args)]
@@ -63,34 +63,30 @@ impl Bare<'_> {
     /// Writes the report, prints it or its closing lines, and returns the exit code.
     pub fn finish(self) -> anyhow::Result<u8> {
         let policy = ExitPolicy::new(self.report.expect_fail);
-        let stamp = self.started.strftime(STAMP).to_string();
-        let dir = RunDir::create(&self.report.runs_dir, self.name, &stamp, 0)?;
-        let verdict = outcome(&self.properties, self.is_interrupted);
-        let mut report = Report {
-            run: RunSummary {
-                name: dir.name().to_owned(),
-                seed: None,
-                workload: self.workload,
-                system: self.system,
-                nodes: self.nodes,
-                clients: 0,
-                defect: self.defect,
-                started: Some(self.started.to_string()),
-                duration_ns: nanos(self.took),
-                disk: None,
-            },
-            verdict: policy.verdict(verdict, (self.headline)(verdict)),
-            properties: self.properties,
-            findings: self.findings,
-            operations: Vec::new(),
-            faults: Vec::new(),
-            leaders: Vec::new(),
-            not_tried: Vec::new(),
-            commands: vec![self.command],
-            files: Vec::new(),
+        let run = RunSummary {
+            name: String::new(),
+            seed: None,
+            workload: self.workload,
+            system: self.system,
+            nodes: self.nodes,
+            clients: 0,
+            defect: self.defect,
+            started: None,
+            duration_ns: nanos(self.took),
+            disk: None,
         };
-        write_report(&mut report, &dir, &[], &self.traces)?;
-        output::report(&report, dir.path(), self.report.json);
+        let mut draft = Draft::new(run, &[], 0);
+        (draft.properties, draft.findings) = (self.properties, self.findings);
+        (draft.commands, draft.interrupted) = (vec![self.command], self.is_interrupted);
+        let headline = (self.headline)(draft.outcome());
+        let mut report = draft.finish(&policy, headline);
+        let dir = write_without_history(
+            &mut report,
+            (&self.report.runs_dir, self.name),
+            self.started,
+            &self.traces,
+        )?;
+        output::report(&report, &dir, self.report.json);
         Ok(report.verdict.exit_code)
     }
 }

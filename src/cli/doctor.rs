@@ -58,6 +58,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
         return Ok(host::run(&args.runs_dir));
     };
     let file = Arc::new(SystemFile::load(path).map_err(usage)?);
+    file.require_functions().map_err(usage)?;
     let Some(wrong) = until_interrupted(examine(args, file))? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };

@@ -2,22 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-/// Runs a future to its end, in a runtime of its own.
-pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("the runtime does not start")?;
-    let result = runtime.block_on(future);
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    result.map_err(Into::into)
-}
+pub use tribunal_runner::block_on;
 
 /// Like [`block_on`], but drops the future and returns none on Ctrl-C.
 pub fn until_interrupted<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<Option<T>> {

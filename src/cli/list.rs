@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use tribunal_checker::Consistency;
 use tribunal_nemesis::Script;
-use tribunal_workload::Workload;
+use tribunal_runner::Registry;
 
 use super::values::WorldName;
 use tribunal_world_process::system::shipped::SHIPPED;
@@ -69,11 +69,15 @@ fn row(name: &str, summary: &str) -> (String, String) {
 pub fn run(args: ListArgs) -> u8 {
     let is_listed = |worlds: &[&str]| match args.world {
         None => true,
-        Some(WorldName::Process) => worlds.contains(&"process"),
         Some(WorldName::Simulation) => worlds.contains(&"simulation"),
+        Some(_) => worlds.contains(&"process"),
     };
     let rows: Vec<(String, String)> = match args.what {
-        What::Workloads => Workload::ALL.map(|known| row(known.name(), known.about())).into(),
+        What::Workloads => Registry::default()
+            .workloads()
+            .iter()
+            .map(|known| row(known.name(), known.about()))
+            .collect(),
         What::Faults => tribunal_nemesis::catalogue()
             .iter()
             .filter(|entry| !entry.worlds.is_empty() && is_listed(entry.worlds))

@@ -42,7 +42,6 @@ mod shrink;
 mod simulate;
 mod snapshot;
 mod terminal;
-mod values;
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -53,6 +52,7 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use self::exit::{Exit, Fatal, usage};
 use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::program::program;
+use tribunal_runner::settings::values;
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;
@@ -75,7 +75,7 @@ could not start, 64 wrong usage or malformed input, 130 interrupted without a vi
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Test a cluster under faults, and write a report
-    Run(Box<run::RunArgs>),
+    Run(Box<run::RunCommand>),
     /// Run every combination that a file describes, and report which failures are new
     Campaign(Box<campaign::CampaignArgs>),
     /// Merge the shards of a campaign

@@ -9,8 +9,11 @@
 //! Everything is generic over [`tribunal_env::Env`], so the same clients work in real and in simulated time.
 
 pub mod append;
+mod builtin;
 pub mod classify;
 pub mod client;
+mod custom;
+pub mod definition;
 pub mod drive;
 mod etcd;
 pub mod generator;
@@ -28,6 +31,7 @@ pub mod watch;
 pub use append::{Append, AppendSettings};
 pub use classify::{Access, classify};
 pub use client::{Call, Client, Failure, Response, Served, Service};
+pub use custom::{Draw, MessageWorkload, Request};
 pub use drive::{ClientReport, NodeProgress, NodeReads, final_reads, liveness, progress_property, work};
 pub use generator::{BadReply, Generator, Lane, Next, Op, ParseWorkload, Workload};
 pub use kubernetes::Kubernetes;

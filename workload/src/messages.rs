@@ -28,7 +28,7 @@ use tribunal_history::{Cause, CauseCode, Value};
 use tribunal_maelstrom::{Body, ErrorCode, Value as Json, from_value, json};
 
 use crate::classify::Access;
-use crate::client::{Call, Response};
+use crate::client::{Call, Failure, Response};
 use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
 
@@ -274,8 +274,25 @@ impl Messages {
     }
 }
 
+/// Returns a message as a response, unless it is an error that leaves the outcome unknown.
+///
+/// # Errors
+/// Returns [`Failure::Indefinite`] for such an error.
+pub fn definite(body: Body) -> Result<Response, Failure> {
+    match body.as_error() {
+        Some((code, text)) if !code.is_definite() => Err(Failure::Indefinite {
+            code: match code {
+                ErrorCode::TIMEOUT => CauseCode::Timeout,
+                _ => CauseCode::Unknown,
+            },
+            text: format!("error {code}: {text}"),
+        }),
+        _ => Ok(Response::Message(body)),
+    }
+}
+
 /// Returns the cause for a definite error, which means that the operation had no effect.
-fn refused(code: ErrorCode, text: &str) -> Cause {
+pub(crate) fn refused(code: ErrorCode, text: &str) -> Cause {
     let class = match code {
         ErrorCode::NODE_NOT_FOUND => CauseCode::NotConnected,
         ErrorCode::TEMPORARILY_UNAVAILABLE => CauseCode::Overloaded,

@@ -137,7 +137,7 @@ pub(crate) fn explain(case: &Facts<'_>) -> Finding {
         class: story.class(case),
         key: case.partition.key.clone(),
         sentence: sentence::sentence(case, &story, &blocked, &ids),
-        context: circumstances::context(
+        context: context(
             case.events,
             begun_ns,
             story.since_ns(case).unwrap_or(begun_ns),
@@ -288,6 +288,7 @@ pub(crate) fn if_any(count: usize, phrase: impl FnOnce(usize) -> String) -> Stri
 }
 
 /// Formats a time since the start of the run.
+pub use circumstances::context;
 pub use tribunal_history::time::moment as seconds;
 
 impl Story {

@@ -14,7 +14,7 @@ use std::fmt;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{self, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
@@ -71,7 +71,7 @@ struct Request {
 }
 
 impl Spawner {
-    /// Starts the thread. `trampoline` is Tribunal's binary ([`own_executable`], except in tests).
+    /// Starts the thread. `trampoline` is the [helper](crate::helper).
     ///
     /// # Errors
     /// Returns an error if the system refuses to create a thread.
@@ -129,19 +129,13 @@ pub const CANNOT_EXECUTE: u8 = 126;
 /// Exit status of a trampoline whose program does not exist, as in a shell.
 pub const NOT_FOUND: u8 = 127;
 
-fn spawn(trampoline: &PathBuf, launch: &Launch, surroundings: &Surroundings) -> Result<Child, WorldError> {
+fn spawn(trampoline: &Path, launch: &Launch, surroundings: &Surroundings) -> Result<Child, WorldError> {
     let open = || OpenOptions::new().create(true).append(true).open(&launch.log);
     let output = open().map_err(WorldError::file("open", &launch.log))?;
     let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
-    let mut command = process::Command::new(trampoline);
+    let disk = surroundings.disk.as_ref();
+    let mut command = crate::helper::command(trampoline, disk.map(|(data, control)| (&**data, &**control)));
     command
-        .arg0("tribunal")
-        .args(["__child", "--parent", &process::id().to_string()]);
-    if let Some((data, control)) = &surroundings.disk {
-        command.arg("--disk").arg(data).arg("--disk-control").arg(control);
-    }
-    command
-        .arg("--")
         .arg(&launch.program)
         .args(&launch.arguments)
         .stdin(Stdio::null())
@@ -159,7 +153,7 @@ fn spawn(trampoline: &PathBuf, launch: &Launch, surroundings: &Surroundings) -> 
         command.env_remove(name);
     }
     let child = command.spawn().map_err(|source| WorldError::Spawn {
-        program: trampoline.clone(),
+        program: trampoline.to_owned(),
         source,
     })?;
     let child = Child::of(child).map(|child| Child {

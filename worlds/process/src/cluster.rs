@@ -32,7 +32,6 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tribunal_history::NodeId;
 
-use super::children::own_executable;
 use super::client::ClientCuts;
 use super::error::WorldError;
 use super::messages::{MessageClient, Troubles};
@@ -66,7 +65,7 @@ pub struct ClusterConfig {
     pub seed: u64,
     /// Directory of the run; created if missing.
     pub run_dir: PathBuf,
-    /// Tribunal's binary: [`own_executable`] except in tests.
+    /// The [helper](crate::helper) through which children start.
     pub trampoline: PathBuf,
     /// Interval between a leader's heartbeats.
     pub heartbeat: Duration,
@@ -102,7 +101,7 @@ impl ClusterConfig {
             spares: 0,
             seed: 0,
             run_dir: run_dir.into(),
-            trampoline: own_executable(),
+            trampoline: crate::helper::path(),
             heartbeat: Duration::from_millis(100),
             election: Duration::from_secs(1),
             snapshots: Snapshots::default(),
@@ -208,12 +207,19 @@ impl Cluster {
 
     /// Returns the URL at which a node serves etcd's API, if the system is described by a file.
     pub(crate) fn described_url(&self, node: NodeId) -> Option<String> {
-        let file = self.shared.config.system.file()?;
-        let endpoint = file.endpoint(node).map(str::to_owned);
-        Some(format!(
-            "http://{}",
-            endpoint.unwrap_or_else(|| self.shared.addresses.client(node).to_string())
-        ))
+        self.shared.config.system.file()?;
+        Some(format!("http://{}", self.client_address(node)))
+    }
+
+    /// Returns the `HOST:PORT` at which a node serves clients.
+    pub fn client_address(&self, node: NodeId) -> String {
+        let endpoint = self.shared.config.system.file().and_then(|file| file.endpoint(node));
+        endpoint.map_or_else(|| self.shared.addresses.client(node).to_string(), str::to_owned)
+    }
+
+    /// Returns the data directory of a node.
+    pub fn data_dir(&self, node: NodeId) -> PathBuf {
+        self.shared.data(node)
     }
 
     /// Returns the client address of each member, in order.

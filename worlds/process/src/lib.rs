@@ -19,6 +19,7 @@ pub mod client;
 pub mod cluster;
 pub mod env;
 pub mod error;
+pub mod helper;
 pub mod link;
 pub mod messages;
 mod procfs;

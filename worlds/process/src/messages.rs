@@ -365,16 +365,6 @@ impl Client for MessageClient {
         let Call::Message(body) = call else {
             return Err(Failure::NotSent("this client knows messages only".to_owned()));
         };
-        let answer = self.ask(body, within).await?;
-        match answer.as_error() {
-            Some((code, text)) if !code.is_definite() => Err(Failure::Indefinite {
-                code: match code {
-                    tribunal_maelstrom::ErrorCode::TIMEOUT => CauseCode::Timeout,
-                    _ => CauseCode::Unknown,
-                },
-                text: format!("error {code}: {text}"),
-            }),
-            _ => Ok(Response::Message(answer)),
-        }
+        tribunal_workload::messages::definite(self.ask(body, within).await?)
     }
 }

@@ -20,7 +20,6 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tribunal_history::{FaultKind, Incarnation, NodeId};
 
-use super::children::own_executable;
 use super::error::WorldError;
 pub use file::SystemFile;
 pub use shipped::Shipped;
@@ -151,7 +150,7 @@ impl System {
         }
         match text.split_once(':') {
             None if text == "builtin" => Ok(Self::Builtin(Builtin {
-                executable: own_executable(),
+                executable: crate::helper::path(),
                 disk,
                 defects: defects.to_vec(),
             })),
@@ -441,7 +440,7 @@ mod tests {
     #[test]
     fn a_node_of_the_bundled_store_is_told_what_an_etcd_is_told_and_more() {
         let system = System::Builtin(Builtin {
-            executable: own_executable(),
+            executable: crate::helper::path(),
             disk: DiskMode::Volatile,
             defects: vec!["ack-before-sync".to_owned()],
         });
@@ -454,7 +453,7 @@ mod tests {
     #[test]
     fn a_member_that_joins_is_told_so_and_how_its_log_is_kept_short() {
         let system = System::Builtin(Builtin {
-            executable: own_executable(),
+            executable: crate::helper::path(),
             disk: DiskMode::Real,
             defects: Vec::new(),
         });

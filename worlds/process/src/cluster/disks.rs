@@ -1,9 +1,7 @@
 //! Disk faults: each node has a file system in user space over its data folder (`tribunal-disk`).
 
 use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -12,6 +10,7 @@ use tribunal_history::{DiskEffect, Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::shared::Shared;
+use crate::helper;
 
 /// Time for a node to exit after its disk failed in the last moment of a fault.
 const EXIT_WITHIN: Duration = Duration::from_secs(2);
@@ -174,13 +173,11 @@ fn try_in(folder: &Path, trampoline: &Path) -> Result<(), String> {
     for made in [&data, &control] {
         std::fs::create_dir_all(made).map_err(|error| format!("cannot make {}: {error}", made.display()))?;
     }
-    let output = Command::new(trampoline)
-        .arg0("tribunal")
-        .args(["__child", "--parent", &std::process::id().to_string(), "--disk"])
-        .arg(&data)
-        .arg("--disk-control")
-        .arg(&control)
-        .args(["--", "true"])
+    if !helper::is_tribunal(trampoline) {
+        return Err(helper::INSTALL.to_owned());
+    }
+    let output = helper::command(trampoline, Some((&data, &control)))
+        .arg("true")
         .output()
         .map_err(|error| error.to_string())?;
     if output.status.success() {

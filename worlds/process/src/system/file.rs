@@ -118,7 +118,7 @@ struct Written {
     ready: Option<Spanned<Words>>,
     leader: Option<Spanned<Words>>,
     holds: Option<Spanned<Words>>,
-    client: Spanned<WrittenClient>,
+    client: Option<WrittenClient>,
     #[serde(default)]
     guarantees: BTreeMap<Spanned<String>, Spanned<String>>,
     #[serde(default)]
@@ -141,6 +141,7 @@ struct WrittenNode {
 struct WrittenClient {
     command: Option<Spanned<Words>>,
     api: Option<Spanned<String>>,
+    #[serde(default)]
     functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
 }
 
@@ -210,6 +211,24 @@ impl SystemFile {
         }
     }
 
+    /// Checks that the file's client can run a built-in workload.
+    ///
+    /// # Errors
+    /// Returns an error if the file has no client, or lists no functions for it.
+    pub fn require_functions(&self) -> Result<(), SystemFileError> {
+        if !self.functions().is_empty() {
+            return Ok(());
+        }
+        Err(SystemFileError {
+            path: self.path.clone(),
+            line: 1,
+            column: 1,
+            message: "expected a table [client] with a `command` and its functions, such as \
+                      functions.register = [\"read\", \"write\"]"
+                .to_owned(),
+        })
+    }
+
     /// Returns the default workload: registers, if the client supports them.
     pub fn default_workload(&self) -> Workload {
         let first = self.functions().keys().next().copied();
@@ -255,7 +274,9 @@ impl Written {
             None => stem,
         };
         let mut guarantees = BTreeMap::new();
-        let client = self.client.into_inner().check()?;
+        // A test that is written in Rust may bring its own client.
+        let client = self.client.map(WrittenClient::check).transpose()?;
+        let client = client.unwrap_or(ClientKind::Etcd(Functions::new()));
         for (workload, model) in self.guarantees {
             guarantees.insert(workload_of(&workload)?, model.into_inner());
         }
@@ -507,6 +528,6 @@ functions.register = ["read", "write"]
             let error = changed(from, to);
             assert!(error.contains(expected), "{to}: {error}");
         }
-        assert!(parse("").expect_err("nothing").contains("missing field `client`"));
+        assert!(parse("").expect_err("nothing").contains("expected a table [node]"));
     }
 }

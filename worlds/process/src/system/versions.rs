@@ -9,10 +9,10 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{self, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
-use crate::children::own_executable;
 use crate::error::WorldError;
+use crate::helper;
 
 /// The server's module, since 3.5.
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
@@ -63,7 +63,7 @@ impl Versions {
         Self {
             folder: cache.map(|cache| cache.join("tribunal-peers")),
             go: PathBuf::from("go"),
-            trampoline: Some(own_executable()),
+            trampoline: Some(helper::path()),
         }
     }
 
@@ -181,8 +181,7 @@ impl Versions {
     fn run(&self, arguments: &[&str], build: &Path, output: &File) -> io::Result<ExitStatus> {
         let mut command = match &self.trampoline {
             Some(trampoline) => {
-                let mut command = Command::new(trampoline);
-                command.args(["__child", "--parent", &process::id().to_string(), "--"]);
+                let mut command = helper::command(trampoline, None);
                 command.arg(&self.go);
                 command
             }

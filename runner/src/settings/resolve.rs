@@ -1,22 +1,25 @@
-//! Turns flags into the plan of a run: checks every value, and resolves those that depend on others.
+//! Turns settings into a test: validates every value, looks up every name, and fills in the defaults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use itertools::Itertools as _;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Script;
 use tribunal_store::defect::{Defect, Defects};
-use tribunal_workload::Workload;
-
-use super::RunArgs;
-use crate::cli::values::{PerNode, WorldName, consistency};
-use tribunal_runner::plan::Simulated;
-use tribunal_runner::{Plan, SystemUnderTest, record};
 use tribunal_world_process::system::file::Nodes;
-use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile, own_executable, try_own_disks};
+use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile, helper, try_own_disks};
 use tribunal_world_simulation::swarm::{self, Shape};
+
+use super::Settings;
+use super::values::{PerNode, WorldName, consistency};
+use crate::client::SystemClient;
+use crate::fault::{as_kind, surrounding};
+use crate::plan::Simulated;
+use crate::{Backend, Check, ClientFactory, Fault, Plan, Profile, Protocol, Registry, Test, Workload, record};
 
 /// Faults that only need the system's processes and their links.
 const USUAL: [FaultKind; 5] = [
@@ -27,17 +30,47 @@ const USUAL: [FaultKind; 5] = [
     FaultKind::IsolateOutbound,
 ];
 
-impl RunArgs {
-    /// Checks every value, and resolves those that depend on others.
+/// Registered parts that a test uses in addition to those that its settings name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Selection {
+    pub checks: Vec<String>,
+    pub faults: Vec<String>,
+    pub client: Option<String>,
+}
+
+impl Settings {
+    /// Resolves the settings, with the names in `registry`.
+    ///
+    /// # Errors
+    /// Returns an error if a name is unknown, or if the settings do not fit together.
+    pub fn test(&self, registry: &Registry) -> anyhow::Result<Test> {
+        self.resolve(registry, &Selection::default())
+    }
+
+    /// Resolves the settings to plain data, with the built-in names.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Settings::test`].
     pub fn plan(&self) -> anyhow::Result<Plan> {
+        let test = self.test(&Registry::default())?;
+        test.to_plan().context("the test has parts that a plan cannot describe")
+    }
+
+    pub(crate) fn resolve(&self, registry: &Registry, selection: &Selection) -> anyhow::Result<Test> {
         let system = System::parse(self.system(), self.disk(), &self.defect)?;
+        let is_bundled = matches!(system, System::Builtin(_)) && self.world == WorldName::Process;
+        ensure!(
+            !is_bundled || helper::is_tribunal(&helper::path()),
+            "cannot run the bundled store: {}",
+            helper::INSTALL
+        );
         match system.file() {
-            Some(file) => self.described_by(file)?.plan_for(system),
-            None => self.plan_for(system),
+            Some(file) => self.described_by(file)?.resolve_for(system, registry, selection),
+            None => self.resolve_for(system, registry, selection),
         }
     }
 
-    /// Returns the same flags, with values from the system file for those that are not given.
+    /// Returns the same settings, with values from the system file for those that are not given.
     fn described_by(&self, file: &SystemFile) -> anyhow::Result<Self> {
         let given = Self {
             workload: Some(
@@ -48,15 +81,6 @@ impl RunArgs {
             nodes: self.nodes.or_else(|| file.count()),
             ..self.clone()
         };
-        let workload: Workload = given.workload().parse()?;
-        if !file.functions().contains_key(&workload) {
-            let known: Vec<&str> = file.functions().keys().map(|known| known.name()).collect();
-            bail!(
-                "the client in {} has no functions for {workload}; it has some for: {}",
-                file.path.display(),
-                known.join(", ")
-            );
-        }
         if let Nodes::Running(endpoints) = &file.nodes
             && given.nodes.map(usize::from) != Some(endpoints.len())
         {
@@ -69,17 +93,15 @@ impl RunArgs {
         Ok(given)
     }
 
-    fn plan_for(&self, system: System) -> anyhow::Result<Plan> {
-        let workload: Workload = self.workload().parse()?;
-        if system.file().is_none() && !workload.is_for_etcd() {
-            bail!(
-                "{workload} is for a store with a client of its own: describe it with `tribunal init`, and name its file with --system"
-            );
-        }
-        let consistency = match system.file().and_then(|file| file.guarantees.get(&workload)) {
-            Some(model) => Some(consistency(model).map_err(|error| anyhow!("guarantees.{workload}: {error}"))?),
-            None => None,
-        };
+    fn resolve_for(&self, system: System, registry: &Registry, selection: &Selection) -> anyhow::Result<Test> {
+        let workload = registry.workloads().get(self.workload())?;
+        let (name, profile) = (workload.name(), workload.profile());
+        let client = self.client(&system, &*workload, registry, selection)?;
+        let checks = checks(&*workload, registry, selection)?;
+        let guarantee = system.file().and_then(|file| file.guarantees.get(&name.parse().ok()?));
+        let consistency =
+            guarantee.map(|model| consistency(model).map_err(|error| anyhow!("guarantees.{name}: {error}")));
+        let consistency = consistency.transpose()?;
         let seed = match self.seed {
             Some(seed) => seed,
             None => draw_seed()?,
@@ -89,31 +111,49 @@ impl RunArgs {
             WorldName::Simulation => tribunal_world_simulation::ABILITIES.into(),
         };
         let mut weather = swarm::environment(seed);
-        if workload == Workload::Lease {
-            // A lease ends by the clocks of the members, so nothing is guaranteed if these run at different speeds.
+        if profile.needs_steady_clocks {
             possible.retain(|kind| ![FaultKind::ClockDrift, FaultKind::ClockJump].contains(kind));
             weather.drift_max_ppm = 0;
         }
-        let script = self.script(&possible)?;
+        let (nemesis, faults) = split_faults(self.nemesis(&profile), registry, selection)?;
+        let script = script(&nemesis, &possible)?;
         let mut kinds = match script {
             Some(script) => script.kinds(),
-            None => tribunal_nemesis::parse_kinds(self.nemesis(), &possible)?,
+            None => tribunal_nemesis::parse_kinds(&nemesis, &possible)?,
         };
         if self.nemesis.is_none() && self.is_described() {
             // The faults that every store must tolerate, and those that its own file describes.
             let own = |kind: &FaultKind| system.file().is_some_and(|file| file.faults.contains_key(kind));
             kinds.retain(|kind| USUAL.contains(kind) || own(kind));
         }
-        if self.nemesis() == "all" && matches!(system, System::Etcd(_)) {
+        for fault in &faults {
+            let name = fault.name();
+            if let Some(kind) = fault.during() {
+                ensure!(
+                    possible.contains(&kind),
+                    "the fault {name} needs {kind}, which this system does not support"
+                );
+            }
+            match as_kind(&**fault) {
+                Some(kind) => drop(kinds.insert(kind)),
+                None if self.world != WorldName::Process => bail!("the fault {name} needs real processes"),
+                None if script.is_some() => bail!("the fault {name} cannot be combined with the sequence {nemesis}"),
+                None => ensure!(
+                    fault.during().is_none_or(|kind| surrounding(kind, &[]).is_some()),
+                    "the fault {name} can happen only during a kill, a pause or an isolation"
+                ),
+            }
+        }
+        if nemesis == "all" && matches!(system, System::Etcd(_)) {
             // etcd takes such a log for one that was cut by a crash, and forgets writes that it had acknowledged.
             kinds.remove(&FaultKind::CutFile);
         }
-        if self.nemesis() == "all" && !matches!(system, System::Builtin(_)) {
+        if nemesis == "all" && !matches!(system, System::Builtin(_)) {
             // Older files have valid checksums, and few stores promise to detect them.
             kinds.remove(&FaultKind::OldFiles);
         }
-        let own_disks = self.own_disks(&system, &mut kinds)?;
-        let upgrade_to = self.upgrade(&system, &mut kinds)?;
+        let own_disks = self.own_disks(&system, &nemesis, &mut kinds)?;
+        let upgrade_to = self.upgrade(&system, &nemesis, &mut kinds)?;
         let Shape {
             nodes,
             keys,
@@ -138,9 +178,9 @@ impl RunArgs {
             .map(|name| name.parse::<Defect>())
             .collect::<Result<_, _>>()?;
         let snapshots = self.snapshots(&system)?;
-        let defendant = match (self.world, system) {
-            (WorldName::Process, system) => SystemUnderTest::Process(system),
-            (WorldName::Simulation, System::Builtin(_)) => SystemUnderTest::Simulation(Box::new(Simulated {
+        let backend = match (self.world, system) {
+            (WorldName::Process, system) => Backend::Process(system),
+            (WorldName::Simulation, System::Builtin(_)) => Backend::Simulation(Box::new(Simulated {
                 defects,
                 weather,
                 kept: None,
@@ -151,32 +191,24 @@ impl RunArgs {
                 bail!("only the bundled store runs in simulation; leave out --system, or run it on processes");
             }
         };
-        if self.lie.is_some() && defendant.is_simulated() {
+        if self.lie.is_some() && backend.is_simulated() {
             bail!("clients of the simulation do not lie; plant a --defect, or leave out --world");
         }
-        if self.trace.is_some() && !defendant.is_simulated() {
-            bail!("--trace needs --world simulation");
-        }
-        if self.fail_fast && defendant.is_simulated() {
+        if self.fail_fast && backend.is_simulated() {
             bail!(
                 "--fail-fast ends a run on processes; many seeds of the simulation end so with tribunal simulate --fail-fast"
             );
         }
-        // Clients that watch or wait for a lock complete fewer operations.
-        let share = match workload {
-            Workload::Watch | Workload::Kubernetes | Workload::Lock => 4.0,
-            _ => 1.0,
-        };
         let started = jiff::Timestamp::now();
         let time_limit = self.time_limit();
         let seconds = time_limit.as_secs_f64();
-        let mut plan = Plan {
+        let plan = Plan {
             runs_dir: self.runs_dir.clone(),
             name: self.name.clone(),
             seed,
-            defendant,
+            defendant: (),
             nodes,
-            workload,
+            workload: (),
             keys,
             value_bytes,
             clients: self.concurrency().resolve(nodes),
@@ -192,7 +224,7 @@ impl RunArgs {
             liveness_bound: self.liveness_bound,
             ok_min: self
                 .min_ok
-                .unwrap_or(((seconds * 10.0_f64.min(rate / 4.0) / share) as u64).max(1)),
+                .unwrap_or(((seconds * 10.0_f64.min(rate / 4.0) / profile.slowdown) as u64).max(1)),
             check: tribunal_checker::Options {
                 time: Some(self.check_time),
                 memory_bytes: self.check_memory,
@@ -207,36 +239,79 @@ impl RunArgs {
             fail_fast: self.fail_fast,
             lie: self.lie,
             argv: std::env::args().collect(),
-            given: self.given(seed),
-            config: self.config(seed),
+            given: self.given(seed, &profile),
+            config: self.config(seed, &profile),
             started: started.strftime("%Y-%m-%dT%H-%M-%SZ").to_string(),
         };
-        // The run must use exactly the numbers in its record, to the last digit.
-        if let Some(record) = record::of(&plan, &plan.schedule()) {
+        let mut test = Test {
+            plan,
+            backend,
+            workload,
+            checks,
+            client,
+            faults: faults.into_iter().filter(|fault| as_kind(&**fault).is_none()).collect(),
+            repeat_command: None,
+        };
+        // A simulated run must use exactly the numbers in its record, to the last digit.
+        if let Some(mut plan) = test.to_plan()
+            && let Some(record) = record::of(&plan, &test.schedule())
+        {
             record::apply(&record, &mut plan)?;
+            (test.backend, test.plan) = (plan.defendant.clone().into(), plan.with((), ()));
         }
-        if let SystemUnderTest::Simulation(simulated) = &mut plan.defendant {
+        if let Backend::Simulation(simulated) = &mut test.backend {
             simulated.is_drawn = true;
         }
-        Ok(plan)
+        Ok(test)
     }
 
-    /// Returns the sequence of faults that `--nemesis` names, if it names one.
-    fn script(&self, possible: &BTreeSet<FaultKind>) -> anyhow::Result<Option<Script>> {
-        let mut names = self.nemesis().split(',').map(str::trim);
-        let Some(script) = names.clone().find_map(Script::named) else {
-            return Ok(None);
-        };
-        if names.any(|name| name != script.name()) {
-            bail!("--nemesis {} stands alone or not at all", script.name());
+    /// Returns the kind of client, if it can run the workload.
+    fn client(
+        &self,
+        system: &System,
+        workload: &dyn Workload,
+        registry: &Registry,
+        selection: &Selection,
+    ) -> anyhow::Result<Arc<dyn ClientFactory>> {
+        let (backend, name) = (Backend::Process(system.clone()), workload.name());
+        let client = selection
+            .client
+            .as_deref()
+            .unwrap_or(SystemClient::name_for(backend.protocol()));
+        let client = registry.clients().get(client)?;
+        match system.file() {
+            _ if selection.client.is_some() => {
+                ensure!(
+                    self.world == WorldName::Process,
+                    "the client {} needs real processes",
+                    client.name()
+                );
+                // Replicas of etcd and of the bundled store are compared through the client.
+                ensure!(
+                    system.file().is_some() || client.protocol() == Protocol::Etcd,
+                    "the client {} does not use etcd's API, so it needs a system file",
+                    client.name()
+                );
+            }
+            // A system file lists the functions of built-in workloads only.
+            Some(file) if name.parse::<tribunal_workload::Workload>().is_ok() => {
+                file.require_functions()?;
+                ensure!(
+                    backend.functions(name).is_some(),
+                    "the client in {} has no functions for {name}; it has some for: {}",
+                    file.path.display(),
+                    file.functions().keys().join(", ")
+                );
+            }
+            _ => {}
         }
-        if let Some(kind) = script.kinds().difference(possible).next() {
-            bail!(
-                "--nemesis {} needs the fault {kind}, which is not possible here",
-                script.name()
-            );
+        match client.protocol() {
+            protocol if workload.supports(protocol) => Ok(client),
+            Protocol::Etcd => bail!(
+                "{name} is for a store with a client of its own: describe it with `tribunal init`, and name its file with --system"
+            ),
+            _ => bail!("{name} needs a client of etcd's API"),
         }
-        Ok(Some(script))
     }
 
     /// Returns the given settings, with the defaults of the world for all others.
@@ -269,7 +344,7 @@ impl RunArgs {
 
     /// Returns true if the nodes need disks of their own, to lose what other stores do not sync, or to fail. If the
     /// system does not support them, `all` means all other faults.
-    fn own_disks(&self, system: &System, kinds: &mut BTreeSet<FaultKind>) -> anyhow::Result<bool> {
+    fn own_disks(&self, system: &System, nemesis: &str, kinds: &mut BTreeSet<FaultKind>) -> anyhow::Result<bool> {
         let is_fault = |kind: &FaultKind| kind.group() == "disk" && *kind != FaultKind::BitRot;
         let forgets = !matches!(system, System::Builtin(_)) && self.disk.as_deref() == Some(DiskMode::Volatile.name());
         if self.world != WorldName::Process || !(forgets || kinds.iter().any(is_fault)) {
@@ -281,9 +356,9 @@ impl RunArgs {
                 system.name()
             );
         }
-        match try_own_disks(&own_executable()) {
+        match try_own_disks(&helper::path()) {
             Ok(()) => Ok(true),
-            Err(_) if !forgets && self.nemesis() == "all" => {
+            Err(_) if !forgets && nemesis == "all" => {
                 kinds.retain(|kind| !is_fault(kind));
                 Ok(false)
             }
@@ -292,9 +367,14 @@ impl RunArgs {
     }
 
     /// Returns the version that nodes run for a while, if one is requested.
-    fn upgrade(&self, system: &System, kinds: &mut BTreeSet<FaultKind>) -> anyhow::Result<Option<System>> {
+    fn upgrade(
+        &self,
+        system: &System,
+        nemesis: &str,
+        kinds: &mut BTreeSet<FaultKind>,
+    ) -> anyhow::Result<Option<System>> {
         let Some(other) = &self.upgrade_to else {
-            if kinds.remove(&FaultKind::Upgrade) && self.nemesis() != "all" && self.nemesis().contains("upgrade") {
+            if kinds.remove(&FaultKind::Upgrade) && nemesis != "all" && nemesis.contains("upgrade") {
                 bail!("the fault `upgrade` needs another version: name it with --upgrade-to");
             }
             return Ok(None);
@@ -314,14 +394,14 @@ impl RunArgs {
     fn workload(&self) -> &str {
         let planted = self.defect.iter().filter_map(|name| name.parse::<Defect>().ok());
         let shown = planted.filter_map(Defect::workload).next();
-        self.workload.as_deref().or(shown).unwrap_or(Workload::Register.name())
+        self.workload.as_deref().or(shown).unwrap_or("register")
     }
 
     /// Returns the requested faults. Membership only changes on request,
     /// since it takes additional nodes, and time from other faults.
-    fn nemesis(&self) -> &str {
+    fn nemesis(&self, profile: &Profile) -> &str {
         self.nemesis.as_deref().unwrap_or(match self.world {
-            WorldName::Process if self.workload() == Workload::Lease.name() => "pause",
+            WorldName::Process if let Some(faults) = profile.default_faults => faults,
             WorldName::Process if self.is_described() => "all",
             WorldName::Process => "kill,pause,isolate,isolate-inbound,isolate-outbound",
             WorldName::Simulation => "all",
@@ -362,15 +442,15 @@ impl RunArgs {
     }
 
     /// Returns the settings that differ from the defaults, which are enough to repeat the run with this version.
-    fn given(&self, seed: u64) -> BTreeMap<String, String> {
+    fn given(&self, seed: u64, profile: &Profile) -> BTreeMap<String, String> {
         let system = format!("--system={}", self.system());
         let words: &[&str] = match self.world {
             WorldName::Process if self.is_described() => &[&system],
             WorldName::Process => &[],
             WorldName::Simulation => &["--world=simulation"],
         };
-        let usual = Self::from_words(words).config(seed);
-        let mut given = self.config(seed);
+        let usual = Self::from_words(words).config(seed, &Profile::default());
+        let mut given = self.config(seed, profile);
         let is_always_said = |flag: &str| match flag {
             "seed" | "world" => true,
             "system" => self.is_described(),
@@ -383,7 +463,7 @@ impl RunArgs {
     }
 
     /// Returns every setting that decides the run, by the name of its flag.
-    fn config(&self, seed: u64) -> BTreeMap<String, String> {
+    fn config(&self, seed: u64, profile: &Profile) -> BTreeMap<String, String> {
         let time = |duration: Duration| humantime::format_duration(duration).to_string().replace(' ', "");
         let mut config: BTreeMap<String, String> = [
             ("system", self.system().to_owned()),
@@ -391,7 +471,7 @@ impl RunArgs {
             ("concurrency", self.concurrency().to_string()),
             ("time-limit", time(self.time_limit())),
             ("op-timeout", time(self.op_timeout)),
-            ("nemesis", self.nemesis().to_owned()),
+            ("nemesis", self.nemesis(profile).to_owned()),
             ("seed", seed.to_string()),
             ("liveness-bound", time(self.liveness_bound)),
         ]
@@ -457,8 +537,70 @@ impl RunArgs {
     }
 }
 
+/// Returns the sequence of faults that `--nemesis` names, if it names one.
+fn script(nemesis: &str, possible: &BTreeSet<FaultKind>) -> anyhow::Result<Option<Script>> {
+    let mut names = nemesis.split(',').map(str::trim);
+    let Some(script) = names.clone().find_map(Script::named) else {
+        return Ok(None);
+    };
+    if names.any(|name| name != script.name()) {
+        bail!("--nemesis {} stands alone or not at all", script.name());
+    }
+    if let Some(kind) = script.kinds().difference(possible).next() {
+        bail!(
+            "--nemesis {} needs the fault {kind}, which is not possible here",
+            script.name()
+        );
+    }
+    Ok(Some(script))
+}
+
+/// Returns the checks of a test: the workload's own first.
+fn checks(workload: &dyn Workload, registry: &Registry, selection: &Selection) -> anyhow::Result<Vec<Arc<dyn Check>>> {
+    let names = workload
+        .specification()
+        .into_iter()
+        .chain(selection.checks.iter().map(String::as_str));
+    let checks: Vec<_> = names.unique().map(|name| registry.checks().get(name)).try_collect()?;
+    ensure!(
+        !checks.is_empty(),
+        "the workload {} has no check of its own: add one",
+        workload.name()
+    );
+    Ok(checks)
+}
+
+/// Splits a list of faults into the part that names built-in kinds and groups, and the other registered faults. The
+/// selected faults are added to those.
+fn split_faults(
+    list: &str,
+    registry: &Registry,
+    selection: &Selection,
+) -> anyhow::Result<(String, Vec<Arc<dyn Fault>>)> {
+    let is_named = |name: &&str| {
+        registry
+            .faults()
+            .get(name)
+            .is_ok_and(|fault| as_kind(&*fault).is_none())
+    };
+    let (named, kinds): (Vec<&str>, Vec<&str>) = list.split(',').map(str::trim).partition(is_named);
+    let names = named.into_iter().chain(selection.faults.iter().map(String::as_str));
+    let faults = names.unique().map(|name| registry.faults().get(name)).try_collect()?;
+    Ok((
+        if kinds.is_empty() {
+            "none".to_owned()
+        } else {
+            kinds.join(",")
+        },
+        faults,
+    ))
+}
+
 /// Draws a seed from the system's randomness.
-pub(in crate::cli) fn draw_seed() -> anyhow::Result<u64> {
+///
+/// # Errors
+/// Returns an error if `/dev/urandom` cannot be read.
+pub fn draw_seed() -> anyhow::Result<u64> {
     let mut bytes = [0; 8];
     std::fs::File::open("/dev/urandom")
         .and_then(|mut file| file.read_exact(&mut bytes))
@@ -469,13 +611,13 @@ pub(in crate::cli) fn draw_seed() -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::args::SETTINGS;
+    use super::super::SETTINGS;
     use super::*;
-    use tribunal_runner::program::program;
+    use crate::program::program;
 
     #[test]
     fn the_pauses_for_leases_overlap_no_other_fault() {
-        let args = RunArgs::from_words(&["--workload=lease", "--nemesis=pause,kill", "--seed=1"]);
+        let args = Settings::from_words(&["--workload=lease", "--nemesis=pause,kill", "--seed=1"]);
         let steps = args.plan().expect("a plan").schedule().steps;
         let kinds: BTreeSet<_> = steps.iter().map(|step| step.fault.kind()).collect();
         assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause].into());
@@ -486,7 +628,7 @@ mod tests {
 
     #[test]
     fn a_run_is_repeated_from_its_recorded_settings() {
-        let args = RunArgs::from_words(&[
+        let args = Settings::from_words(&[
             "--time-limit",
             "1m 5s",
             "-n5",
@@ -497,7 +639,7 @@ mod tests {
             "--concurrency",
             "3n",
         ]);
-        let config = args.config(9);
+        let config = args.config(9, &Profile::default());
         assert_eq!(config["time-limit"], "1m5s");
         assert!(
             config.keys().all(|flag| SETTINGS.contains(&flag.as_str())),
@@ -505,12 +647,12 @@ mod tests {
         );
         let words: Vec<String> = config.iter().map(|(flag, value)| format!("--{flag}={value}")).collect();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        assert_eq!(RunArgs::from_words(&words).config(9), config);
+        assert_eq!(Settings::from_words(&words).config(9, &Profile::default()), config);
     }
 
     #[test]
     fn the_command_that_repeats_a_run_says_only_what_it_must() {
-        let command = |words: &[&str]| RunArgs::from_words(words).plan().expect("a plan").command();
+        let command = |words: &[&str]| Settings::from_words(words).plan().expect("a plan").command();
         let program = program();
         assert_eq!(command(&["--seed=9", "--keys=10"]), format!("{program} run --seed 9"));
         assert_eq!(

@@ -8,6 +8,7 @@ use tribunal_history::Value;
 
 /// Names of worlds in flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
 pub enum WorldName {
     /// Real processes
     Process,

@@ -1,0 +1,218 @@
+//! Faults that the nemesis can inject: the built-in kinds, and your own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select};
+use tribunal_nemesis::{Effect, FaultError, Target};
+
+use crate::Node;
+
+/// A fault. The nemesis gives it turns between the other faults, on one node at a time, and records it in the history.
+///
+/// `start` and `stop` run on a thread of their own and may block for up to 20 seconds. An error or a panic in `start`
+/// means that the fault had no effect. If it never takes effect, the run has insufficient coverage.
+pub trait Fault: Send + Sync + 'static {
+    /// Returns the name in flags and reports.
+    fn name(&self) -> &str;
+
+    /// Returns a one-line description.
+    fn about(&self) -> &str {
+        ""
+    }
+
+    /// Returns a built-in fault that begins before `start` and ends after `stop`: a kill, a pause or an isolation. For
+    /// example, [`FaultKind::Kill`] lets you change a node's files while it is down.
+    fn during(&self) -> Option<FaultKind> {
+        None
+    }
+
+    /// Injects the fault. Returns the proof of its effect, which the report shows.
+    ///
+    /// # Errors
+    /// Returns the reason if the fault had no effect.
+    fn start(&self, node: &Node) -> io::Result<String>;
+
+    /// Undoes the fault. It is called after every `start`, also after one that failed and when the run ends early.
+    ///
+    /// # Errors
+    /// Returns the reason if an effect remains.
+    fn stop(&self, _node: &Node) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A built-in kind adds nothing to what the world does for it.
+impl Fault for FaultKind {
+    fn name(&self) -> &str {
+        Self::name(*self)
+    }
+
+    fn about(&self) -> &str {
+        self.declaration().does
+    }
+
+    fn during(&self) -> Option<FaultKind> {
+        Some(*self)
+    }
+
+    fn start(&self, _: &Node) -> io::Result<String> {
+        Ok(String::new())
+    }
+}
+
+/// Returns the kind if a fault is nothing but that kind, so that the world injects it on its own.
+pub(crate) fn as_kind(fault: &dyn Fault) -> Option<FaultKind> {
+    fault.during().filter(|kind| FaultKind::name(*kind) == fault.name())
+}
+
+/// Returns the built-in fault for [`Fault::during`], or `None` if this kind cannot surround another fault.
+pub(crate) fn surrounding(kind: FaultKind, nodes: &[NodeId]) -> Option<Scheduled> {
+    let select = Select::Nodes { nodes: nodes.to_vec() };
+    let direction = match kind {
+        FaultKind::Kill => return Some(Scheduled::Kill { select }),
+        FaultKind::Pause => return Some(Scheduled::Pause { select }),
+        FaultKind::Isolate => Direction::Both,
+        FaultKind::IsolateInbound => Direction::Inbound,
+        FaultKind::IsolateOutbound => Direction::Outbound,
+        _ => return None,
+    };
+    Some(Scheduled::Isolate { select, direction })
+}
+
+/// A world's target, extended by the faults that the schedule has by name.
+pub(crate) struct NamedFaults<T> {
+    world: T,
+    faults: Vec<Arc<dyn Fault>>,
+    nodes: BTreeMap<NodeId, Node>,
+    seed: u64,
+    /// Number of turns that each fault has had.
+    turns: BTreeMap<String, u64>,
+    /// Faults that were started and not stopped yet, each with its node and its proof.
+    active: BTreeMap<String, (NodeId, Option<String>)>,
+}
+
+impl<T: Target> NamedFaults<T> {
+    pub fn new(world: T, faults: &[Arc<dyn Fault>], nodes: impl Iterator<Item = Node>, seed: u64) -> Self {
+        Self {
+            world,
+            faults: faults.to_vec(),
+            nodes: nodes.map(|node| (node.id(), node)).collect(),
+            seed,
+            turns: BTreeMap::new(),
+            active: BTreeMap::new(),
+        }
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<dyn Fault>> {
+        self.faults.iter().find(|fault| fault.name() == name).cloned()
+    }
+
+    /// Splits a step into the part that the world injects and the named part.
+    fn split(&self, fault: &Scheduled, nodes: &[NodeId]) -> (Option<Scheduled>, Option<Arc<dyn Fault>>) {
+        let Scheduled::Recorded { name } = fault else {
+            return (Some(fault.clone()), None);
+        };
+        let named = self.find(name);
+        let during = named.as_ref().and_then(|named| named.during());
+        (during.and_then(|kind| surrounding(kind, nodes)), named)
+    }
+
+    /// Stops a named fault if it is active.
+    async fn stop_named(&mut self, name: &str) -> Result<(), FaultError> {
+        let (Some(fault), Some((node, _))) = (self.find(name), self.active.get(name)) else {
+            return Ok(());
+        };
+        let node = self.nodes[node].clone();
+        blocking(move || fault.stop(&node)).await?;
+        self.active.remove(name);
+        Ok(())
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "named faults run only on real processes")]
+async fn blocking<R: Send + 'static>(call: impl FnOnce() -> io::Result<R> + Send + 'static) -> Result<R, FaultError> {
+    match tokio::task::spawn_blocking(call).await {
+        Ok(result) => result.map_err(|error| FaultError(error.to_string())),
+        Err(panic) => Err(FaultError(panic.to_string())),
+    }
+}
+
+impl<T: Target> Target for NamedFaults<T> {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.world.nodes()
+    }
+
+    fn spares(&self) -> Vec<NodeId> {
+        self.world.spares()
+    }
+
+    fn abilities(&self) -> BTreeSet<FaultKind> {
+        self.world.abilities()
+    }
+
+    fn leader(&mut self) -> impl Future<Output = Option<NodeId>> + Send {
+        self.world.leader()
+    }
+
+    fn restarted(&self) -> Option<NodeId> {
+        self.world.restarted()
+    }
+
+    /// The members take turns, starting with one that the seed selects.
+    fn choose(&mut self, name: &str) -> Option<Vec<NodeId>> {
+        self.find(name)?;
+        let members = self.world.nodes();
+        let turn = self.turns.entry(name.to_owned()).or_insert(self.seed);
+        *turn = turn.wrapping_add(1);
+        Some(vec![members[turn.checked_rem(members.len() as u64)? as usize]])
+    }
+
+    async fn start(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let (built_in, named) = self.split(fault, nodes);
+        if let Some(built_in) = built_in {
+            self.world.start(&built_in, nodes).await?;
+        }
+        if let (Some(named), &[id]) = (named, nodes) {
+            let (name, node) = (named.name().to_owned(), self.nodes[&id].clone());
+            self.active.insert(name.clone(), (id, None));
+            let proof = blocking(move || named.start(&node)).await?;
+            self.active.insert(name, (id, Some(proof)));
+        }
+        Ok(())
+    }
+
+    async fn effect(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Effect {
+        let (built_in, named) = self.split(fault, nodes);
+        let mut proofs = Vec::new();
+        if let Some(built_in) = built_in {
+            match self.world.effect(&built_in, nodes).await {
+                Effect::Proved(proof) => proofs.push(proof),
+                not_yet @ Effect::NotYet(_) => return not_yet,
+            }
+        }
+        proofs.extend(named.and_then(|named| self.active.get(named.name())?.1.clone()));
+        Effect::Proved(proofs.iter().join("; "))
+    }
+
+    async fn stop(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let (built_in, named) = self.split(fault, nodes);
+        if let Some(named) = named {
+            self.stop_named(named.name()).await?;
+        }
+        match built_in {
+            Some(built_in) => self.world.stop(&built_in, nodes).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        let mut result = Ok(());
+        for name in self.active.keys().cloned().collect_vec() {
+            result = result.and(self.stop_named(&name).await);
+        }
+        result.and(self.world.heal().await)
+    }
+}

@@ -1,0 +1,252 @@
+//! A test with every name and default resolved.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribunal_history::FaultKind;
+use tribunal_workload::definition::{GeneratorContext, Protocol};
+use tribunal_workload::{Generator, Lane, RegisterSettings};
+use tribunal_world_process::system::file::ClientKind;
+use tribunal_world_process::{DiskMode, System, SystemFile};
+use tribunal_world_simulation::swarm;
+
+use crate::client::SystemClient;
+use crate::plan::{Simulated, shell_word};
+use crate::program::program;
+use crate::{Check, ClientFactory, Fault, Plan, Registry, SystemUnderTest, Workload};
+
+/// Number of members that a cluster of processes grows to: two of five may fail.
+const GROWN_TO: u16 = 5;
+
+/// Number of spare nodes if the cluster starts with [`GROWN_TO`] members or more.
+const SPARES_MIN: u16 = 2;
+
+/// A test that is ready to run: a system, a workload, checks, faults and settings. Start with [`Test::builder`].
+#[derive(Clone)]
+pub struct Test {
+    /// The numbers and switches.
+    pub(crate) plan: Plan<(), ()>,
+    pub(crate) backend: Backend,
+    pub(crate) workload: Arc<dyn Workload>,
+    /// At least one check; the workload's own comes first.
+    pub(crate) checks: Vec<Arc<dyn Check>>,
+    pub(crate) client: Arc<dyn ClientFactory>,
+    /// The faults that the schedule has by name, in addition to the kinds in the plan.
+    pub(crate) faults: Vec<Arc<dyn Fault>>,
+    /// The command that repeats the test, if it is not `tribunal run`.
+    pub(crate) repeat_command: Option<String>,
+}
+
+/// The place where the cluster runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Backend {
+    /// Real processes.
+    Process(System),
+    /// The bundled store in virtual time.
+    Simulation(Box<Simulated>),
+}
+
+impl From<&Plan> for Test {
+    fn from(plan: &Plan) -> Self {
+        let backend = Backend::from(plan.defendant.clone());
+        let check = Registry::default().checks().get(plan.workload.specification());
+        Self {
+            plan: plan.clone().with((), ()),
+            workload: Arc::new(plan.workload),
+            checks: vec![check.expect("every built-in workload has a specification")],
+            client: Arc::new(SystemClient(backend.protocol())),
+            backend,
+            faults: Vec::new(),
+            repeat_command: None,
+        }
+    }
+}
+
+impl fmt::Debug for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Test")
+            .field("settings", &self.plan.config)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Test {
+    /// Returns the seed, from which all faults and requests derive.
+    pub fn seed(&self) -> u64 {
+        self.plan.seed
+    }
+
+    /// Returns the length of the phase under faults.
+    pub fn time_limit(&self) -> Duration {
+        self.plan.time_limit
+    }
+
+    /// Returns the place where the cluster runs.
+    pub fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    /// Returns the command that runs this test again, with its seed.
+    pub fn command(&self) -> String {
+        self.repeat_command.clone().unwrap_or_else(|| {
+            let flags = self
+                .plan
+                .given
+                .iter()
+                .map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
+            format!("{} run{}", program(), flags.collect::<String>())
+        })
+    }
+
+    /// Returns the same test as plain data, or `None` if it has parts that are not built in.
+    pub fn to_plan(&self) -> Option<Plan> {
+        let system = match self.backend.clone() {
+            Backend::Process(system) => SystemUnderTest::Process(system),
+            Backend::Simulation(simulated) => SystemUnderTest::Simulation(simulated),
+        };
+        let workload = self.workload.name().parse().ok().filter(|_| self.faults.is_empty())?;
+        Some(self.plan.clone().with(workload, system))
+    }
+
+    /// Returns the number of clients of the whole run: those of the workload, and one for each node in each of the two
+    /// phases after the heal.
+    pub(crate) fn client_count(&self) -> u32 {
+        self.plan.clients + self.nodes_max() * 2
+    }
+
+    /// Returns how many nodes can become members in addition to the first ones.
+    pub(crate) fn spares(&self) -> u16 {
+        match self.backend {
+            Backend::Simulation(_) => swarm::spares(self.plan.seed, self.plan.nodes),
+            _ if !self.plan.kinds.contains(&FaultKind::MemberGrow) => 0,
+            _ => match GROWN_TO.saturating_sub(self.plan.nodes) {
+                0 => SPARES_MIN,
+                spares => spares,
+            },
+        }
+    }
+
+    /// Returns the largest number of members at a time.
+    pub(crate) fn nodes_max(&self) -> u32 {
+        u32::from(self.plan.nodes) + u32::from(self.spares())
+    }
+
+    /// Returns true if the nodes make snapshots and purge their logs in this run.
+    pub(crate) fn shortens_logs(&self) -> bool {
+        let is_bundled = matches!(self.backend, Backend::Process(System::Builtin(_)));
+        is_bundled && (self.plan.snapshots.count.is_some() || self.plan.kinds.contains(&FaultKind::Snapshot))
+    }
+
+    /// Returns the specification of the workload's own check, which can follow operations while they arrive.
+    pub(crate) fn specification(&self) -> Option<&str> {
+        self.checks.first()?.specification()
+    }
+
+    /// Returns the names of the faults that are not built-in kinds.
+    pub(crate) fn fault_names(&self) -> Vec<&str> {
+        self.faults.iter().map(|fault| fault.name()).collect()
+    }
+
+    /// Returns the generator of a client's operations.
+    pub(crate) fn generator(&self, settings: RegisterSettings, lane: Lane) -> Box<dyn Generator> {
+        let mut context = GeneratorContext::new(self.client.protocol(), lane, settings);
+        context.functions = self.backend.functions(self.workload.name()).cloned();
+        if self.backend.is_running() {
+            // Nodes that were not started for this run may hold keys of another one.
+            context.key_prefix = format!("{}-{}/", self.plan.started, self.plan.seed);
+        }
+        self.workload.generator(&context)
+    }
+
+    /// Returns the indices of the operations that client `number` may issue, or `None` if it may issue all.
+    pub(crate) fn kept_of(&self, number: u32) -> Option<BTreeSet<u32>> {
+        let kept = self.backend.simulated()?.kept.as_ref()?;
+        Some(kept.get(&number).into_iter().flatten().copied().collect())
+    }
+}
+
+impl From<SystemUnderTest> for Backend {
+    fn from(system: SystemUnderTest) -> Self {
+        match system {
+            SystemUnderTest::Process(system) => Self::Process(system),
+            SystemUnderTest::Simulation(simulated) => Self::Simulation(simulated),
+        }
+    }
+}
+
+impl Backend {
+    /// Returns the name and version of the system.
+    pub fn title(&self) -> String {
+        match self {
+            Self::Process(system) => format!("{} {}", system.name(), system.version()).trim_end().to_owned(),
+            Self::Simulation(_) => format!("builtin {} in simulation", env!("CARGO_PKG_VERSION")),
+        }
+    }
+
+    /// Returns the system, if the process world runs it.
+    pub(crate) fn system(&self) -> Option<&System> {
+        match self {
+            Self::Process(system) => Some(system),
+            _ => None,
+        }
+    }
+
+    /// Returns the settings that only simulated runs have.
+    pub(crate) fn simulated(&self) -> Option<&Simulated> {
+        match self {
+            Self::Simulation(simulated) => Some(simulated),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.simulated().is_some()
+    }
+
+    /// Returns the path of the system's program, if it has one of its own.
+    pub(crate) fn program(&self) -> Option<&Path> {
+        self.system().map(System::program)
+    }
+
+    /// Returns the system file that describes the system, if there is one.
+    pub(crate) fn file(&self) -> Option<&SystemFile> {
+        self.system()?.file()
+    }
+
+    /// Returns true if the nodes are already running, so that they outlive the run.
+    pub(crate) fn is_running(&self) -> bool {
+        self.system().is_some_and(System::is_running)
+    }
+
+    /// Returns the protocol of the system's own client.
+    pub(crate) fn protocol(&self) -> Protocol {
+        match self.file().map(|file| &file.client) {
+            Some(ClientKind::Command(..)) => Protocol::Messages,
+            _ => Protocol::Etcd,
+        }
+    }
+
+    /// Returns the functions that the system file lists for a workload.
+    pub(crate) fn functions(&self, workload: &str) -> Option<&BTreeSet<String>> {
+        self.file()?.functions().get(&workload.parse().ok()?)
+    }
+
+    /// Describes what a kill does to unsynced writes. `own_disks` is true if the nodes have volatile disks.
+    pub(crate) fn disk(&self, own_disks: bool) -> &'static str {
+        match self {
+            Self::Simulation(_) => {
+                "simulated: a kill takes the power, and un-synced writes are lost, torn or reordered"
+            }
+            _ if own_disks => "volatile: un-synced writes are lost with the process, in a file system in user space",
+            Self::Process(System::Builtin(builtin)) if builtin.disk == DiskMode::Volatile => {
+                "volatile: un-synced writes are lost with the process"
+            }
+            _ if self.is_running() => "that of machines which we did not start",
+            _ => "real: un-synced writes survive SIGKILL in the page cache, so durability was not tested",
+        }
+    }
+}

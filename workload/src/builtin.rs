@@ -1,0 +1,77 @@
+//! The built-in workloads as implementations of [`definition::Workload`].
+
+use std::time::Duration;
+
+use crate::definition::{self, GeneratorContext, Profile, Protocol};
+use crate::generator::{Generator, Workload};
+use crate::lease::TTL_SECONDS;
+use crate::messages::{MessageSettings, Messages};
+
+impl definition::Workload for Workload {
+    fn name(&self) -> &str {
+        Self::name(*self)
+    }
+
+    fn about(&self) -> &str {
+        Self::about(*self)
+    }
+
+    fn specification(&self) -> Option<&str> {
+        Some(Self::specification(*self))
+    }
+
+    fn supports(&self, protocol: Protocol) -> bool {
+        match protocol {
+            Protocol::Etcd => self.is_for_etcd(),
+            Protocol::Messages => !self.functions().is_empty(),
+        }
+    }
+
+    fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
+        let mut settings = context.settings.clone();
+        let functions = context.functions.clone();
+        match context.protocol {
+            Protocol::Etcd => {
+                if functions.is_some_and(|functions| !functions.contains("cas")) {
+                    settings.mix.swaps = 0;
+                }
+                Self::generator(*self, &settings, context.lane)
+            }
+            Protocol::Messages => {
+                let settings = MessageSettings {
+                    prefix: context.key_prefix.clone(),
+                    keys: settings.keys,
+                    functions,
+                };
+                Box::new(Messages::new(*self, settings, context.lane))
+            }
+        }
+    }
+
+    fn profile(&self) -> Profile {
+        let mut profile = Profile::default();
+        match self {
+            Self::Lease => {
+                profile.default_faults = Some("pause");
+                profile.needs_steady_clocks = true;
+                profile.pause_longer_than = Some(Duration::from_secs(TTL_SECONDS.unsigned_abs()));
+            }
+            Self::Requests => profile.isolates_divergence = true,
+            Self::Watch | Self::Kubernetes | Self::Lock => profile.slowdown = 4.0,
+            Self::Set => profile.is_grow_only_set = true,
+            _ => {}
+        }
+        profile
+    }
+
+    fn summary(&self, model: &str, keys: u32) -> Option<String> {
+        Some(match self {
+            Self::Lease => "on leases that lived as long as they should".to_owned(),
+            Self::Watch | Self::Kubernetes => "and watches that missed none of their changes".to_owned(),
+            Self::Lock => "on locks whose holders never changed the same".to_owned(),
+            // Its requests span several keys, so the checker sees one object.
+            Self::Requests => format!("{model} on {keys} keys"),
+            _ => return None,
+        })
+    }
+}

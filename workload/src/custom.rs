@@ -1,0 +1,180 @@
+//! Workloads of your own JSON requests.
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tribunal_history::Value;
+use tribunal_maelstrom::{Body, Value as Json, from_value};
+
+use crate::classify::Access;
+use crate::client::{Call, Response};
+use crate::definition::{GeneratorContext, Protocol, Workload};
+use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
+use crate::messages::refused;
+use crate::recorder::Completion;
+
+/// The only key of such a workload, so that there is one final read through each node.
+const OBJECT: &str = "object";
+
+/// Number of requests that are drawn to find a write for the liveness phase.
+const DRAWS_MAX: usize = 1_000;
+
+/// A workload that sends JSON requests to the system's client. Every such type is a [`Workload`].
+///
+/// Each client works with a clone of its own. The history records a request's fields as the operation's input, and the
+/// fields of the `…_ok` response as its output.
+pub trait MessageWorkload: Clone + Send + Sync + 'static {
+    /// The name in reports.
+    const NAME: &'static str;
+
+    /// Returns the client's next request.
+    fn next(&mut self, draw: &mut Draw<'_>) -> Request;
+
+    /// Returns the request that is sent through each node after all faults have ended.
+    fn final_read(&self) -> Request;
+}
+
+/// Random numbers that derive from the seed of the run.
+#[derive(Debug)]
+pub struct Draw<'a> {
+    rng: &'a mut ChaCha8Rng,
+    values: &'a mut UniqueValues,
+}
+
+impl Draw<'_> {
+    /// Returns true with this probability, from 0 to 1.
+    pub fn chance(&mut self, probability: f64) -> bool {
+        self.rng.random::<f64>() < probability
+    }
+
+    /// Returns a number below `count`, or 0 if `count` is 0.
+    pub fn below(&mut self, count: u32) -> u32 {
+        self.rng.random_range(0..count.max(1))
+    }
+
+    /// Returns a positive number that no other call returns, on any client of the run.
+    pub fn unique(&mut self) -> i64 {
+        self.values.fresh()
+    }
+}
+
+/// A request: a message type and its fields.
+#[derive(Clone, Debug)]
+pub struct Request {
+    function: &'static str,
+    access: Access,
+    body: Body,
+}
+
+impl Request {
+    /// Creates a request that changes nothing. If it times out, it is recorded as failed.
+    pub fn read(function: &'static str) -> Self {
+        Self {
+            access: Access::Read,
+            ..Self::write(function)
+        }
+    }
+
+    /// Creates a request that may change the store. If it times out, it is recorded as indeterminate.
+    pub fn write(function: &'static str) -> Self {
+        Self {
+            function,
+            access: Access::Write,
+            body: Body::of_type(function),
+        }
+    }
+
+    /// Adds a field.
+    #[must_use]
+    pub fn with(mut self, name: &str, value: impl Into<Json>) -> Self {
+        self.body = self.body.with(name, value);
+        self
+    }
+
+    fn into_op(self) -> Op {
+        Op {
+            function: self.function,
+            input: fields(&self.body).unwrap_or_else(|error| panic!("request {}: {error}", self.function)),
+            key: OBJECT.to_owned(),
+            access: self.access,
+            call: Call::Message(self.body),
+        }
+    }
+}
+
+/// Returns the fields of a message without those of the protocol.
+fn fields(body: &Body) -> Result<Value, BadReply> {
+    let mut fields = body.0.clone();
+    fields.retain(|name, _| !["type", "msg_id", "in_reply_to"].contains(&name.as_str()));
+    from_value(Json::Object(fields)).map_err(|error| BadReply(format!("its fields cannot be recorded: {error}")))
+}
+
+impl<W: MessageWorkload> Workload for W {
+    fn name(&self) -> &str {
+        W::NAME
+    }
+
+    fn supports(&self, protocol: Protocol) -> bool {
+        protocol == Protocol::Messages
+    }
+
+    fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
+        Box::new(MessageGenerator {
+            workload: self.clone(),
+            values: UniqueValues::new(context.lane),
+            probes: ChaCha8Rng::seed_from_u64(context.lane.index.into()),
+        })
+    }
+}
+
+struct MessageGenerator<W> {
+    workload: W,
+    values: UniqueValues,
+    /// Random numbers for the liveness phase.
+    probes: ChaCha8Rng,
+}
+
+impl<W: MessageWorkload> Generator for MessageGenerator<W> {
+    fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
+        let values = &mut self.values;
+        self.workload.next(&mut Draw { rng, values }).into_op()
+    }
+
+    fn read(&self, _: &str) -> Op {
+        self.workload.final_read().into_op()
+    }
+
+    fn write(&mut self, _: &str) -> Op {
+        let (rng, values) = (&mut self.probes, &mut self.values);
+        let mut draw = Draw { rng, values };
+        let mut requests = (0..DRAWS_MAX).map(|_| self.workload.next(&mut draw));
+        let write = requests.find(|request| request.access == Access::Write);
+        write.unwrap_or_else(|| self.workload.final_read()).into_op()
+    }
+
+    fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
+        let Response::Message(body) = response else {
+            return Err(BadReply::wrong_kind());
+        };
+        match body.kind().unwrap_or_default() {
+            kind if kind.strip_suffix("_ok") == Some(op.function) => fields(body),
+            kind => Err(BadReply(format!("expected {}_ok, received {kind:?}", op.function))),
+        }
+    }
+
+    fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
+        let response = responses.last().ok_or_else(BadReply::wrong_kind)?;
+        match response {
+            // Clients report indefinite errors as failures, so this one is definite.
+            Response::Message(body) if let Some((code, text)) = body.as_error() => {
+                Ok(Next::Failed(refused(code, text)))
+            }
+            _ => self.understand(op, response).map(Next::Done),
+        }
+    }
+
+    fn observe(&mut self, _: &Op, _: &Completion) {}
+
+    fn keys(&self) -> Vec<String> {
+        vec![OBJECT.to_owned()]
+    }
+}

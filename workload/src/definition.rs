@@ -1,0 +1,112 @@
+//! The interface through which a runner uses a workload, built in or your own.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::generator::{Generator, Lane};
+use crate::register::RegisterSettings;
+
+/// A kind of test traffic. A runner knows a workload only through this trait.
+///
+/// For a workload of JSON requests, implement [`MessageWorkload`](crate::MessageWorkload) instead, which is shorter.
+pub trait Workload: Send + Sync + 'static {
+    /// Returns the name in flags and reports.
+    fn name(&self) -> &str;
+
+    /// Returns a one-line description.
+    fn about(&self) -> &str {
+        ""
+    }
+
+    /// Returns the name of the check that applies to its histories. Without one, a test must add its own checks.
+    fn specification(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns true if clients with this protocol can run it.
+    fn supports(&self, protocol: Protocol) -> bool;
+
+    /// Returns the generator of one client's operations.
+    fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator>;
+
+    /// Returns what the workload needs from a run.
+    fn profile(&self) -> Profile {
+        Profile::default()
+    }
+
+    /// Returns the words that follow "1,234 operations" in the headline of a passing run, or `None` to let the check
+    /// choose them. `model` is the consistency model that was checked, as an adjective.
+    fn summary(&self, _model: &str, _keys: u32) -> Option<String> {
+        None
+    }
+}
+
+/// The kind of requests that a client understands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// etcd's v3 API.
+    Etcd,
+    /// JSON messages in Maelstrom's format.
+    Messages,
+}
+
+/// The settings of one client's generator.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GeneratorContext {
+    /// The client's protocol.
+    pub protocol: Protocol,
+    /// The client's index among all clients of the run.
+    pub lane: Lane,
+    /// The number of keys, the size of values, and the mix of operations.
+    pub settings: RegisterSettings,
+    /// A prefix that keeps this run's keys apart from older data in the store.
+    pub key_prefix: String,
+    /// The functions that the client supports, or `None` for all.
+    pub functions: Option<BTreeSet<String>>,
+}
+
+impl GeneratorContext {
+    /// Creates the context of a client that supports all functions of an empty store.
+    pub fn new(protocol: Protocol, lane: Lane, settings: RegisterSettings) -> Self {
+        Self {
+            protocol,
+            lane,
+            settings,
+            key_prefix: String::new(),
+            functions: None,
+        }
+    }
+}
+
+/// What a workload needs from a run. Start with `Profile::default()` and set the fields that differ.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Profile {
+    /// The default of `--nemesis` on real processes, if the usual faults do not suit the workload.
+    pub default_faults: Option<&'static str>,
+    /// True if its guarantees hold only while the clocks of all nodes run at the same speed.
+    pub needs_steady_clocks: bool,
+    /// A duration that every pause must exceed, such as the TTL of a lease.
+    pub pause_longer_than: Option<Duration>,
+    /// True if the run ends when replicas diverge, and then replays requests to find the one that caused it.
+    pub isolates_divergence: bool,
+    /// How many times fewer operations its clients complete than the rate allows, because they wait.
+    pub slowdown: f64,
+    /// True if every write adds an element that stays, and every read returns all elements.
+    pub is_grow_only_set: bool,
+}
+
+impl Default for Profile {
+    fn default() -> Self {
+        Self {
+            default_faults: None,
+            needs_steady_clocks: false,
+            pause_longer_than: None,
+            isolates_divergence: false,
+            slowdown: 1.0,
+            is_grow_only_set: false,
+        }
+    }
+}
