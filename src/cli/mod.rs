@@ -189,12 +189,11 @@ fn words() -> anyhow::Result<Vec<OsString>> {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let variables = variables.filter(|(name, _)| name.starts_with("ETCD_")).collect();
-    let node::etcd::Understood { words, notes } =
-        node::etcd::understand(&texts[2..], &variables).map_err(anyhow::Error::msg)?;
-    for note in notes {
+    let translation = node::translator().translate(&texts[2..], &variables)?;
+    for note in translation.notes {
         say!("{note}");
     }
-    let own = texts.into_iter().take(2).chain(words);
+    let own = texts.into_iter().take(2).chain(translation.arguments);
     Ok(own.map(OsString::from).collect())
 }
 

@@ -1,6 +1,5 @@
 //! `tribunal node`: runs one node of the bundled store, with the names of etcd's flags.
 
-pub(super) mod etcd;
 mod security;
 
 use std::num::NonZeroUsize;
@@ -8,11 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
+use clap::{Arg, Args, Command};
 use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
 use tribunal_store::defect::Defect;
-use tribunal_store::real::{DiskKind, NodeConfig, Retention, Upkeep};
+use tribunal_store::flags::{FlagKind, Translator};
+use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, Upkeep, run_with_options};
 use tribunal_store::service::ETCD_VERSION;
 
 use super::exit::{Exit, usage};
@@ -126,7 +126,7 @@ pub fn run(args: NodeArgs) -> Exit {
         return Ok(0);
     }
     let threads = args.threads.get();
-    let upkeep = upkeep(&args).map_err(usage)?;
+    let options = options(&args).map_err(usage)?;
     let config = config(args).map_err(usage)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -134,8 +134,24 @@ pub fn run(args: NodeArgs) -> Exit {
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.context("the runtime does not start")?;
-    runtime.block_on(tribunal_store::real::run_with(config, upkeep, interrupted()))?;
+    runtime.block_on(run_with_options(config, options, interrupted()))?;
     Ok(0)
+}
+
+/// Returns the translator from etcd's command lines to these flags.
+pub(super) fn translator() -> Translator {
+    let kind = |flag: &Arg| match (flag.get_action().takes_values(), flag.is_require_equals_set()) {
+        (false, _) => FlagKind::Switch,
+        (true, true) => FlagKind::Boolean,
+        (true, false) => FlagKind::Value,
+    };
+    let command = NodeArgs::augment_args(Command::new("node"));
+    let flags = command.get_arguments();
+    Translator::new(flags.filter_map(|flag| Some((flag.get_long()?.to_owned(), kind(flag)))))
+}
+
+fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
+    Ok(NodeOptions::from(upkeep(args)?))
 }
 
 fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {

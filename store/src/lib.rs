@@ -5,6 +5,7 @@ pub mod auth;
 pub mod bolt;
 pub mod consensus;
 pub mod defect;
+pub mod flags;
 pub mod folder;
 pub mod kv;
 pub mod points;

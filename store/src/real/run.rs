@@ -22,6 +22,7 @@ use super::env::RealEnv;
 use super::etcd_data;
 use super::evidence::EvidenceFile;
 use super::log::say;
+use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
 use super::tls::{Acceptor, Dialler, Side, TlsFiles, incoming};
@@ -51,27 +52,37 @@ pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Resu
 
 /// Like [`run`], with optional settings.
 pub async fn run_with(config: NodeConfig, upkeep: Upkeep, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
-    run_until(config, upkeep, Box::pin(shutdown)).await
+    run_with_options(config, upkeep.into(), shutdown).await
+}
+
+/// Like [`run`], with all optional settings.
+pub async fn run_with_options(
+    config: NodeConfig,
+    options: NodeOptions,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    run_until(config, options, Box::pin(shutdown)).await
 }
 
 /// Boxed and without type parameters, so that the whole member is compiled in this crate and not again in each
 /// caller's.
 fn run_until<'a>(
     config: NodeConfig,
-    upkeep: Upkeep,
+    options: NodeOptions,
     shutdown: Pin<Box<dyn Future<Output = ()> + 'a>>,
 ) -> Pin<Box<dyn Future<Output = Result<(), NodeError>> + 'a>> {
-    Box::pin(serve_until(config, upkeep, shutdown))
+    Box::pin(serve_until(config, options, shutdown))
 }
 
 async fn serve_until(
     config: NodeConfig,
-    upkeep: Upkeep,
+    options: NodeOptions,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
+    let upkeep = &options.upkeep;
     etcd_data::reject(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
-    let tls = Tls::open(&config, &upkeep)?;
+    let tls = Tls::open(&config, upkeep)?;
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
     let metrics_listeners = listen(&upkeep.metrics_urls, tls.clients.as_ref()).await?;

@@ -1,0 +1,133 @@
+//! Flags of etcd that are accepted and have no effect in this store.
+
+use super::{EXPERIMENTAL, FlagKind};
+
+/// Flags that are ignored for the same reason. Their names are separated by spaces.
+struct Group {
+    reason: &'static str,
+    with_value: &'static str,
+    switches: &'static str,
+}
+
+const GROUPS: &[Group] = &[
+    Group {
+        reason: "the log is in the data directory",
+        with_value: "wal-dir max-wals max-snapshots",
+        switches: "",
+    },
+    Group {
+        reason: "every write is synced",
+        with_value: "",
+        switches: "unsafe-no-fsync",
+    },
+    Group {
+        reason: "members always use pre-vote and protect their quorum",
+        with_value: "",
+        switches: "pre-vote strict-reconfig-check initial-election-tick-advance",
+    },
+    Group {
+        reason: "there is no v2 API",
+        with_value: "v2-deprecation enable-v2v3 proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout \
+                     proxy-write-timeout proxy-read-timeout",
+        switches: "enable-v2",
+    },
+    Group {
+        reason: "the store has no bbolt database",
+        with_value: "backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
+                     bootstrap-defrag-threshold-megabytes compaction-batch-limit compaction-sleep-interval",
+        switches: "txn-mode-write-with-shared-buffer memory-mlock stop-grpc-service-on-defrag",
+    },
+    Group {
+        reason: "members compare their states continuously",
+        with_value: "corrupt-check-time compact-hash-check-time",
+        switches: "initial-corrupt-check compact-hash-check-enabled",
+    },
+    Group {
+        reason: "a lease gets its full time again when the leader changes",
+        with_value: "",
+        switches: "enable-lease-checkpoint enable-lease-checkpoint-persist",
+    },
+    Group {
+        reason: "the store has no feature gates",
+        with_value: "feature-gates",
+        switches: "",
+    },
+    Group {
+        reason: "the store has no downgrade procedure",
+        with_value: "downgrade-check-time",
+        switches: "",
+    },
+    Group {
+        reason: "the members of a new cluster come from --initial-cluster",
+        with_value: "discovery discovery-fallback discovery-proxy discovery-srv discovery-srv-name discovery-endpoints \
+                     discovery-token discovery-dial-timeout discovery-request-timeout discovery-keepalive-time \
+                     discovery-keepalive-timeout discovery-cert discovery-key discovery-cacert discovery-user \
+                     discovery-password",
+        switches: "discovery-insecure-transport discovery-insecure-skip-tls-verify",
+    },
+    Group {
+        reason: "the log of this process is plain text on standard error",
+        with_value: "logger log-level log-outputs log-format",
+        switches: "",
+    },
+    Group {
+        reason: "this server does not rotate its log or set levels by package",
+        with_value: "log-rotation-config-json log-package-levels",
+        switches: "enable-log-rotation debug",
+    },
+    Group {
+        reason: "limits are fixed (see the guide)",
+        with_value: "max-request-bytes max-txn-ops max-concurrent-streams max-learners",
+        switches: "",
+    },
+    Group {
+        reason: "connection settings are fixed",
+        with_value: "grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout raft-read-timeout \
+                     raft-write-timeout",
+        switches: "socket-reuse-port socket-reuse-address",
+    },
+    Group {
+        reason: "there is no profiling or tracing",
+        with_value: "metrics warning-apply-duration warning-unary-request-duration distributed-tracing-address \
+                     distributed-tracing-service-name distributed-tracing-instance-id \
+                     distributed-tracing-sampling-rate",
+        switches: "enable-pprof enable-distributed-tracing",
+    },
+    Group {
+        reason: "no cross-origin headers are sent",
+        with_value: "cors",
+        switches: "",
+    },
+    Group {
+        reason: "it is not needed here",
+        with_value: "host-whitelist",
+        switches: "",
+    },
+    Group {
+        reason: "the JSON gateway opens no connection of its own",
+        with_value: "client-cert-file client-key-file",
+        switches: "",
+    },
+    Group {
+        reason: "generated certificates do not expire",
+        with_value: "self-signed-cert-validity",
+        switches: "",
+    },
+    Group {
+        reason: "etcd ignores it too",
+        with_value: "cluster-active-size cluster-remove-delay cluster-sync-interval config max-result-buffer \
+                     max-retry-attempts peer-heartbeat-interval peer-election-timeout retry-interval",
+        switches: "force snapshot v vv skip-client-san-verification",
+    },
+];
+
+/// Returns the kind of an ignored flag, and the reason why it has no effect.
+pub(super) fn find(name: &str) -> Option<(FlagKind, &'static str)> {
+    let name = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+    let is_in = |names: &str| names.split_ascii_whitespace().any(|known| known == name);
+    GROUPS.iter().find_map(|group| {
+        let with_value = is_in(group.with_value).then_some(FlagKind::Value);
+        let kind = with_value.or_else(|| is_in(group.switches).then_some(FlagKind::Switch))?;
+        Some((kind, group.reason))
+    })
+}
