@@ -72,13 +72,14 @@ const ARROWS: [(&str, &[&str]); 17] = [
 ];
 
 /// The only files that may allow themselves to use real time, threads and sleep.
-const REAL_WORLD: [&str; 11] = [
+const REAL_WORLD: &[&str] = &[
     "worlds/process/disk/src/",
     "store/src/real/",
     "worlds/process/src/",
     "src/cli/",
     "runner/src/holdings.rs",
     "runner/src/fault.rs",
+    "runner/src/user_program.rs",
     "checker/src/budget.rs",
     "benches/",
     "tests/",

@@ -178,7 +178,12 @@ impl Test {
             findings.extend(holdings.finding(end_ns));
         }
         properties.extend(seen.acknowledged.clone());
-        properties.push(progress(plan.liveness_bound, seen));
+        properties.extend(
+            self.workload
+                .profile()
+                .checks_liveness
+                .then(|| progress(plan.liveness_bound, seen)),
+        );
         properties.push(no_crash(seen));
         properties.extend(seen.faulty_code.as_deref().map(no_panic));
         let mut at_the_end = final_reads(seen);

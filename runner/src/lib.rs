@@ -52,6 +52,7 @@ pub mod simulated;
 pub mod streamed;
 mod test;
 pub mod threads;
+pub mod user_program;
 
 use std::fmt;
 use std::io;

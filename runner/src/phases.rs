@@ -41,18 +41,20 @@ impl<W: World> Phases<'_, W> {
         if self.stopped() {
             return;
         }
-        self.shown.stage(Stage::Liveness);
-        self.recorder.phase(Phase::Liveness);
         let bound = self.test.plan.liveness_bound;
-        let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
-            let (worker, generator) = state.work();
-            tribunal_workload::liveness(worker, generator, bound).await
-        });
-        let progress = progress.await;
-        if self.stopped() {
-            return;
+        if self.test.workload.profile().checks_liveness {
+            self.shown.stage(Stage::Liveness);
+            self.recorder.phase(Phase::Liveness);
+            let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
+                let (worker, generator) = state.work();
+                tribunal_workload::liveness(worker, generator, bound).await
+            });
+            let progress = progress.await;
+            if self.stopped() {
+                return;
+            }
+            seen.progress = Some(progress);
         }
-        seen.progress = Some(progress);
         self.shown.stage(Stage::FinalReads);
         self.recorder.phase(Phase::FinalReads);
         let first = self.test.plan.clients + self.test.nodes_max();

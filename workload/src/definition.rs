@@ -96,6 +96,9 @@ pub struct Profile {
     pub slowdown: f64,
     /// True if every write adds an element that stays, and every read returns all elements.
     pub is_grow_only_set: bool,
+    /// True if every node must serve a write and a read after the faults have ended. Turn it off if a correct system may
+    /// reject these operations.
+    pub checks_liveness: bool,
 }
 
 impl Default for Profile {
@@ -107,6 +110,7 @@ impl Default for Profile {
             isolates_divergence: false,
             slowdown: 1.0,
             is_grow_only_set: false,
+            checks_liveness: true,
         }
     }
 }

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{self, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -216,6 +217,15 @@ impl Child {
     /// yet.
     pub fn take_pipes(&mut self) -> Option<(process::ChildStdin, process::ChildStdout)> {
         self.inner.stdin.take().zip(self.inner.stdout.take())
+    }
+
+    /// Kills the child's process group, and waits a moment to reap the child.
+    pub fn kill_and_reap(&mut self) {
+        let _ = self.signal(Signal::SIGKILL);
+        let deadline = Instant::now() + Duration::from_millis(100);
+        while self.poll().is_none() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn pid(&self) -> Pid {
