@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 17] = [
+const ARROWS: [(&str, &[&str]); 18] = [
     ("testing", &[]),
     (
         "runner",
@@ -25,6 +25,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
             "store",
             "workload",
             "world",
+            "world-maelstrom",
             "world-process",
             "world-simulation",
         ],
@@ -42,6 +43,19 @@ const ARROWS: [(&str, &[&str]); 17] = [
     ("reports", &["history"]),
     ("exploration", &["history"]),
     ("world", &["env", "history", "nemesis", "proto", "workload"]),
+    (
+        "world-maelstrom",
+        &[
+            "env",
+            "history",
+            "maelstrom",
+            "nemesis",
+            "reports",
+            "workload",
+            "world",
+            "world-process",
+        ],
+    ),
     (
         "world-process",
         &[
@@ -76,6 +90,7 @@ const REAL_WORLD: &[&str] = &[
     "worlds/process/disk/src/",
     "store/src/real/",
     "worlds/process/src/",
+    "worlds/maelstrom/src/",
     "src/cli/",
     "runner/src/holdings.rs",
     "runner/src/fault.rs",

@@ -163,6 +163,26 @@ impl From<Judgement> for CheckResult {
     }
 }
 
+impl From<Property> for CheckResult {
+    fn from(property: Property) -> Self {
+        Self {
+            property,
+            ..Self::pass("")
+        }
+    }
+}
+
+/// A property that was decided outside of the history.
+impl Check for Property {
+    fn name(&self) -> &str {
+        &self.id
+    }
+
+    fn check(&self, _: &History<'_>) -> CheckResult {
+        self.clone().into()
+    }
+}
+
 impl Check for Specification {
     fn name(&self) -> &str {
         self.name

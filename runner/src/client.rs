@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tribunal_history::NodeId;
+use tribunal_workload::classify::of_message;
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::messages::definite;
 use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
 use tribunal_world_process::{Cluster, ProcessWorld};
 
@@ -122,7 +122,7 @@ impl Client for BoxClient {
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
         match self.0.erased_call(call, within).await? {
             // Otherwise an error such as `timeout` would count as a definite failure and cause false violations.
-            Response::Message(body) => definite(body),
+            Response::Message(body) => of_message(body),
             response => Ok(response),
         }
     }

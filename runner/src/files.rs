@@ -16,6 +16,7 @@ use super::recorder::{Closed, Recorder};
 use super::run_dir::RunDir;
 use super::streamed::{self, EVENTS_HELD_MAX, Followed};
 use super::{Progress, RunError, Stage, Test, record, reproduce, write_report};
+use tribunal_world_maelstrom::journal;
 use tribunal_world_process::{System, own_executable, sha256_file};
 
 /// Makes the run directory, and saves the plan before anything is started.
@@ -121,6 +122,10 @@ pub(super) fn end(
     }
     write_panics(dir, seen)?;
     write_reproduction(test, dir, &report, seen)?;
+    if test.backend.is_maelstrom() {
+        let marked = report.findings.first().map_or(&[][..], |finding| &finding.operations);
+        journal::finish(dir.path(), test.client_count(), marked).map_err(RunError::write(dir.path()))?;
+    }
     write_report(&mut report, dir, &events, &[])?;
     Ok(report)
 }

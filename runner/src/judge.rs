@@ -178,16 +178,19 @@ impl Test {
             findings.extend(holdings.finding(end_ns));
         }
         properties.extend(seen.acknowledged.clone());
-        properties.extend(
-            self.workload
-                .profile()
-                .checks_liveness
-                .then(|| progress(plan.liveness_bound, seen)),
-        );
+        let profile = self.workload.profile();
+        properties.extend(profile.checks_liveness.then(|| progress(plan.liveness_bound, seen)));
         properties.push(no_crash(seen));
         properties.extend(seen.faulty_code.as_deref().map(no_panic));
         let mut at_the_end = final_reads(seen);
-        if self.workload.profile().is_grow_only_set {
+        if at_the_end.verdict == Outcome::Fail && !profile.needs_final_reads {
+            at_the_end.verdict = Outcome::Vacuous;
+        }
+        if self.backend.is_maelstrom() {
+            // The released id of this property in a Maelstrom test.
+            "last-reads".clone_into(&mut at_the_end.id);
+        }
+        if profile.is_grow_only_set {
             at_the_end.detail.extend(set_sizes(events));
             at_the_end
                 .detail
@@ -198,7 +201,8 @@ impl Test {
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
         properties.push(coverage.property_with(&self.fault_names(), events));
         properties.extend(seen.snapshots.map(Snapshots::property));
-        properties.push(leader_change(self, schedule, draft.leaders.len()));
+        let has_leaders = !self.backend.is_maelstrom();
+        properties.extend(has_leaders.then(|| leader_change(self, schedule, draft.leaders.len())));
         properties.push(tested(ok, plan.ok_min));
         properties.extend(sensitivities);
         properties.extend(self.backend.file().map(|_| clients(seen)));
@@ -219,12 +223,18 @@ impl Test {
         (draft.not_tried, draft.commands, draft.interrupted) = (coverage.not_tried, commands, seen.interrupted);
         let headline = draft.headline(|| {
             format!(
-                "{}{} operations {}, under {} and {}{}",
+                "{}{} operations {}, under {}{}{}",
                 planted.map_or_else(String::new, |names| format!("the planted bug {names} did not show · ")),
                 grouped(total),
                 summary.unwrap_or_default(),
                 counted(effective, "fault"),
-                counted(draft.leaders.len().saturating_sub(1), "leader change"),
+                match has_leaders {
+                    true => format!(
+                        " and {}",
+                        counted(draft.leaders.len().saturating_sub(1), "leader change")
+                    ),
+                    false => String::new(),
+                },
                 untried(&draft.not_tried)
             )
         });
@@ -287,7 +297,14 @@ fn naming(test: &Test, dir: &Path) -> (String, Vec<String>) {
         None => {
             let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
             if test.repeat_command.is_some() {
-                return (name.unwrap_or_default(), vec![test.command()]);
+                let check = test
+                    .backend
+                    .is_maelstrom()
+                    .then(|| format!("{} check {word}", program()));
+                return (
+                    name.unwrap_or_default(),
+                    [test.command()].into_iter().chain(check).collect(),
+                );
             }
             // `run --from` starts a program only if the command line names it.
             let system = plan.config.get("system").filter(|system| System::names_program(system));
@@ -328,7 +345,11 @@ pub fn consistent(
     let (model, verdict, detail) = match judgement {
         Ok(judgement) => {
             findings.extend(judgement.findings);
-            if let Some((name, title)) = SERVICES.iter().find(|(name, _)| judgement.specification == *name) {
+            let known = tribunal_checker::specifications()
+                .iter()
+                .find(|known| known.name == judgement.specification);
+            let service = SERVICES.into_iter().find(|(name, _)| judgement.specification == *name);
+            if let Some((name, title)) = known.and_then(|known| known.property()).or(service) {
                 return safety(name, title, judgement.outcome, judgement.detail);
             }
             (judgement.consistency, judgement.outcome, judgement.detail)

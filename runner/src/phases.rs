@@ -21,8 +21,8 @@ use tribunal_world_simulation::swarm;
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
 const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Interval between two attempts to reach a client that starts.
-const BETWEEN_STARTS: Duration = Duration::from_millis(20);
+/// Interval between two checks of a condition that the run waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A run on a started cluster.
 pub(super) struct Phases<'a, W> {
@@ -41,19 +41,23 @@ impl<W: World> Phases<'_, W> {
         if self.stopped() {
             return;
         }
-        let bound = self.test.plan.liveness_bound;
-        if self.test.workload.profile().checks_liveness {
+        let (profile, bound) = (self.test.workload.profile(), self.test.plan.liveness_bound);
+        if profile.checks_liveness {
             self.shown.stage(Stage::Liveness);
             self.recorder.phase(Phase::Liveness);
             let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
                 let (worker, generator) = state.work();
                 tribunal_workload::liveness(worker, generator, bound).await
             });
-            let progress = progress.await;
-            if self.stopped() {
-                return;
-            }
-            seen.progress = Some(progress);
+            seen.progress = Some(progress.await).filter(|_| !self.stopped());
+        }
+        let clock = self.world.env().clock();
+        let recovered = clock.monotonic().saturating_add(profile.recovery_time);
+        while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
+            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+        }
+        if self.stopped() {
+            return;
         }
         self.shown.stage(Stage::FinalReads);
         self.recorder.phase(Phase::FinalReads);
@@ -67,8 +71,7 @@ impl<W: World> Phases<'_, W> {
         });
         let reads = reads.await;
         seen.final_reads = Some(reads);
-        if self.test.backend.file().is_some() {
-            // Its nodes cannot list all that they hold.
+        if !self.test.backend.compares_replicas() {
             return;
         }
         // There are no writes from here on.
@@ -99,7 +102,7 @@ impl<W: World> Phases<'_, W> {
             }));
         }
         let over = Arc::new(AtomicBool::new(false));
-        let is_watched = !self.test.backend.is_simulated() && self.test.backend.file().is_none();
+        let is_watched = !self.test.backend.is_simulated() && self.test.backend.compares_replicas();
         let watching = is_watched.then(|| self.watch(&over));
         let mut target = self.world.target();
         let env = self.world.env();
@@ -177,7 +180,7 @@ impl<W: World> Phases<'_, W> {
         let starts = clients.iter_mut().map(|state| async move {
             let within = Settings::CONNECT_TIMEOUT;
             while !self.stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
-                <W::Env as Env>::Runtime::sleep(BETWEEN_STARTS).await;
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
             }
         });
         futures_util::future::join_all(starts).await;

@@ -24,7 +24,7 @@ use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::recorder::Recorder;
 use super::run_dir::RunDir;
-use super::{BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files};
+use super::{Backend, BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files, maelstrom};
 #[doc(hidden)]
 pub use crate::compat::run;
 use tribunal_world_process::{
@@ -58,7 +58,6 @@ async fn run_test(
     interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf), RunError> {
     let plan = &test.plan;
-    let system = test.backend.system().expect("the test runs on processes");
     let (dir, schedule, digests) = files::begin(test)?;
     let env = ToolEnv::new(plan.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
@@ -78,11 +77,26 @@ async fn run_test(
     });
 
     let clock = *env.clock();
-    let running = run_cluster(test, system, env, (&dir, &schedule), (&recorder, &stop), shown);
+    // What a world measures about itself is reported like the result of a check.
+    let mut measured = test.clone();
+    let running = async {
+        let (files, control) = ((&dir, &schedule), (&recorder, &stop));
+        match &test.backend {
+            Backend::Process(system) => run_cluster(test, system, env, files, control, shown).await,
+            Backend::Maelstrom(config) => {
+                let (seen, properties) = maelstrom::run_cluster(test, config, env, files, control, shown).await;
+                measured
+                    .checks
+                    .extend(properties.into_iter().map(|property| Arc::new(property) as _));
+                seen
+            }
+            Backend::Simulation(_) => panic!("a simulation does not run on processes"),
+        }
+    };
     let mut seen = supervise(test, clock, (&recorder, &stop), shown, running).await;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
-    if !seen.interrupted {
+    if let Some(system) = test.backend.system().filter(|_| !seen.interrupted) {
         let again = ask_again(test, system, &dir, &recorder, &seen, shown);
         seen.narrowed = unless(&interrupted, again).await.flatten();
         // Clusters that only repeated requests leave logs that nobody needs.
@@ -90,7 +104,7 @@ async fn run_test(
     }
 
     digests.end()?;
-    let report = files::end(test, &dir, &schedule, &recorder, &seen, policy, shown)?;
+    let report = files::end(&measured, &dir, &schedule, &recorder, &seen, policy, shown)?;
     Ok((report, dir.path().to_owned()))
 }
 
@@ -232,7 +246,7 @@ fn exit_sentence(exit: &UnexpectedExit) -> String {
 }
 
 /// Awaits `future`, or drops it when `stop` is set.
-async fn unless<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn unless<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);
     loop {
         if let Some(output) = within(TICK, future.as_mut()).await {

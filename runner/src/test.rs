@@ -48,6 +48,8 @@ pub enum Backend {
     Process(System),
     /// The bundled store in virtual time.
     Simulation(Box<Simulated>),
+    /// Processes that were written for Maelstrom, on a network of messages.
+    Maelstrom(Box<tribunal_world_maelstrom::Config>),
 }
 
 impl From<&Plan> for Test {
@@ -107,6 +109,7 @@ impl Test {
         let system = match self.backend.clone() {
             Backend::Process(system) => SystemUnderTest::Process(system),
             Backend::Simulation(simulated) => SystemUnderTest::Simulation(simulated),
+            Backend::Maelstrom(_) => return None,
         };
         let workload = self.workload.name().parse().ok().filter(|_| self.faults.is_empty())?;
         Some(self.plan.clone().with(workload, system))
@@ -184,6 +187,7 @@ impl Backend {
         match self {
             Self::Process(system) => format!("{} {}", system.name(), system.version()).trim_end().to_owned(),
             Self::Simulation(_) => format!("builtin {} in simulation", env!("CARGO_PKG_VERSION")),
+            Self::Maelstrom(config) => config.program.display().to_string(),
         }
     }
 
@@ -209,7 +213,19 @@ impl Backend {
 
     /// Returns the path of the system's program, if it has one of its own.
     pub(crate) fn program(&self) -> Option<&Path> {
-        self.system().map(System::program)
+        match self {
+            Self::Maelstrom(config) => Some(&config.program),
+            _ => self.system().map(System::program),
+        }
+    }
+
+    pub(crate) fn is_maelstrom(&self) -> bool {
+        matches!(self, Self::Maelstrom(_))
+    }
+
+    /// Returns true if the nodes can list all that they hold, so that replicas can be compared.
+    pub(crate) fn compares_replicas(&self) -> bool {
+        self.file().is_none() && !self.is_maelstrom()
     }
 
     /// Returns the system file that describes the system, if there is one.

@@ -14,7 +14,7 @@ use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Stream};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Record as _, Report, Seq, Value, file};
-use tribunal_workload::Workload;
+use tribunal_workload::{Workload, maelstrom};
 
 use super::exit::{Exit, Fatal, usage};
 use super::export::ExportArgs;
@@ -169,6 +169,11 @@ fn rank(outcome: RunOutcome) -> u8 {
 fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Fatal> {
     let (history, manifest) = locate(given).map_err(usage)?;
     run_dir::writable(&args.runs_dir, "check")?;
+    let models = models_of_run(args, manifest.as_ref()).map_err(usage)?;
+    let args = &CheckArgs {
+        consistency: args.consistency.or(models.first().copied()),
+        ..args.clone()
+    };
     let limits = Limits::new(args.check_memory, args.check_time);
     let watch = |hint| watch(limits, &history, hint, policy, turn);
     let (read, specification, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(usage)?;
@@ -211,7 +216,15 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
             (events, counted, judgement)
         }
     };
-    let beside = judge_watches(args, &history, &limits)?;
+    let mut beside = Vec::from_iter(judge_watches(args, &history, &limits)?);
+    for model in models.iter().skip(1) {
+        let options = tribunal_checker::Options {
+            consistency: Some(*model),
+            time: Some(limits.time_left()),
+            ..Default::default()
+        };
+        beside.push(tribunal_checker::judge(&specification, &events, &options).map_err(|error| usage(anyhow!(error)))?);
+    }
     watched.is_judged();
     // Each injected error takes as long to judge as the history, or longer.
     let (judged_in, time_left) = (limits.taken() - read_after, limits.time_left());
@@ -417,6 +430,16 @@ fn of_run(manifest: &Manifest) -> Option<String> {
     Some(specification(manifest.config.get("workload")?))
 }
 
+/// Returns the consistency models that a run was checked against, unless the flags request something else.
+fn models_of_run(args: &CheckArgs, manifest: Option<&Manifest>) -> anyhow::Result<Vec<Consistency>> {
+    let manifest = manifest.filter(|_| args.spec.is_none() && args.consistency.is_none());
+    let names = manifest.and_then(|manifest| manifest.config.get("consistency"));
+    let models = names.into_iter().flat_map(|names| names.split(',')).map(consistency);
+    models
+        .collect::<Result<_, _>>()
+        .map_err(|error| anyhow!("run.json: {error}"))
+}
+
 /// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.
 fn of_finding(history: &Path) -> Option<String> {
     let folder = history.parent()?;
@@ -436,7 +459,12 @@ fn before_finding(history: &Path) -> Option<Value> {
 /// Returns the specification that judges a workload. Reports of `tribunal check` name the specification itself.
 fn specification(workload: &str) -> String {
     let known: Result<Workload, _> = workload.parse();
-    known.map_or_else(|_| workload.to_owned(), |known| known.specification().to_owned())
+    let of_maelstrom = maelstrom::Kind::ALL.into_iter().find(|kind| kind.name() == workload);
+    let known = known.ok().map(Workload::specification);
+    known
+        .or(of_maelstrom.map(maelstrom::Kind::specification))
+        .unwrap_or(workload)
+        .to_owned()
 }
 
 /// Infers the specification from the operations.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use tribunal_history::{AnomalyClass, Outcome, Record as _, Report};
+use tribunal_history::{AnomalyClass, FaultKind, Outcome, Record as _, Report};
 
 use crate::support::program;
 
@@ -35,36 +35,20 @@ fn detail<'a>(report: &'a Report, id: &str) -> (Outcome, &'a str) {
     (property.verdict, &property.detail)
 }
 
-/// Runs the example node of a workload in a new folder.
-fn example(workload: &str, is_wrong: bool) -> (i32, Report) {
-    let folder = tempfile::tempdir().expect("a folder");
+/// Tests the example node of a workload, and checks that `tribunal check` gives the same verdict on the run directory.
+fn example(workload: &str, flags: &str, is_wrong: bool) -> (i32, Report) {
+    let folder = tempfile::tempdir().expect("a directory");
     // Latency gives the bugs of nodes time to show.
-    let mut arguments = vec![
-        "-w",
-        workload,
-        "--bin",
-        program(),
-        "--node-count",
-        "3",
-        "--concurrency",
-        "2n",
-    ];
-    arguments.extend([
-        "--time-limit",
-        "4",
-        "--rate",
-        "150",
-        "--latency",
-        "3",
-        "--recovery-time",
-        "1",
-    ]);
-    arguments.extend(["--nemesis", "partition", "--nemesis-interval", "1"]);
-    arguments.extend(["--", "maelstrom", "node", "-w", workload]);
-    if is_wrong {
-        arguments.push("--wrong");
-    }
-    let (code, report) = code_and_report(&test(folder.path(), &arguments).output().expect("the binary runs"));
+    let common = "--node-count 3 --concurrency 2n --rate 150 --latency 3 --recovery-time 1 --time-limit 4";
+    let wrong = if is_wrong { "--wrong" } else { "" };
+    let words = format!("-w {workload} {common} {flags} -- maelstrom node -w {workload} {wrong}");
+    let mut command = test(folder.path(), &["--bin", program()]);
+    let (code, report) = code_and_report(
+        &command
+            .args(words.split_whitespace())
+            .output()
+            .expect("the binary runs"),
+    );
     let dir = folder.path().join(format!("maelstrom-{workload}/latest"));
     for file in [
         "history.jsonl.gz",
@@ -78,7 +62,30 @@ fn example(workload: &str, is_wrong: bool) -> (i32, Report) {
     let drawing = fs::read_to_string(dir.join("messages.svg")).expect("a drawing");
     let is_marked = drawing.contains(r#"class="message wrong""#);
     assert_eq!(is_marked, code == 1, "{workload}: the messages of a finding are red");
+
+    let mut check = Command::new(program());
+    check
+        .args(["check", "--json", "--runs-dir"])
+        .args([folder.path(), &dir]);
+    let (checked_code, checked) = code_and_report(&check.output().expect("the binary runs"));
+    assert_eq!(
+        checked_code, code,
+        "{workload}: {:#?} {:#?}",
+        report.properties, checked.properties
+    );
+    let first_class = |report: &Report| report.findings.first().map(|finding| finding.class);
+    assert_eq!(first_class(&checked), first_class(&report), "{workload}");
     (code, report)
+}
+
+/// Asserts that a fault of this kind took effect.
+fn assert_injected(report: &Report, kind: FaultKind) {
+    let mut faults = report.faults.iter();
+    assert!(
+        faults.any(|fault| fault.kind == kind && fault.effective),
+        "{:#?}",
+        report.faults
+    );
 }
 
 /// The classes of findings that the typical bug of each workload causes.
@@ -96,22 +103,23 @@ const MISTAKES: [(&str, &[AnomalyClass]); 10] = [
 ];
 
 #[test]
-fn right_nodes_pass_and_wrong_ones_are_found_out() {
+fn correct_nodes_pass_and_buggy_ones_fail_under_pauses_and_partitions() {
+    const FLAGS: &str = "--nemesis pause,partition";
     for few in MISTAKES.chunks(5) {
         std::thread::scope(|scope| {
             for (workload, classes) in few {
                 scope.spawn(move || {
-                    let (code, report) = example(workload, false);
+                    let (code, report) = example(workload, FLAGS, false);
                     assert_eq!(code, 0, "{workload}: {:#?}", report.properties);
-                    assert_eq!(report.findings, [], "{workload}");
-                    // A busy machine makes so few operations in a run that the bug may not strike.
-                    let failed = (0..4).map(|_| example(workload, true)).find(|(code, _)| *code != 0);
-                    let (code, report) = failed.unwrap_or_else(|| panic!("{workload}: the wrong node passes"));
-                    assert_eq!(code, 1, "{workload}, wrong: {:#?}", report.properties);
-                    let found = report
-                        .findings
-                        .first()
-                        .unwrap_or_else(|| panic!("{workload}: no finding"));
+                    assert_injected(&report, FaultKind::Pause);
+                    assert_injected(&report, FaultKind::Isolate);
+                    // A busy machine makes so few operations in a run that the bug may not show.
+                    let failed = (0..4)
+                        .map(|_| example(workload, FLAGS, true))
+                        .find(|(code, _)| *code != 0);
+                    let (code, report) = failed.unwrap_or_else(|| panic!("{workload}: the buggy node passes"));
+                    assert_eq!(code, 1, "{workload}, buggy: {:#?}", report.properties);
+                    let found = report.findings.first().expect("a violation has a finding");
                     assert!(
                         classes.is_empty() || classes.contains(&found.class),
                         "{workload}: {found:?}"
@@ -120,6 +128,125 @@ fn right_nodes_pass_and_wrong_ones_are_found_out() {
             }
         });
     }
+}
+
+#[test]
+fn a_killed_node_is_initialized_again_and_loses_its_memory() {
+    std::thread::scope(|scope| {
+        // The first two keep their data in a service or have none. The third has it only in memory.
+        for (workload, expected) in [
+            ("kafka", None),
+            ("unique-ids", None),
+            ("broadcast", Some(AnomalyClass::LostWrite)),
+        ] {
+            scope.spawn(move || {
+                let (code, report) = example(workload, "--nemesis kill", false);
+                assert_injected(&report, FaultKind::Kill);
+                assert_eq!(
+                    code,
+                    i32::from(expected.is_some()),
+                    "{workload}: {:#?}",
+                    report.properties
+                );
+                assert_eq!(
+                    report.findings.first().map(|finding| finding.class),
+                    expected,
+                    "{workload}"
+                );
+            });
+        }
+    });
+}
+
+#[test]
+fn a_run_directory_is_checked_against_the_models_of_its_run() {
+    // The buggy node loses updates, which read committed allows.
+    let (code, report) = example(
+        "txn-rw-register",
+        "--consistency-models read-uncommitted,read-committed",
+        true,
+    );
+    assert_eq!(detail(&report, "read-uncommitted").0, Outcome::Pass);
+    assert_eq!((code, detail(&report, "read-committed").0), (0, Outcome::Pass));
+}
+
+/// Tests one node that keeps its logs in memory. `change` is Python code that may alter the response `r` to a request
+/// `b`.
+fn python(flags: &str, change: &str) -> (i32, Report) {
+    let source = format!(
+        r#"
+import json, sys
+logs, done = {{}}, {{}}
+for line in sys.stdin:
+    m = json.loads(line); b = m["body"]; t = b["type"]; r = {{}}
+    if t == "send":
+        log = logs.setdefault(b["key"], []); r["offset"] = len(log); log.append([len(log), b["msg"]])
+    if t == "poll": r["msgs"] = {{k: logs.get(k, [])[o:] for k, o in b["offsets"].items()}}
+    if t == "commit_offsets": done.update(b["offsets"])
+    if t == "list_committed_offsets": r["offsets"] = {{k: done[k] for k in b["keys"] if k in done}}
+    {change}
+    r.update(type=t + "_ok", in_reply_to=b["msg_id"])
+    print(json.dumps({{"src": m["dest"], "dest": m["src"], "body": r}}), flush=True)
+"#
+    );
+    let folder = tempfile::tempdir().expect("a directory");
+    let words = format!("--bin python3 --node-count 1 --rate 300 --time-limit 2 --recovery-time 0 {flags} -- -c");
+    let mut command = test(folder.path(), &words.split(' ').collect::<Vec<_>>());
+    code_and_report(&command.arg(source).output().expect("the binary runs"))
+}
+
+#[test]
+fn the_habits_of_real_nodes_get_the_right_verdict() {
+    let cases = [
+        (
+            "-w kafka",
+            r#"if "keys" in b: r["offsets"] = {k: done.get(k, -1) for k in b["keys"]}"#,
+            0,
+            "",
+        ),
+        (
+            "-w kafka",
+            r#"if "keys" in b: r["offsets"] = {k: done.get(k, -1) + 1 for k in b["keys"]}"#,
+            0,
+            "",
+        ),
+        (
+            "-w kafka",
+            r#"if "msgs" in r: r["msgs"] = {k: v or None for k, v in r["msgs"].items()}"#,
+            0,
+            "",
+        ),
+        ("-w kafka", r#"r["msgs"] = {}"#, 1, "No poll returns it"),
+        (
+            "-w txn-rw-register",
+            r#"r["txn"] = [[f, k, v or 0] for f, k, v in b.get("txn", [])]"#,
+            1,
+            "must read as null",
+        ),
+        (
+            "-w g-set",
+            r#"r["value"] = None"#,
+            1,
+            "the final read on n0 does not have it",
+        ),
+        ("-w echo", "pass", 3, ""),
+        ("-w echo --availability 0.5", "pass", 1, ""),
+    ];
+    std::thread::scope(|scope| {
+        for (flags, change, expected, said) in cases {
+            scope.spawn(move || {
+                let (code, report) = python(flags, change);
+                assert_eq!(code, expected, "{flags}, {change}: {:#?}", report.properties);
+                let sentence = report.findings.first().map_or("", |finding| &finding.sentence);
+                assert!(sentence.contains(said), "{flags}, {change}: {sentence}");
+                assert!(
+                    detail(&report, "network")
+                        .1
+                        .contains("msgs-per-op 0.00 between servers")
+                );
+            });
+        }
+    });
 }
 
 /// Writes a node that answers `init` and then runs these lines
@@ -183,14 +310,14 @@ fn what_a_node_does_wrong_stays_with_it_and_is_named() {
     let (code, report) = misbehaving("while read -r line; do reply echo_ok; reply echo_ok; done");
     let (_, said) = detail(&report, "left-out");
     assert_eq!(code, 1, "it does not echo");
-    assert!(said.contains("n1 answered a request of a client twice"), "{said}");
+    assert!(said.contains("n1 responded twice"), "{said}");
 
     let (code, report) = misbehaving("tr '\\0' x </dev/zero");
     let (_, said) = detail(&report, "left-out");
     assert_eq!(code, 3, "{:#?}", report.properties);
     assert!(said.contains("a line of more than"), "{said}");
     let (_, said) = detail(&report, "operations");
-    assert!(said.contains("n1 answered none of"), "{said}");
+    assert!(said.contains("n1 responded to none of"), "{said}");
 
     let (code, report) = misbehaving(r#"yes '{"src":"n1","dest":"n7","body":{}}'"#);
     let (_, said) = detail(&report, "left-out");

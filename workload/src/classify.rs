@@ -12,8 +12,9 @@
 //! `server/etcdserver/api/v3rpc/{interceptor,util}.go` (3.4 and 3.5).
 
 use tribunal_history::{Cause, CauseCode};
+use tribunal_maelstrom::{Body, ErrorCode};
 
-use crate::client::Failure;
+use crate::client::{Failure, Response};
 use crate::recorder::Completion;
 
 /// The effect that an operation may have on the store.
@@ -46,6 +47,35 @@ pub fn classify(access: Access, failure: &Failure) -> Completion {
     match (access, proof) {
         (Access::Read, _) | (Access::Write, Proof::NoEffect) => Completion::Fail(cause),
         (Access::Write, Proof::None) => Completion::Info(cause),
+    }
+}
+
+/// Returns a response of Maelstrom's protocol as a client passes it on. An error that is not definite is a failure.
+pub fn of_message(body: Body) -> Result<Response, Failure> {
+    match body.as_error() {
+        Some((code, text)) if !code.is_definite() => Err(Failure::Indefinite {
+            code: match code {
+                ErrorCode::TIMEOUT => CauseCode::Timeout,
+                _ => CauseCode::Unknown,
+            },
+            text: format!("error {code}: {text}"),
+        }),
+        _ => Ok(Response::Message(body)),
+    }
+}
+
+/// Returns the cause for a definite error, which means that the operation had no effect.
+pub(crate) fn refused(code: ErrorCode, text: &str) -> Cause {
+    let class = match code {
+        ErrorCode::NODE_NOT_FOUND => CauseCode::NotConnected,
+        ErrorCode::TEMPORARILY_UNAVAILABLE => CauseCode::Overloaded,
+        ErrorCode::NOT_SUPPORTED | ErrorCode::MALFORMED_REQUEST => CauseCode::InvalidRequest,
+        ErrorCode::ABORT => CauseCode::Interrupted,
+        _ => CauseCode::Conflict,
+    };
+    Cause {
+        code: class,
+        text: format!("error {code}: {text}"),
     }
 }
 

@@ -9,8 +9,8 @@ use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::definition::{GeneratorContext, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
-use crate::messages::refused;
 use crate::recorder::Completion;
+use crate::rpc;
 
 /// The only key of such a workload, so that there is one final read through each node.
 const OBJECT: &str = "object";
@@ -152,24 +152,11 @@ impl<W: MessageWorkload> Generator for MessageGenerator<W> {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let Response::Message(body) = response else {
-            return Err(BadReply::wrong_kind());
-        };
-        match body.kind().unwrap_or_default() {
-            kind if kind.strip_suffix("_ok") == Some(op.function) => fields(body),
-            kind => Err(BadReply(format!("expected {}_ok, received {kind:?}", op.function))),
-        }
+        fields(rpc::success(op, response)?)
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        let response = responses.last().ok_or_else(BadReply::wrong_kind)?;
-        match response {
-            // Clients report indefinite errors as failures, so this one is definite.
-            Response::Message(body) if let Some((code, text)) = body.as_error() => {
-                Ok(Next::Failed(refused(code, text)))
-            }
-            _ => self.understand(op, response).map(Next::Done),
-        }
+        rpc::proceed(self, op, responses, |_| None)
     }
 
     fn observe(&mut self, _: &Op, _: &Completion) {}

@@ -99,6 +99,10 @@ pub struct Profile {
     /// True if every node must serve a write and a read after the faults have ended. Turn it off if a correct system may
     /// reject these operations.
     pub checks_liveness: bool,
+    /// The time that nodes get to converge before the final reads.
+    pub recovery_time: Duration,
+    /// True if a run has tested too little unless every final read succeeds.
+    pub needs_final_reads: bool,
 }
 
 impl Default for Profile {
@@ -111,6 +115,8 @@ impl Default for Profile {
             slowdown: 1.0,
             is_grow_only_set: false,
             checks_liveness: true,
+            recovery_time: Duration::ZERO,
+            needs_final_reads: true,
         }
     }
 }

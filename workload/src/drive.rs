@@ -265,6 +265,9 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
                     read.insert(key.clone());
                     break;
                 }
+                session
+                    .sleep_until(session.now().saturating_add(generator.reread_delay()))
+                    .await;
                 if session.over() {
                     break;
                 }

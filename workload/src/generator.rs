@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Cause, Value, named_enum};
@@ -113,6 +114,11 @@ pub trait Generator: Send + 'static {
     /// Returns whether `key` needs no further read after one that succeeded. A queue is read until it is empty.
     fn is_read_out(&self, _key: &str) -> bool {
         true
+    }
+
+    /// Returns the time to wait before a key that is not [read out](Self::is_read_out) is read again.
+    fn reread_delay(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Returns the keys that an operation accesses.

@@ -21,10 +21,12 @@ pub mod kubernetes;
 pub mod lease;
 pub mod lie;
 pub mod lock;
+pub mod maelstrom;
 pub mod messages;
 pub mod recorder;
 pub mod register;
 pub mod requests;
+mod rpc;
 mod session;
 pub mod watch;
 

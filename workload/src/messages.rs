@@ -24,13 +24,14 @@ use std::num::NonZeroU32;
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use tribunal_history::{Cause, CauseCode, Value};
-use tribunal_maelstrom::{Body, ErrorCode, Value as Json, from_value, json};
+use tribunal_history::Value;
+use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 
 use crate::classify::Access;
-use crate::client::{Call, Failure, Response};
+use crate::client::{Call, Response};
 use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
+use crate::rpc;
 
 /// A function that the clients of a workload provide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,12 +254,7 @@ impl Messages {
 
     /// Returns the output in a successful response.
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        let field = |name: &str| {
-            let value = body.get(name).cloned();
-            let value = value.ok_or_else(|| BadReply(format!("the answer to {} has no `{name}`", op.function)))?;
-            let read = from_value::<Value>(value);
-            read.map_err(|error| BadReply(format!("`{name}` of the answer to {}: {error}", op.function)))
-        };
+        let field = |name| rpc::field(op, body, name);
         match (self.workload, op.function) {
             (Workload::Queue, "drain") => match field("value")? {
                 Value::Null => Ok(Value::List(Vec::new())),
@@ -271,38 +267,6 @@ impl Messages {
             (_, "cas") => Ok(Value::map([("swapped", true.into())])),
             _ => Ok(Value::Null),
         }
-    }
-}
-
-/// Returns a message as a response, unless it is an error that leaves the outcome unknown.
-///
-/// # Errors
-/// Returns [`Failure::Indefinite`] for such an error.
-pub fn definite(body: Body) -> Result<Response, Failure> {
-    match body.as_error() {
-        Some((code, text)) if !code.is_definite() => Err(Failure::Indefinite {
-            code: match code {
-                ErrorCode::TIMEOUT => CauseCode::Timeout,
-                _ => CauseCode::Unknown,
-            },
-            text: format!("error {code}: {text}"),
-        }),
-        _ => Ok(Response::Message(body)),
-    }
-}
-
-/// Returns the cause for a definite error, which means that the operation had no effect.
-pub(crate) fn refused(code: ErrorCode, text: &str) -> Cause {
-    let class = match code {
-        ErrorCode::NODE_NOT_FOUND => CauseCode::NotConnected,
-        ErrorCode::TEMPORARILY_UNAVAILABLE => CauseCode::Overloaded,
-        ErrorCode::NOT_SUPPORTED | ErrorCode::MALFORMED_REQUEST => CauseCode::InvalidRequest,
-        ErrorCode::ABORT => CauseCode::Interrupted,
-        _ => CauseCode::Conflict,
-    };
-    Cause {
-        code: class,
-        text: format!("error {code}: {text}"),
     }
 }
 
@@ -379,30 +343,12 @@ impl Generator for Messages {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let (Response::Message(body), Call::Message(request)) = (response, &op.call) else {
-            return Err(BadReply("a message is answered by a message".to_owned()));
-        };
-        let (request, kind) = (request.kind().unwrap_or_default(), body.kind().unwrap_or_default());
-        if kind.strip_suffix("_ok") != Some(request) {
-            return Err(BadReply(format!(
-                "{request} was answered by {kind:?}, not by {request}_ok"
-            )));
-        }
-        self.output(op, body)
+        self.output(op, rpc::success(op, response)?)
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        let [.., last] = responses else {
-            return Err(BadReply("there is no answer".to_owned()));
-        };
-        match last {
-            Response::Message(body) => match body.as_error() {
-                Some((ErrorCode::KEY_DOES_NOT_EXIST, _)) if op.function == "read" => Ok(Next::Done(Value::Null)),
-                Some((code, text)) => Ok(Next::Failed(refused(code, text))),
-                None => self.understand(op, last).map(Next::Done),
-            },
-            _ => self.understand(op, last).map(Next::Done),
-        }
+        let is_absent = |code| code == ErrorCode::KEY_DOES_NOT_EXIST && op.function == "read";
+        rpc::proceed(self, op, responses, |code| is_absent(code).then_some(Value::Null))
     }
 
     fn touched(&self, op: &Op) -> Vec<String> {

@@ -7,24 +7,23 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use itertools::Itertools as _;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use tribunal_checker::Consistency;
 use tribunal_history::NodeId;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::{MaelstromSettings, Test};
+use tribunal_workload::maelstrom::Kind;
+use tribunal_world_maelstrom::{Config, Distribution, Printer, Topology};
 
-use super::network::{self, Distribution, Latency};
-use super::topology::Topology;
-use super::workload::{Shape, Workload};
 use crate::cli::run::draw_seed;
 use crate::cli::values::{PerNode, consistency, per_node};
-use tribunal_runner::plan::shell_word;
-use tribunal_runner::program::program;
 
 /// Flags of `tribunal maelstrom test`.
 #[derive(Clone, Debug, Args)]
 pub struct TestArgs {
     /// Workload of the clients
-    #[arg(short, long, default_value = "lin-kv", value_name = "NAME")]
-    workload: Workload,
+    #[arg(short, long, default_value = "lin-kv", value_parser = workload(), value_name = "NAME")]
+    workload: Kind,
     /// Program of a node
     #[arg(long, value_name = "FILE")]
     bin: PathBuf,
@@ -47,21 +46,21 @@ pub struct TestArgs {
     #[arg(long, default_value = "0", value_parser = milliseconds, value_name = "MILLIS")]
     latency: Duration,
     /// Distribution of the latencies
-    #[arg(long, default_value = "constant", value_name = "TYPE")]
+    #[arg(long, default_value = "constant", value_parser = one_of(&Distribution::ALL, |one| one.name().into()), value_name = "TYPE")]
     latency_dist: Distribution,
     /// Percentage of messages between nodes that are lost
     #[arg(long, default_value = "0", value_parser = percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject
-    #[arg(long, value_delimiter = ',', value_name = "FAULTS")]
-    nemesis: Vec<Nemesis>,
-    /// Mean time between the start and the end of a fault, in seconds
+    #[arg(long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
+    nemesis: Vec<String>,
+    /// Approximate duration of a fault and time until the next one, in seconds; shortened to fit the time limit
     #[arg(long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
     nemesis_interval: Duration,
     /// Share of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
     #[arg(long, value_parser = availability, value_name = "PART")]
     availability: Option<f64>,
-    /// Consistency models to judge transactions by; see `tribunal list models`
+    /// Consistency models that transactions must satisfy; see `tribunal list models`
     #[arg(
         long, value_delimiter = ',', default_value = "strict-serializable", value_parser = consistency,
         value_name = "MODELS"
@@ -77,7 +76,7 @@ pub struct TestArgs {
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     max_writes_per_key: u32,
     /// Topology that a broadcast test proposes to the nodes
-    #[arg(long, default_value = "grid", value_name = "TYPE")]
+    #[arg(long, default_value = "grid", value_parser = one_of(&Topology::ALL, |one| one.name().into()), value_name = "TYPE")]
     topology: Topology,
     /// Print the standard error of the nodes
     #[arg(long)]
@@ -94,10 +93,10 @@ pub struct TestArgs {
     /// Time from the end of the faults to the final reads, in seconds, for eventually consistent workloads
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     recovery_time: Duration,
-    /// Seed of everything random: operations, latencies, partitions [default: random]
+    /// Seed of everything random: operations, latencies, faults [default: random]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Folder for run directories
+    /// Directory for run directories
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
     /// Print the report as one JSON object instead of text
@@ -108,117 +107,45 @@ pub struct TestArgs {
     arguments: Vec<OsString>,
 }
 
-/// The faults that can be injected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Nemesis {
-    /// Cut nodes off from each other for a while
-    Partition,
-}
-
-/// The plan of a test.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// The workload of the clients.
-    pub workload: Workload,
-    /// The program of a node.
-    pub program: PathBuf,
-    /// The program's arguments.
-    pub arguments: Vec<OsString>,
-    /// The nodes.
-    pub nodes: Vec<NodeId>,
-    /// Number of concurrent clients.
-    pub clients: usize,
-    /// Time for which the clients work.
-    pub time_limit: Duration,
-    /// Operations per second; 0 for none.
-    pub rate: f64,
-    /// The behaviour of the network.
-    pub network: network::Settings,
-    /// Mean time between the start and the end of a partition; none for no partitions.
-    pub partitions: Option<Duration>,
-    /// The share of operations that must succeed.
-    pub availability: Option<f64>,
-    /// The models that transactions are judged by.
-    pub models: Vec<Consistency>,
-    /// The use of keys.
-    pub shape: Shape,
-    /// The topology of a broadcast test.
-    pub topology: Topology,
-    /// True to print the logs of the nodes.
-    pub logs_stderr: bool,
-    /// Time from the end of the faults to the final reads.
-    pub recovery: Duration,
-    /// The seed, from which everything random derives.
-    pub seed: u64,
-    /// Folder for run directories.
-    pub runs_dir: PathBuf,
-    /// The words of the command line that repeats the test.
-    pub argv: Vec<String>,
-}
-
-impl Plan {
-    /// Returns the command that repeats the test.
-    pub fn command(&self) -> String {
-        let words = self.argv.iter().map(|word| shell_word(word));
-        format!("{} {}", program(), words.collect::<Vec<_>>().join(" "))
-    }
-}
-
 impl TestArgs {
-    /// Returns the plan of the next test.
+    /// Returns the next test.
     ///
     /// # Errors
-    /// If the program does not exist, or the flags contradict each other.
-    pub fn plan(&self) -> anyhow::Result<Plan> {
-        let nodes = match self.node_count {
+    /// Returns an error if the program does not exist, or if the flags contradict each other.
+    pub fn test(&self) -> anyhow::Result<Test> {
+        let nodes: Vec<NodeId> = match self.node_count {
             Some(count) => (0..count).map(NodeId).collect(),
             None if self.nodes.is_empty() => (1..=5).map(NodeId).collect(),
             None => self.nodes.clone(),
         };
-        if !nodes.iter().all_unique() {
-            bail!("--nodes names a node twice");
-        }
-        if let Some(model) = self.consistency_models.iter().find(|model| !model.is_of_transactions()) {
-            bail!(
-                "--consistency-models: {model} is no model of transactions; see `{} list models`",
-                program()
-            );
-        }
-        let seed = self.seed.map_or_else(draw_seed, Ok)?;
         let clients = self.concurrency.resolve(u16::try_from(nodes.len())?);
-        let is_faulty = self.nemesis.contains(&Nemesis::Partition);
-        Ok(Plan {
-            workload: self.workload,
-            program: found(&self.bin)?,
-            arguments: self.arguments.clone(),
-            nodes,
-            clients: usize::try_from(clients)?,
-            time_limit: self.time_limit,
-            rate: self.rate,
-            network: network::Settings {
-                latency: Latency {
-                    mean: self.latency,
-                    distribution: self.latency_dist,
-                },
-                loss: self.loss / 100.0,
-                logs_sent: self.log_net_send,
-                logs_received: self.log_net_recv,
-            },
-            partitions: is_faulty.then_some(self.nemesis_interval),
-            availability: self.availability,
-            models: self.consistency_models.clone(),
-            shape: Shape {
-                keys: self.key_count,
-                txn_length: self.max_txn_length,
-                writes_per_key: self.max_writes_per_key,
-            },
-            topology: self.topology,
-            logs_stderr: self.log_stderr,
-            recovery: self.recovery_time,
-            seed,
-            runs_dir: self.runs_dir.clone(),
-            argv: self.again(seed),
-        })
+        let print: Printer = |line| say!("{line}");
+        let mut cluster = Config::new(found(&self.bin)?, nodes);
+        cluster.arguments.clone_from(&self.arguments);
+        cluster.latency = self.latency;
+        cluster.distribution = self.latency_dist;
+        cluster.loss = self.loss / 100.0;
+        cluster.log_stderr = self.log_stderr.then_some(print);
+        cluster.log_sent = self.log_net_send.then_some(print);
+        cluster.log_received = self.log_net_recv.then_some(print);
+
+        let mut settings = MaelstromSettings::new(cluster, self.workload);
+        settings.shape.keys = self.key_count;
+        settings.shape.txn_length_max = self.max_txn_length;
+        settings.shape.writes_per_key = self.max_writes_per_key;
+        settings.shape.recovery_time = self.recovery_time;
+        settings.topology = self.topology;
+        settings.models.clone_from(&self.consistency_models);
+        settings.clients = clients;
+        settings.rate = self.rate;
+        settings.time_limit = self.time_limit;
+        settings.faults.clone_from(&self.nemesis);
+        settings.fault_interval = self.nemesis_interval;
+        settings.availability = self.availability;
+        settings.seed = self.seed.map_or_else(draw_seed, Ok)?;
+        settings.runs_dir.clone_from(&self.runs_dir);
+        settings.argv = self.again(settings.seed);
+        settings.test()
     }
 
     /// Returns the words that were typed, with the seed.
@@ -233,6 +160,19 @@ impl TestArgs {
         }
         words
     }
+}
+
+/// Parses the name of a workload.
+pub fn workload() -> impl TypedValueParser<Value = Kind> {
+    one_of(&Kind::ALL, |kind| PossibleValue::new(kind.name()).help(kind.about()))
+}
+
+/// Parses the name of one of `all`, and lists the names in the help.
+fn one_of<T: Copy + Send + Sync>(all: &'static [T], named: fn(T) -> PossibleValue) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(all.iter().copied().map(named)).try_map(move |name| {
+        let found = all.iter().copied().find(|one| named(*one).get_name() == name);
+        found.ok_or("unknown name")
+    })
 }
 
 /// Returns the absolute path of the program: that of a file, or else of a name in `PATH`.

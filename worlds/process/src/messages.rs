@@ -365,6 +365,6 @@ impl Client for MessageClient {
         let Call::Message(body) = call else {
             return Err(Failure::NotSent("this client knows messages only".to_owned()));
         };
-        tribunal_workload::messages::definite(self.ask(body, within).await?)
+        tribunal_workload::classify::of_message(self.ask(body, within).await?)
     }
 }

@@ -6,7 +6,7 @@ use tribunal_maelstrom::{Body, Message, Value, from_value, json};
 
 use super::{Node, Program, not_supported};
 
-/// A set that only grows. A node repeats elements to its neighbours
+/// A set that only grows. A node repeats elements to its neighbors
 /// until they confirm them; the wrong variant sends none.
 pub struct Growing {
     /// Field of an element in a request.
@@ -15,7 +15,7 @@ pub struct Growing {
     elements: &'static str,
     is_wrong: bool,
     held: BTreeSet<i64>,
-    /// The elements that each neighbour has confirmed.
+    /// The elements that each neighbor has confirmed.
     confirmed: BTreeMap<String, BTreeSet<i64>>,
 }
 
@@ -37,10 +37,10 @@ impl Growing {
         if self.confirmed.is_empty() {
             self.confirmed = node.others().into_iter().map(|name| (name, BTreeSet::new())).collect();
         }
-        for (neighbour, confirmed) in &self.confirmed {
+        for (neighbor, confirmed) in &self.confirmed {
             let missing: Vec<&i64> = self.held.difference(confirmed).collect();
             if !missing.is_empty() {
-                node.send(neighbour, Body::of_type("gossip").with("held", json!(missing)));
+                node.send(neighbor, Body::of_type("gossip").with("held", json!(missing)));
             }
         }
     }
@@ -50,11 +50,11 @@ impl Program for Growing {
     fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body> {
         match request.body.kind() {
             Some("topology") => {
-                let neighbours = request
+                let neighbors = request
                     .body
                     .get("topology")
                     .and_then(|topology| topology.get(&node.name));
-                let names = neighbours.and_then(Value::as_array).into_iter().flatten();
+                let names = neighbors.and_then(Value::as_array).into_iter().flatten();
                 let names = names.filter_map(Value::as_str);
                 self.confirmed = names.map(|name| (name.to_owned(), BTreeSet::new())).collect();
                 Ok(Body::of_type("topology_ok"))
@@ -70,7 +70,7 @@ impl Program for Growing {
         }
     }
 
-    fn hear(&mut self, node: &mut Node, message: &Message) {
+    fn receive(&mut self, node: &mut Node, message: &Message) {
         let held = message.body.get("held").cloned().unwrap_or_default();
         let held: BTreeSet<i64> = from_value(held).unwrap_or_default();
         if let Some(confirmed) = self.confirmed.get_mut(&message.src) {
@@ -130,7 +130,7 @@ impl Program for Counter {
         }
     }
 
-    fn hear(&mut self, _: &mut Node, message: &Message) {
+    fn receive(&mut self, _: &mut Node, message: &Message) {
         let parts = message.body.get("parts").cloned().unwrap_or_default();
         let parts: BTreeMap<String, (u64, i64)> = from_value(parts).unwrap_or_default();
         for (name, (changes, part)) in parts {

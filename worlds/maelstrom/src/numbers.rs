@@ -1,15 +1,8 @@
-//! Converts JSON from nodes to values of a history.
+//! Exact numbers in the responses of nodes.
 
-use tribunal_history::Value;
-
-/// Parses a value in JSON. Numbers keep all their digits, whatever their length: an id of 128 bits must not become
-/// equal to its neighbours. `3.0` is 3, since JSON has only one kind of number.
-pub fn value(json: &str) -> Option<Value> {
-    serde_json::from_str(&with_exact_numbers(json)).ok()
-}
-
-/// Replaces each number that is not an integer or is longer than 64 bits by its literal in a history.
-fn with_exact_numbers(json: &str) -> String {
+/// Replaces each number that is not a 64-bit integer with its literal in a history, so that it keeps all of its digits:
+/// a 128-bit id must not become equal to its neighbors. `3.0` becomes 3, since JSON has only one kind of number.
+pub fn exact(json: &str) -> String {
     let mut exact = String::with_capacity(json.len());
     let mut rest = json;
     while let Some(at) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
@@ -59,7 +52,13 @@ fn number(token: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Value;
+
     use super::*;
+
+    fn value(json: &str) -> Option<Value> {
+        serde_json::from_str(&exact(json)).ok()
+    }
 
     #[test]
     fn numbers_keep_their_digits_and_strings_are_left_alone() {

@@ -7,12 +7,18 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tribunal_history::{DrawnOperation, ProcessId, file};
+use tribunal_history::{DrawnOperation, file, jsonl};
 use tribunal_maelstrom::Message;
-use tribunal_reports::SentMessage;
+use tribunal_reports::{SentMessage, messages_svg};
 
 /// Name of the file in the run directory.
-pub const FILE: &str = "messages.jsonl";
+const FILE: &str = "messages.jsonl";
+
+/// Name of the diagram in the run directory.
+pub const DRAWING: &str = "messages.svg";
+
+/// Most messages in the diagram before a finding, and from each end of it.
+const DRAWN: usize = 60;
 
 /// Largest size of the file, enough for about a million messages.
 const BYTES_MAX: u64 = 256 << 20;
@@ -22,7 +28,7 @@ const TEXT_CHARS_MAX: usize = 600;
 
 /// A message that was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// When it was sent, in nanoseconds since the start of the run.
     sent_ns: u64,
     /// When it arrived, likewise; none if it was lost.
@@ -50,13 +56,7 @@ impl Entry {
         }
     }
 
-    fn drawn(self, marked: &[DrawnOperation]) -> SentMessage {
-        let is_of = |operation: &DrawnOperation| {
-            let client = client_name(operation.process);
-            let end = operation.completed_ns.unwrap_or(u64::MAX);
-            (self.src == client || self.dest == client) && (operation.invoked_ns..=end).contains(&self.sent_ns)
-        };
-        let is_marked = marked.iter().any(is_of);
+    fn drawn(self, is_marked: bool) -> SentMessage {
         SentMessage {
             from: self.src,
             to: self.dest,
@@ -70,7 +70,7 @@ impl Entry {
 }
 
 /// Cuts a text off after `chars_max` characters.
-pub fn clipped(text: &str, chars_max: usize) -> String {
+pub(crate) fn clipped(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {
         return text.to_owned();
     }
@@ -82,7 +82,7 @@ pub fn clipped(text: &str, chars_max: usize) -> String {
 
 /// The journal while it is being written.
 #[derive(Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     path: PathBuf,
     to: Option<BufWriter<File>>,
     written: u64,
@@ -131,81 +131,96 @@ impl Journal {
     }
 }
 
-/// Returns the name of a client in messages.
-pub fn client_name(process: ProcessId) -> String {
-    format!("c{process}")
+/// Draws the messages around the operations of a finding as `messages.svg`, or else the first and the last messages of
+/// the run. Then compresses the journal. The run's clients have numbers below `clients`.
+pub fn finish(dir: &Path, clients: u32, marked: &[DrawnOperation]) -> io::Result<()> {
+    let begin = marked.iter().map(|operation| operation.invoked_ns).min();
+    let end = marked.iter().filter_map(|operation| operation.completed_ns).max();
+    let (span, heading) = match begin.zip(end) {
+        Some((begin, end)) => {
+            let heading = "Messages before and during the operations of the finding, which are red";
+            (begin..=end, heading.to_owned())
+        }
+        None => (0..=u64::MAX, format!("The first {DRAWN} messages and the last {DRAWN}")),
+    };
+    let drawing = messages_svg(&heading, &around(dir, span, DRAWN, clients, marked)?);
+    file::replace(&dir.join(DRAWING), drawing.as_bytes())?;
+    jsonl::compress(&dir.join(FILE))?;
+    std::fs::remove_file(dir.join(FILE))
 }
 
-/// Returns messages from a span of time, in nanoseconds since the start of the run: the first and the last in it, and
-/// the last before it, at most `count` of each. Those that belong to the operations `marked` are marked.
-pub fn around(
+/// Returns the first and the last messages in a span of time, and the last before it, at most `count` of each. Those of
+/// the operations `marked` are marked.
+fn around(
     dir: &Path,
     span: RangeInclusive<u64>,
     count: usize,
+    clients: u32,
     marked: &[DrawnOperation],
 ) -> io::Result<Vec<SentMessage>> {
-    let [mut before, mut last] = [(); 2].map(|()| VecDeque::new());
-    let mut first = Vec::new();
+    // A client's first process has the client's number. A later one is recognized by its request.
+    let name = |operation: &DrawnOperation| (operation.process.0 < clients).then(|| format!("c{}", operation.process));
+    let mut marked: Vec<_> = marked.iter().map(|operation| (operation, name(operation))).collect();
+    let [mut before, mut first, mut last] = [(); 3].map(|()| VecDeque::new());
     for line in BufReader::new(File::open(dir.join(FILE))?).lines() {
         let Ok(entry) = serde_json::from_str::<Entry>(&line?) else {
             break;
         };
-        let ring = match entry.sent_ns {
+        let mut is_marked = false;
+        for (operation, client) in &mut marked {
+            if (operation.invoked_ns..=operation.completed_ns.unwrap_or(u64::MAX)).contains(&entry.sent_ns) {
+                if entry.src.starts_with('c')
+                    && entry.kind == operation.function
+                    && entry.dest.parse() == Ok(operation.node)
+                {
+                    client.get_or_insert_with(|| entry.src.clone());
+                }
+                is_marked |= client
+                    .as_ref()
+                    .is_some_and(|client| [&entry.src, &entry.dest].contains(&client));
+            }
+        }
+        let kept = match entry.sent_ns {
             sent_ns if sent_ns < *span.start() => &mut before,
             sent_ns if sent_ns > *span.end() => continue,
-            _ if first.len() < count => {
-                first.push(entry);
-                continue;
-            }
+            _ if first.len() < count => &mut first,
             _ => &mut last,
         };
-        ring.push_back(entry);
-        if ring.len() > count {
-            ring.pop_front();
+        kept.push_back(entry.drawn(is_marked));
+        if kept.len() > count {
+            kept.pop_front();
         }
     }
-    let all = before.into_iter().chain(first).chain(last);
-    Ok(all.map(|entry| entry.drawn(marked)).collect())
+    Ok(before.into_iter().chain(first).chain(last).collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::operation::pair;
-    use tribunal_history::{Completion, Event, Invocation, NodeId, Operation, Seq, Value};
-    use tribunal_maelstrom::Body;
+    use tribunal_maelstrom::{Body, from_value, json};
 
     use super::*;
 
-    fn operation(process: u32, [from, to]: [u64; 2]) -> Operation {
-        let invoke = Invocation {
-            seq: Seq(0),
-            time_ns: from,
-            process: ProcessId(process),
-            node: NodeId(1),
-            function: "read".to_owned(),
-            input: Value::Null,
-        };
-        let end = Completion::new(Seq(1), to, ProcessId(process));
-        let paired = pair(&[Event::Invoke(invoke), Event::Ok(end)]);
-        paired.expect("a good history").remove(0)
-    }
-
     #[test]
     fn the_first_and_the_last_messages_of_a_span_are_found() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut journal = Journal::create(folder.path()).expect("a file");
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut journal = Journal::create(dir.path()).expect("a file");
         for number in 0..10 {
             let message = Message::new("c1", "n1", Body::of_type("read").with("msg_id", number));
             let text = message.to_line();
             journal.note(&Entry::of(&message, &text, number, Some(number)));
         }
         journal.close().expect("written");
-        let read = tribunal_checker::explain::labelled(&operation(1, [5, 5]), "read".to_owned());
-        let found = around(folder.path(), 3..=8, 2, &[]).expect("read");
+        let found = around(dir.path(), 3..=8, 2, 2, &[]).expect("read");
         let seen: Vec<_> = found.iter().map(|message| message.sent_ns).collect();
         assert_eq!(seen, [1, 2, 3, 4, 7, 8]);
-        let found = around(folder.path(), 5..=5, 1, &[read]).expect("read");
-        let marked: Vec<_> = found.iter().map(|message| message.is_marked).collect();
-        assert_eq!(marked, [false, true]);
+        for (process, expected) in [(0, false), (1, true), (9, true)] {
+            let read = json!({
+                "process": process, "node": "n1", "function": "read", "input": null, "output": null, "label": "read",
+                "ending": "ok", "invoked": 0, "invoked_ns": 5, "completed": 1, "completed_ns": 5,
+            });
+            let found = around(dir.path(), 5..=5, 1, 2, &[from_value(read).expect("an operation")]).expect("read");
+            let marked: Vec<_> = found.iter().map(|message| message.is_marked).collect();
+            assert_eq!(marked, [false, expected], "process {process}");
+        }
     }
 }

@@ -35,9 +35,10 @@ impl Ids {
 impl Program for Ids {
     fn answer(&mut self, node: &mut Node, _: &Message) -> Result<Body, Body> {
         self.given += 1;
+        node.sent += 1;
         let id = match self.is_wrong {
             true => Value::from(self.given),
-            false => Value::from(format!("{}-{}", node.name, self.given)),
+            false => Value::from(format!("{}-{}", node.name, node.sent)),
         };
         Ok(Body::of_type("generate_ok").with("id", id))
     }

@@ -1,18 +1,14 @@
-//! `tribunal maelstrom node`: an example node for each workload, to try a test before writing a node. With `--wrong` it
-//! has a typical bug of that workload, to show how the test finds it.
+//! An example node for each workload, to try a test before you write a node. Each has a variant with a typical bug.
 //!
 //! A node handles one message at a time. While it waits for a service, other messages wait, too.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::BufRead as _;
+use std::io::{BufRead as _, Write as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use clap::Args;
 use tribunal_maelstrom::{Body, ErrorCode, Lines, Message, Value};
-
-use super::workload::Workload;
-use crate::cli::output;
+use tribunal_workload::maelstrom::Kind;
 
 mod gossip;
 mod simple;
@@ -24,47 +20,37 @@ const SERVICE_WITHIN: Duration = Duration::from_secs(1);
 /// Interval at which a node repeats to others what they may not know.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Flags of `tribunal maelstrom node`.
-#[derive(Clone, Debug, Args)]
-pub struct NodeArgs {
-    /// Workload to serve
-    #[arg(short, long, value_name = "NAME")]
-    workload: Workload,
-    /// Make the typical mistake of that workload
-    #[arg(long)]
-    wrong: bool,
-}
-
-/// The behaviour of a node in a workload.
+/// The behavior of a node in a workload.
 trait Program {
     /// Answers the request of a client.
     fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body>;
 
     /// Handles a message from another node.
-    fn hear(&mut self, _node: &mut Node, _message: &Message) {}
+    fn receive(&mut self, _node: &mut Node, _message: &Message) {}
 
     /// Does regular work, called every [`TICK`].
     fn tick(&mut self, _node: &mut Node) {}
 }
 
-/// Runs `tribunal maelstrom node`, until standard input ends.
-pub fn run(args: &NodeArgs) -> u8 {
-    let mut program: Box<dyn Program> = match args.workload {
-        Workload::Echo => Box::new(simple::Echo { is_wrong: args.wrong }),
-        Workload::UniqueIds => Box::new(simple::Ids::new(args.wrong)),
-        Workload::Broadcast => Box::new(gossip::Growing::new("message", "messages", args.wrong)),
-        Workload::GSet => Box::new(gossip::Growing::new("element", "value", args.wrong)),
-        Workload::GCounter | Workload::PnCounter => Box::new(gossip::Counter::new(args.wrong)),
-        Workload::LinKv => Box::new(stored::Proxy { is_wrong: args.wrong }),
-        Workload::TxnListAppend | Workload::TxnRwRegister => Box::new(stored::Transactions { is_wrong: args.wrong }),
-        Workload::Kafka => Box::new(stored::Logs { is_wrong: args.wrong }),
+/// Runs the node of a workload on standard input and output, until the input ends. With `is_wrong`, it has a bug.
+pub fn run(workload: Kind, is_wrong: bool) {
+    let mut program: Box<dyn Program> = match workload {
+        Kind::UniqueIds => Box::new(simple::Ids::new(is_wrong)),
+        Kind::Broadcast => Box::new(gossip::Growing::new("message", "messages", is_wrong)),
+        Kind::GSet => Box::new(gossip::Growing::new("element", "value", is_wrong)),
+        Kind::GCounter | Kind::PnCounter => Box::new(gossip::Counter::new(is_wrong)),
+        Kind::LinKv => Box::new(stored::Proxy { is_wrong }),
+        Kind::TxnListAppend | Kind::TxnRwRegister => Box::new(stored::Transactions { is_wrong }),
+        Kind::Kafka => Box::new(stored::Logs { is_wrong }),
+        _ => Box::new(simple::Echo { is_wrong }),
     };
     let mut node = Node {
         name: String::new(),
         names: Vec::new(),
         inbox: incoming(),
         waiting: VecDeque::new(),
-        sent: 0,
+        // A restarted node must not reuse a number, so it starts at the current time.
+        sent: UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64),
     };
     let mut next_tick = Instant::now() + TICK;
     loop {
@@ -75,16 +61,16 @@ pub fn run(args: &NodeArgs) -> u8 {
         let message = match node.next(next_tick) {
             Ok(message) => message,
             Err(RecvTimeoutError::Timeout) => continue,
-            Err(RecvTimeoutError::Disconnected) => return 0,
+            Err(RecvTimeoutError::Disconnected) => return,
         };
         if message.body.kind() == Some("init") {
-            node.is_called(&message.body);
+            node.initialize(&message.body);
             node.reply(&message, Body::of_type("init_ok"));
         } else if message.src.starts_with('c') {
             let answer = program.answer(&mut node, &message);
             node.reply(&message, answer.unwrap_or_else(|error| error));
         } else {
-            program.hear(&mut node, &message);
+            program.receive(&mut node, &message);
         }
     }
 }
@@ -117,11 +103,12 @@ struct Node {
     inbox: Receiver<Message>,
     /// Messages that arrived while it waited for another one.
     waiting: VecDeque<Message>,
+    /// The number of the last request or id.
     sent: i64,
 }
 
 impl Node {
-    fn is_called(&mut self, init: &Body) {
+    fn initialize(&mut self, init: &Body) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         self.name = init.get("node_id").map(text).unwrap_or_default();
         let names = init.get("node_ids").and_then(Value::as_array);
@@ -140,7 +127,9 @@ impl Node {
     }
 
     fn send(&self, to: &str, body: Body) {
-        output::raw(&Message::new(self.name.as_str(), to, body).to_line());
+        let line = Message::new(self.name.as_str(), to, body).to_line();
+        // Standard output is flushed at each newline, and closed only when the test is over.
+        let _ = std::io::stdout().write_all(line.as_bytes());
     }
 
     fn reply(&self, request: &Message, body: Body) {

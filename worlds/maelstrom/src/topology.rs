@@ -1,32 +1,36 @@
-//! The neighbours of each node, as a broadcast test proposes them.
+//! The neighbors of each node, as a broadcast test proposes them.
 
 use std::collections::BTreeMap;
 
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, named_enum};
 
-/// The shape of a topology.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Topology {
-    /// Rows and columns, at most four neighbours each
-    Grid,
-    /// A chain
-    Line,
-    /// Every node is a neighbour of all others
-    Total,
-    /// A tree with two children each
-    #[value(alias = "tree2")]
-    Tree,
-    /// A tree with three children each
-    Tree3,
-    /// A tree with four children each
-    Tree4,
+named_enum! {
+    /// The shape of a topology.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Topology {
+        /// Rows and columns, with at most four neighbors each.
+        Grid = "grid",
+        /// A chain.
+        Line = "line",
+        /// Every node is a neighbor of all others.
+        Total = "total",
+        /// A tree with two children each.
+        Tree = "tree",
+        /// The same as [`Topology::Tree`].
+        Tree2 = "tree2",
+        /// A tree with three children each.
+        Tree3 = "tree3",
+        /// A tree with four children each.
+        Tree4 = "tree4",
+    }
 }
 
 impl Topology {
-    /// Returns the neighbours of each node.
-    pub fn neighbours(self, nodes: &[NodeId]) -> BTreeMap<String, Vec<String>> {
+    /// Returns the neighbors of each node.
+    pub(crate) fn neighbors(self, nodes: &[NodeId]) -> BTreeMap<String, Vec<String>> {
         let side = (1..).find(|side| side * side >= nodes.len()).unwrap_or(1);
-        let are_neighbours = |one: usize, other: usize| {
+        let are_neighbors = |one: usize, other: usize| {
             let (low, high) = (one.min(other), one.max(other));
             let is_child = |children: usize| (high - 1) / children == low;
             match self {
@@ -34,16 +38,13 @@ impl Topology {
                 Self::Total => true,
                 Self::Line => high - low == 1,
                 Self::Grid => high - low == side || high - low == 1 && high % side != 0,
-                Self::Tree => is_child(2),
+                Self::Tree | Self::Tree2 => is_child(2),
                 Self::Tree3 => is_child(3),
                 Self::Tree4 => is_child(4),
             }
         };
         let of = |one: usize| {
-            let others = nodes
-                .iter()
-                .enumerate()
-                .filter(|(other, _)| are_neighbours(one, *other));
+            let others = nodes.iter().enumerate().filter(|(other, _)| are_neighbors(one, *other));
             others.map(|(_, node)| node.to_string()).collect()
         };
         let named = nodes.iter().enumerate();
@@ -59,8 +60,8 @@ mod tests {
     fn each_topology_joins_the_nodes_as_its_name_says() {
         let nodes: Vec<NodeId> = (0..5).map(NodeId).collect();
         let of = |topology: Topology| {
-            let neighbours = topology.neighbours(&nodes);
-            let lists = neighbours.into_values().map(|others| others.join(" "));
+            let neighbors = topology.neighbors(&nodes);
+            let lists = neighbors.into_values().map(|others| others.join(" "));
             lists.collect::<Vec<_>>().join(" | ")
         };
         // n0 n1 n2
@@ -71,7 +72,7 @@ mod tests {
         assert_eq!(of(Topology::Tree4), "n1 n2 n3 n4 | n0 | n0 | n0 | n0");
         assert_eq!(of(Topology::Total).matches("n0").count(), 4);
         assert_eq!(
-            Topology::Grid.neighbours(&nodes[..1]),
+            Topology::Grid.neighbors(&nodes[..1]),
             [("n0".to_owned(), Vec::new())].into()
         );
     }

@@ -1,0 +1,379 @@
+//! Tests of nodes that were written for Maelstrom: their settings, their cluster, and the properties that Maelstrom
+//! reports for every workload.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use itertools::Itertools as _;
+use tribunal_checker::{Consistency, Options};
+use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Schedule};
+use tribunal_reports::{function_counts, plural};
+use tribunal_workload::maelstrom::{self, Kind, MaelstromWorkload};
+use tribunal_world_maelstrom::{Cluster, Config, Faults, Statistics, Topology, schedule};
+use tribunal_world_process::{Snapshots, ToolEnv};
+
+use crate::client::SystemClient;
+use crate::judge::{Observed, coverage, grouped, property, troubles};
+use crate::phases::Phases;
+use crate::plan::shell_word;
+use crate::program::program;
+use crate::recorder::Recorder;
+use crate::run::unless;
+use crate::run_dir::{RunDir, STAMP};
+use crate::{Backend, Check, CheckResult, History, Plan, Progress, Protocol, Registry, Stage, Test};
+
+/// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
+const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);
+
+/// Time limit for the final reads of the other workloads.
+const FINAL_READS_WITHIN: Duration = Duration::from_secs(5);
+
+/// The settings of a test, with Maelstrom's defaults. Start with [`MaelstromSettings::new`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MaelstromSettings {
+    /// The nodes and their network.
+    pub cluster: Config,
+    /// The workload.
+    pub workload: Kind,
+    /// The settings of the workload.
+    pub shape: maelstrom::Settings,
+    /// The topology that the nodes of a `broadcast` test receive.
+    pub topology: Topology,
+    /// The models that transactions must satisfy.
+    pub models: Vec<Consistency>,
+    /// Number of clients.
+    pub clients: u32,
+    /// Operations per second of all clients together; 0 for none.
+    pub rate: f64,
+    /// Length of the phase under faults.
+    pub time_limit: Duration,
+    /// The faults to inject: any of `partition`, `kill` and `pause`.
+    pub faults: Vec<String>,
+    /// The approximate duration of a fault, and the time until the next one.
+    pub fault_interval: Duration,
+    /// The fraction of operations that must succeed.
+    pub availability: Option<f64>,
+    /// The seed of operations, latencies and faults.
+    pub seed: u64,
+    /// The directory in which run directories are created.
+    pub runs_dir: PathBuf,
+    /// The arguments of the `tribunal` command that repeats the test.
+    pub argv: Vec<String>,
+}
+
+impl MaelstromSettings {
+    /// Creates the default settings for a workload.
+    pub fn new(cluster: Config, workload: Kind) -> Self {
+        Self {
+            clients: u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX),
+            cluster,
+            workload,
+            shape: maelstrom::Settings::default(),
+            topology: Topology::Grid,
+            models: vec![Consistency::StrictSerializable],
+            rate: 5.0,
+            time_limit: Duration::from_secs(60),
+            faults: Vec::new(),
+            fault_interval: Duration::from_secs(10),
+            availability: None,
+            seed: 0,
+            runs_dir: "runs".into(),
+            argv: Vec::new(),
+        }
+    }
+
+    /// Returns a test for one run.
+    ///
+    /// # Errors
+    /// Returns an error if a setting is invalid.
+    pub fn test(mut self) -> anyhow::Result<Test> {
+        let (kind, nodes) = (self.workload, &self.cluster.nodes);
+        ensure!(!nodes.is_empty(), "a test needs at least one node");
+        ensure!(nodes.iter().all_unique(), "--nodes names a node twice");
+        for model in &self.models {
+            let hint = format!("see `{} list models`", program());
+            ensure!(
+                model.is_of_transactions(),
+                "--consistency-models: {model} is no model of transactions; {hint}"
+            );
+        }
+        let mut kinds = BTreeSet::new();
+        for name in &self.faults {
+            kinds.extend(tribunal_nemesis::parse_kinds(name, &Faults::kinds())?);
+        }
+        let faults = schedule(self.seed, nodes, &kinds, self.time_limit, self.fault_interval);
+        let nodes = u16::try_from(nodes.len()).context("there are too many nodes")?;
+        self.cluster.topology = (kind == Kind::Broadcast).then_some(self.topology);
+        self.models.retain(|_| kind.is_transactional());
+        let may_be_stale = self
+            .models
+            .iter()
+            .any(|model| *model != Consistency::StrictSerializable);
+        if !kind.is_eventually_consistent() && !may_be_stale {
+            self.shape.recovery_time = Duration::ZERO;
+        }
+
+        let specification = kind.specification();
+        let mut checks = vec![Registry::default().checks().get(specification)?];
+        let others = self.models.iter().unique_by(|model| model.name()).skip(1);
+        checks.extend(others.map(|model| Arc::new(ModelCheck(specification, *model)) as Arc<dyn Check>));
+        checks.push(Arc::new(FunctionsSucceed));
+        checks.extend(
+            self.availability
+                .map(|wanted| Arc::new(Availability(wanted)) as Arc<dyn Check>),
+        );
+        let mut config = BTreeMap::from([
+            ("workload".to_owned(), specification.to_owned()),
+            ("system".to_owned(), self.cluster.program.display().to_string()),
+        ]);
+        if !self.models.is_empty() {
+            config.insert("consistency".to_owned(), self.models.iter().join(","));
+        }
+        let command = format!(
+            "{} {}",
+            program(),
+            self.argv.iter().map(|word| shell_word(word)).join(" ")
+        );
+        let plan = Plan {
+            runs_dir: self.runs_dir,
+            name: format!("maelstrom-{kind}"),
+            seed: self.seed,
+            defendant: (),
+            nodes,
+            workload: (),
+            keys: self.shape.keys.unwrap_or(1),
+            value_bytes: 0,
+            clients: self.clients,
+            // For clients, a rate of 0 means no limit. At this one, the first operation is centuries away.
+            rate: self.rate.max(1e-10),
+            time_limit: self.time_limit,
+            op_timeout: kind.timeout(self.cluster.latency),
+            kinds,
+            faults: Some(faults),
+            interval: None,
+            heartbeat: Duration::ZERO,
+            election: Duration::ZERO,
+            snapshots: Snapshots::default(),
+            liveness_bound: match kind.is_eventually_consistent() {
+                true => CONVERGENCE_WITHIN,
+                false => FINAL_READS_WITHIN,
+            },
+            ok_min: 1,
+            check: Options {
+                consistency: self.models.first().copied(),
+                ..Options::default()
+            },
+            sensitivity: true,
+            own_disks: false,
+            upgrade_to: None,
+            keep_data: false,
+            fail_fast: false,
+            lie: None,
+            argv: self.argv,
+            config,
+            given: BTreeMap::new(),
+            started: jiff::Timestamp::now().strftime(STAMP).to_string(),
+        };
+        Ok(Test {
+            plan,
+            backend: Backend::Maelstrom(Box::new(self.cluster)),
+            workload: Arc::new(MaelstromWorkload::new(kind, &self.shape)),
+            checks,
+            client: Arc::new(SystemClient(Protocol::Messages)),
+            faults: Vec::new(),
+            repeat_command: Some(command),
+        })
+    }
+}
+
+/// Everything between the start and the end of the cluster. Also returns the properties of its network.
+pub(crate) async fn run_cluster(
+    test: &Test,
+    config: &Config,
+    env: ToolEnv,
+    (dir, schedule): (&RunDir, &Schedule),
+    (recorder, stop): (&Recorder, &Arc<AtomicBool>),
+    shown: &dyn Progress,
+) -> (Observed, Vec<Property>) {
+    let mut seen = Observed::default();
+    let not_started = |error: String| format!("the nodes could not be started: {error}");
+    shown.stage(Stage::Start);
+    let world = match Cluster::start(config, env, dir.path(), test.client_count(), Arc::new(recorder.clone())) {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            seen.harness_errors.push(not_started(error.to_string()));
+            return (seen, Vec::new());
+        }
+    };
+    match unless(stop, world.ready()).await {
+        Some(Ok(())) => {
+            seen.started = true;
+            let phases = Phases {
+                test,
+                world: &world,
+                recorder,
+                stop,
+                shown,
+            };
+            // As in Maelstrom, a node that exits ends the test.
+            let supervised = async {
+                world.supervise().await;
+                stop.store(true, Ordering::SeqCst);
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = phases.run(schedule, &mut seen) => {}
+                () = supervised => {}
+            }
+            seen.unexpected_exits = world.failures();
+        }
+        Some(Err(error)) => seen.harness_errors.push(not_started(error)),
+        None => {}
+    }
+    let counts = recorder.counts();
+    let statistics = world
+        .shutdown()
+        .map_err(|error| seen.harness_errors.push(error.to_string()));
+    let properties =
+        statistics.map(|statistics| network_properties(&statistics, counts.ok + counts.fail + counts.info));
+    (seen, properties.unwrap_or_default())
+}
+
+/// Describes the traffic of a run. None of these properties can fail: a new leader, for example, may repeat a response
+/// of its predecessor, and correct nodes need not send each other anything.
+fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property> {
+    let per_op = |messages: u64| messages as f64 / operations.max(1) as f64;
+    let traffic = format!(
+        "msgs-per-op {:.2} between servers, {:.2} in all; {} between servers, {} with clients",
+        per_op(statistics.servers),
+        per_op(statistics.servers + statistics.clients),
+        plural(statistics.servers, "message"),
+        grouped(statistics.clients),
+    );
+    let ignored = match statistics.protocol_errors.is_empty() {
+        true => "nothing".to_owned(),
+        false => troubles(&statistics.protocol_errors),
+    };
+    let mut properties = vec![
+        coverage("network", "Messages", Outcome::Pass, traffic),
+        property(
+            "left-out",
+            "Ignored output of nodes",
+            PropertyClass::Harness,
+            Outcome::Pass,
+            ignored,
+        ),
+    ];
+    if statistics.partitions > 0 {
+        let verdict = if statistics.dropped > 0 {
+            Outcome::Pass
+        } else {
+            Outcome::Vacuous
+        };
+        let (partitions, dropped) = (
+            plural(statistics.partitions, "partition"),
+            plural(statistics.dropped, "message"),
+        );
+        let detail = format!("{partitions} dropped {dropped}");
+        properties.push(coverage("partitions", "Partitions dropped messages", verdict, detail));
+    }
+    properties
+}
+
+/// The check of a specification under another model than the test's first one.
+struct ModelCheck(&'static str, Consistency);
+
+impl Check for ModelCheck {
+    fn name(&self) -> &str {
+        self.1.name()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let options = Options {
+            consistency: Some(self.1),
+            ..history.options().clone()
+        };
+        CheckResult::of_checker(self.1, tribunal_checker::judge(self.0, history.events(), &options))
+    }
+}
+
+/// The check that each function succeeded at least once. It also reports latencies.
+struct FunctionsSucceed;
+
+impl Check for FunctionsSucceed {
+    fn name(&self) -> &str {
+        "operations"
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let operations = history.operations();
+        let counts = function_counts(operations);
+        let functions = counts.iter().map(|count| {
+            let first_cause = || {
+                let first = operations.iter().find(|operation| operation.function == count.function);
+                Some(format!(" ({})", first?.cause.as_ref()?.text))
+            };
+            let more = match count.latency_us.filter(|_| count.ok > 0) {
+                Some(latency) => {
+                    let [median, late, most] = latency.map(|us| us as f64 / 1_000.0);
+                    format!(" in {median:.1} ms (median), {late:.1} ms (p99), {most:.1} ms (max)")
+                }
+                None => first_cause().unwrap_or_default(),
+            };
+            format!(
+                "{}: {} of {}{more}",
+                count.function,
+                grouped(count.ok),
+                grouped(count.total())
+            )
+        });
+        let timed_out = |one: &&Operation| one.cause.as_ref().is_some_and(|cause| cause.code == CauseCode::Timeout);
+        let by_node = operations
+            .iter()
+            .into_group_map_by(|operation| operation.node)
+            .into_iter();
+        let silent = by_node.filter(|(_, operations)| operations.iter().all(timed_out));
+        let silent = silent.map(|(node, all)| format!("{node} responded to none of {}", all.len()));
+        let detail = functions.chain(silent.sorted()).join("; ");
+        let (verdict, detail) = match counts.iter().all(|count| count.ok > 0) {
+            _ if counts.is_empty() => (Outcome::Vacuous, "no operation was sent".to_owned()),
+            true => (Outcome::Pass, detail),
+            false => (Outcome::Fail, detail),
+        };
+        coverage(self.name(), "Each kind of operation succeeded", verdict, detail).into()
+    }
+}
+
+/// The check that at least this fraction of operations succeeded.
+struct Availability(f64);
+
+impl Check for Availability {
+    fn name(&self) -> &str {
+        "availability"
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let (total, operations) = (history.operations().len(), history.operations().iter());
+        let ok = operations.filter(|operation| operation.ending == Ending::Ok).count();
+        let verdict = match total {
+            0 => Outcome::Vacuous,
+            _ if ok as f64 / total as f64 >= self.0 => Outcome::Pass,
+            _ => Outcome::Fail,
+        };
+        let (ok, total) = (grouped(ok as u64), plural(total as u64, "operation"));
+        let detail = format!("{ok} of {total} succeeded, and {}% were required", self.0 * 100.0);
+        property(
+            self.name(),
+            "Operations succeed",
+            PropertyClass::Liveness,
+            verdict,
+            detail,
+        )
+        .into()
+    }
+}

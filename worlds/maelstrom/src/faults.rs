@@ -1,0 +1,153 @@
+//! Partitions, kills and pauses.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select};
+use tribunal_nemesis::links::pairs;
+use tribunal_nemesis::{Effect, FaultError, Plan, Target};
+
+use crate::network::Network;
+use crate::nodes::Nodes;
+
+/// The nemesis' handle on a cluster.
+pub struct Faults {
+    nodes: Arc<Nodes>,
+    network: Network,
+}
+
+impl Faults {
+    pub(crate) fn new(nodes: Arc<Nodes>, network: Network) -> Self {
+        Self { nodes, network }
+    }
+
+    /// Returns the kinds of faults that a cluster supports.
+    pub fn kinds() -> BTreeSet<FaultKind> {
+        use FaultKind::{Isolate, Kill, Pause, Ring, Split};
+        [Kill, Pause, Isolate, Split, Ring].into()
+    }
+}
+
+impl Target for Faults {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.nodes.names().iter().copied().sorted().collect()
+    }
+
+    fn abilities(&self) -> BTreeSet<FaultKind> {
+        Self::kinds()
+    }
+
+    /// Maelstrom's protocol has no way to find a leader.
+    async fn leader(&mut self) -> Option<NodeId> {
+        None
+    }
+
+    async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        match fault {
+            Fault::Kill { .. } => self.nodes.kill(nodes),
+            Fault::Pause { .. } => self.nodes.set_paused(nodes, true),
+            _ if Self::kinds().contains(&fault.kind()) => self.network.partition(pairs(fault, nodes, &self.nodes())),
+            _ => return Err(FaultError(format!("Maelstrom's nodes do not support {}", fault.kind()))),
+        }
+        Ok(())
+    }
+
+    async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let (is_proved, state) = match fault {
+            Fault::Kill { .. } => (nodes.iter().all(|node| self.nodes.has_exited(*node)), "exited"),
+            Fault::Pause { .. } => (nodes.iter().all(|node| self.nodes.is_stopped(*node)), "stopped"),
+            // No message can bypass this network, and correct nodes need not send any.
+            _ => {
+                return match pairs(fault, nodes, &self.nodes()).len() {
+                    0 => Effect::NotYet("there is no link to block".to_owned()),
+                    links => Effect::Proved(format!("the network blocks {links} directed links")),
+                };
+            }
+        };
+        match is_proved {
+            true => Effect::Proved(format!("every process has {state}")),
+            false => Effect::NotYet(format!("a process has not {state}")),
+        }
+    }
+
+    async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        match fault {
+            Fault::Kill { .. } => return self.nodes.restart(nodes).map_err(|error| FaultError(error.to_string())),
+            Fault::Pause { .. } => self.nodes.set_paused(nodes, false),
+            _ => self.network.partition(BTreeSet::new()),
+        }
+        Ok(())
+    }
+
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        self.network.partition(BTreeSet::new());
+        self.nodes.set_paused(self.nodes.names(), false);
+        let restarted = self.nodes.restart(self.nodes.names());
+        restarted.map_err(|error| FaultError(error.to_string()))
+    }
+}
+
+/// The time of a run that the nemesis leaves free of faults.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// Draws the faults of a run, one at a time. `interval` is Maelstrom's: about the time for which a fault lasts, and
+/// the time until the next one. It is shortened until a fault of each requested group fits into `time_limit`.
+pub fn schedule(
+    seed: u64,
+    nodes: &[NodeId],
+    kinds: &BTreeSet<FaultKind>,
+    time_limit: Duration,
+    interval: Duration,
+) -> Schedule {
+    let count = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
+    let mut plan = Plan::new(seed, count, kinds.clone(), time_limit);
+    plan.kinds = plan.applicable();
+    let turns = match plan.kinds.iter().map(|kind| kind.group()).all_equal() {
+        true => 1,
+        false => plan.kinds.iter().map(|_| 1).sum(),
+    };
+    plan.interval = Some(interval.saturating_mul(2).min(time_limit.saturating_sub(QUIET) / turns));
+    let mut schedule = tribunal_nemesis::draw(&plan);
+    // The nemesis numbers nodes from n1.
+    let rename = |node: &mut NodeId| *node = nodes[usize::from(node.0) - 1];
+    for step in &mut schedule.steps {
+        if let Fault::Kill { select }
+        | Fault::Pause { select }
+        | Fault::Isolate { select, .. }
+        | Fault::Split { select } = &mut step.fault
+        {
+            match select {
+                Select::Nodes { nodes } => nodes.iter_mut().for_each(rename),
+                Select::Leader { otherwise: node } | Select::Majority { first: node } => rename(node),
+                _ => {}
+            }
+        }
+    }
+    schedule
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_nemesis::{View, targets};
+
+    use super::*;
+
+    #[test]
+    fn every_kind_has_a_turn_in_a_short_run_and_hits_existing_nodes() {
+        let nodes = [0, 7, 8, 20, 21].map(NodeId);
+        let view = View {
+            members: nodes.into(),
+            ..View::default()
+        };
+        for seed in 0..200 {
+            let ten = Duration::from_secs(10);
+            let drawn = schedule(seed, &nodes, &Faults::kinds(), ten, ten);
+            assert_eq!(drawn.not_tried, [], "seed {seed}");
+            for step in &drawn.steps {
+                assert!(targets(&step.fault, &view).is_ok(), "seed {seed}: {step:?}");
+            }
+        }
+    }
+}

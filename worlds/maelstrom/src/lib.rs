@@ -1,0 +1,179 @@
+//! Clusters of nodes that were written for [Maelstrom](https://github.com/jepsen-io/maelstrom).
+//!
+//! Each node is a child process that reads messages from standard input and writes messages to standard output. All
+//! messages go through a network in Tribunal's own process, which delays and drops them, records them in a [`journal`],
+//! and provides Maelstrom's key-value services. A [`Cluster`] is a [`World`], and its [`Faults`] are the nemesis' target.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "nodes are real processes; no simulated code is in this crate"
+)]
+
+mod client;
+pub mod example;
+mod faults;
+pub mod journal;
+mod network;
+mod nodes;
+mod numbers;
+mod services;
+mod topology;
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::task::AbortHandle;
+use tribunal_history::NodeId;
+use tribunal_world::{ClusterRecorder, TaskLost, World};
+use tribunal_world_process::ToolEnv;
+
+pub use self::client::NodeClient;
+pub use self::faults::{Faults, schedule};
+use self::journal::Journal;
+use self::network::Network;
+pub use self::network::{Distribution, Statistics};
+use self::nodes::Nodes;
+pub use self::topology::Topology;
+
+/// A function that prints a line for the user.
+pub type Printer = fn(&str);
+
+/// The settings of a cluster. Start with [`Config::new`] and set the fields that differ.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The program of a node.
+    pub program: PathBuf,
+    /// The program's arguments.
+    pub arguments: Vec<OsString>,
+    /// The names of the nodes.
+    pub nodes: Vec<NodeId>,
+    /// The topology that nodes receive after `init`, if any.
+    pub topology: Option<Topology>,
+    /// The mean latency of messages between nodes, and between nodes and services.
+    pub latency: Duration,
+    /// The distribution of latencies.
+    pub distribution: Distribution,
+    /// The fraction of those messages that is lost, from 0 to 1.
+    pub loss: f64,
+    /// Receives the standard error of the nodes.
+    pub log_stderr: Option<Printer>,
+    /// Receives each message when it is sent.
+    pub log_sent: Option<Printer>,
+    /// Receives each message when it arrives.
+    pub log_received: Option<Printer>,
+}
+
+impl Config {
+    /// Creates the settings of a cluster whose network neither delays nor loses messages.
+    pub fn new(program: PathBuf, nodes: Vec<NodeId>) -> Self {
+        Self {
+            program,
+            arguments: Vec::new(),
+            nodes,
+            topology: None,
+            latency: Duration::ZERO,
+            distribution: Distribution::Constant,
+            loss: 0.0,
+            log_stderr: None,
+            log_sent: None,
+            log_received: None,
+        }
+    }
+}
+
+/// Running nodes and their network. The nodes are killed when it is dropped.
+pub struct Cluster {
+    env: ToolEnv,
+    network: Network,
+    nodes: Arc<Nodes>,
+    delivery: AbortHandle,
+}
+
+impl Cluster {
+    /// Starts the nodes on the current tokio runtime, with their logs and the journal in `dir`. The run's clients have
+    /// numbers below `clients`.
+    pub fn start(
+        config: &Config,
+        env: ToolEnv,
+        dir: &Path,
+        clients: u32,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> io::Result<Self> {
+        let network = Network::new(config, &env, Journal::create(dir)?);
+        let cluster = Self {
+            nodes: Nodes::new(config, dir, clients, network.clone(), recorder)?,
+            delivery: tokio::spawn(network.clone().deliver()).abort_handle(),
+            env,
+            network,
+        };
+        cluster.nodes.start(&config.nodes)?;
+        Ok(cluster)
+    }
+
+    /// Waits until every node has acknowledged `init`. The error says which node did not, and why.
+    pub async fn ready(&self) -> Result<(), String> {
+        self.nodes.ready().await
+    }
+
+    /// Watches the logs of the nodes, and returns when a node has exited or filled its log.
+    pub async fn supervise(&self) {
+        self.nodes.supervise().await;
+    }
+
+    /// Describes the nodes that exited by themselves or violated the protocol at a restart.
+    pub fn failures(&self) -> Vec<String> {
+        self.nodes.failures()
+    }
+
+    /// Kills the nodes, closes the journal, and returns the network's counts.
+    pub fn shutdown(self) -> io::Result<Statistics> {
+        self.nodes.shutdown();
+        self.network.close()
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.nodes.shutdown();
+        self.delivery.abort();
+    }
+}
+
+impl World for Cluster {
+    type Env = ToolEnv;
+    type Client = NodeClient;
+    type Target = Faults;
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.nodes.names().to_vec()
+    }
+
+    fn env(&self) -> &ToolEnv {
+        &self.env
+    }
+
+    fn target(&self) -> Faults {
+        Faults::new(Arc::clone(&self.nodes), self.network.clone())
+    }
+
+    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, NodeClient) {
+        let client = NodeClient::new(number, node, Arc::clone(&self.nodes), self.network.clone());
+        (self.env.clone(), client)
+    }
+
+    fn spawn<T>(&self, _: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>
+    where
+        T: Future + Send + 'static,
+        T::Output: Send + 'static,
+    {
+        let handle = tokio::spawn(task);
+        async move { handle.await.map_err(|_| TaskLost) }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

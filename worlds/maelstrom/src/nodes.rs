@@ -1,0 +1,388 @@
+//! The processes of the nodes.
+//!
+//! A node's output is read line by line and sent over the network; lines that are not messages are counted and ignored.
+//! Its standard error is its log. A node fails if it exits, closes its output, fills its log or rejects `init`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use itertools::Itertools as _;
+use nix::sys::signal::Signal;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::pipe;
+use tribunal_history::{Incarnation, NodeId, NodeState};
+use tribunal_maelstrom::{Body, Lines, Value, excerpt, json};
+use tribunal_world::ClusterRecorder;
+use tribunal_world_process::{Child, Launch, Spawner, Surroundings, helper, log_tail};
+
+use crate::network::{Inbox, Network, Request};
+use crate::{Config, Printer, lock};
+
+/// Time limit for the first response of a node: enough to start a JVM on a busy machine.
+const START_WITHIN: Duration = Duration::from_secs(30);
+
+/// Largest size of a node's log.
+const LOG_BYTES_MAX: u64 = 256 << 20;
+
+/// Largest part of a log that is printed at a time.
+const PRINTED_BYTES_MAX: u64 = 64 << 10;
+
+/// Number of lines that are shown from the end of a failed node's log.
+const TAIL_LINES: usize = 8;
+
+/// Interval between checks of the nodes' states and logs.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The nodes of a cluster.
+pub struct Nodes {
+    config: Config,
+    logs: PathBuf,
+    /// The number of the client that initializes the first node. Each node has such a client.
+    first_client: u32,
+    network: Network,
+    recorder: Arc<dyn ClusterRecorder>,
+    spawner: Spawner,
+    processes: Mutex<BTreeMap<NodeId, Process>>,
+}
+
+/// The latest process of a node.
+struct Process {
+    child: Child,
+    incarnation: Incarnation,
+    status: Status,
+    is_paused: bool,
+    /// Number of bytes of the log that were printed.
+    printed: u64,
+}
+
+#[derive(PartialEq, Eq)]
+enum Status {
+    /// It has not acknowledged the request of this type yet.
+    Starting(&'static str),
+    Ready,
+    Killed,
+    /// It failed, as described.
+    Failed(String),
+}
+
+impl Process {
+    fn is_up(&self) -> bool {
+        matches!(self.status, Status::Starting(_) | Status::Ready)
+    }
+}
+
+impl Nodes {
+    pub fn new(
+        config: &Config,
+        dir: &Path,
+        first_client: u32,
+        network: Network,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> io::Result<Arc<Self>> {
+        let logs = dir.join("node-logs");
+        std::fs::create_dir_all(&logs)?;
+        Ok(Arc::new(Self {
+            config: config.clone(),
+            logs,
+            first_client,
+            network,
+            recorder,
+            spawner: Spawner::new(helper::path()).map_err(io::Error::other)?,
+            processes: Mutex::default(),
+        }))
+    }
+
+    pub fn names(&self) -> &[NodeId] {
+        &self.config.nodes
+    }
+
+    fn log(&self, node: NodeId) -> PathBuf {
+        self.logs.join(format!("{node}.log"))
+    }
+
+    /// Starts a process for each of `nodes`, and initializes it in the background.
+    pub fn start(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
+        // Every inbox has its `init` before any of these nodes can send to it.
+        let all = (self.first_client..).zip(self.names().iter().copied());
+        let connected = all.filter(|(_, node)| nodes.contains(node)).map(|(client, node)| {
+            let init = Body::init(&node.to_string(), self.names().iter().map(NodeId::to_string));
+            (client, node, self.network.connect(client, node, init))
+        });
+        for (client, node, (inbox, init)) in connected.collect_vec() {
+            let launch = Launch {
+                program: self.config.program.clone(),
+                arguments: self.config.arguments.clone(),
+                log: self.log(node),
+            };
+            let piped = Surroundings {
+                is_piped: true,
+                ..Surroundings::default()
+            };
+            let mut child = self.spawner.start_in(launch, piped).map_err(io::Error::other)?;
+            let pipes = child.take_pipes();
+            let mut processes = lock(&self.processes);
+            let before = processes.get(&node);
+            let incarnation = Incarnation(before.map_or(0, |before| before.incarnation.0 + 1));
+            let process = Process {
+                child,
+                incarnation,
+                status: Status::Starting("init"),
+                is_paused: false,
+                printed: before.map_or(0, |before| before.printed),
+            };
+            processes.insert(node, process);
+            self.recorder.node(node, incarnation, NodeState::Started, "");
+            let (input, output) = pipes.ok_or_else(|| io::Error::other("a node has no pipes"))?;
+            tokio::spawn(write(pipe::Sender::from_owned_fd(OwnedFd::from(input))?, inbox));
+            let output = pipe::Receiver::from_owned_fd(OwnedFd::from(output))?;
+            tokio::spawn(Arc::clone(self).read(node, incarnation, output));
+            tokio::spawn(Arc::clone(self).initialize(client, node, incarnation, init));
+        }
+        Ok(())
+    }
+
+    /// Starts those of `nodes` that were killed.
+    pub fn restart(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
+        let is_killed = |node: &NodeId| self.is(*node, |process| process.status == Status::Killed);
+        let killed = nodes.iter().copied().filter(is_killed).collect_vec();
+        self.reap(&killed);
+        self.start(&killed)
+    }
+
+    /// Calls `change` if this process of the node is still up.
+    fn while_up<T>(&self, node: NodeId, incarnation: Incarnation, change: impl FnOnce(&mut Process) -> T) -> Option<T> {
+        let mut processes = lock(&self.processes);
+        let process = processes.get_mut(&node)?;
+        (process.incarnation == incarnation && process.is_up()).then(|| change(process))
+    }
+
+    async fn initialize(self: Arc<Self>, client: u32, node: NodeId, incarnation: Incarnation, init: Request) {
+        let topology = self.config.topology.map(|topology| topology.neighbors(self.names()));
+        let topology = topology.map(|neighbors| Body::of_type("topology").with("topology", json!(neighbors)));
+        let later = topology
+            .into_iter()
+            .map(|body| ("topology", self.network.request(client, node, body)));
+        for (kind, request) in [("init", init)].into_iter().chain(later) {
+            self.while_up(node, incarnation, |process| process.status = Status::Starting(kind));
+            let Some(response) = request.response().await else {
+                return;
+            };
+            if response.kind() != Some(&format!("{kind}_ok")) {
+                let response = excerpt(Value::Object(response.0).to_string().as_bytes());
+                let how = format!("it responded to `{kind}` with {response} instead of `{kind}_ok`");
+                return self.fail(node, incarnation, &how);
+            }
+        }
+        self.while_up(node, incarnation, |process| {
+            process.status = Status::Ready;
+            self.recorder.node(node, incarnation, NodeState::Ready, "");
+        });
+    }
+
+    /// Reads the output of a process until it ends.
+    async fn read(self: Arc<Self>, node: NodeId, incarnation: Incarnation, mut output: pipe::Receiver) {
+        let mut lines = Lines::default();
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(length @ 1..) = output.read(&mut buffer).await {
+            lines.push(&buffer[..length]);
+            while let Some(line) = lines.next_with_text() {
+                match line {
+                    Ok((message, text)) => self.network.send_from(node, message, text.trim().to_owned()),
+                    Err(bad) => self.network.protocol_error(format!("{node} printed {bad}")),
+                }
+            }
+        }
+        // A process closes its pipes a moment before it can be reaped.
+        let deadline = Instant::now() + Duration::from_millis(500);
+        let how = loop {
+            match self.while_up(node, incarnation, |process| process.child.poll()) {
+                None => return,
+                Some(Some(ending)) => break ending.to_string(),
+                Some(None) if Instant::now() > deadline => break "it closed its standard output".to_owned(),
+                Some(None) => tokio::time::sleep(Duration::from_millis(5)).await,
+            }
+        };
+        if let Some(bad) = lines.finish() {
+            self.network.protocol_error(format!("{node}: {bad}"));
+        }
+        self.fail(node, incarnation, &how);
+    }
+
+    /// Records the failure of a process, and kills it in case it still runs.
+    fn fail(&self, node: NodeId, incarnation: Incarnation, how: &str) {
+        self.while_up(node, incarnation, |process| {
+            process.status = Status::Failed(match log_tail(&self.log(node), TAIL_LINES).trim() {
+                "" => format!("stopped ({how}); no log"),
+                log => format!("stopped ({how}); the log ends with: {log}"),
+            });
+            let _ = process.child.signal(Signal::SIGKILL);
+            self.network.disconnect(node);
+            self.recorder.node(node, incarnation, NodeState::Exited, how);
+        });
+    }
+
+    /// Describes the failures. Nodes of one program often fail for the same reason, so equal ones are merged.
+    pub fn failures(&self) -> Vec<String> {
+        let mut failed: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+        for (node, process) in lock(&self.processes).iter() {
+            if let Status::Failed(how) = &process.status {
+                failed.entry(how.clone()).or_default().push(*node);
+            }
+        }
+        let sentences = failed
+            .iter()
+            .map(|(how, nodes)| format!("{} {how}", nodes.iter().join(", ")));
+        sentences.collect()
+    }
+
+    pub async fn ready(&self) -> Result<(), String> {
+        let all_ready = async {
+            while !self.names().iter().all(|node| self.is_ready(*node)) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::select! {
+            () = all_ready => return Ok(()),
+            () = self.supervise() => return Err(self.failures().join("; ")),
+            () = tokio::time::sleep(START_WITHIN) => {}
+        }
+        let processes = lock(&self.processes);
+        let late = processes.iter().find_map(|(node, process)| match process.status {
+            Status::Starting(kind) => Some(format!(
+                "{node} did not respond to `{kind}` within {} s; does it read its standard input and flush its output?",
+                START_WITHIN.as_secs()
+            )),
+            _ => None,
+        });
+        late.map_or(Ok(()), Err)
+    }
+
+    pub async fn supervise(&self) {
+        while self.failures().is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.print_logs();
+            let processes = lock(&self.processes)
+                .iter()
+                .map(|(node, up)| (*node, up.incarnation))
+                .collect_vec();
+            for (node, incarnation) in processes {
+                if self.log(node).metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+                    self.fail(
+                        node,
+                        incarnation,
+                        &format!("its log grew beyond {} MiB", LOG_BYTES_MAX >> 20),
+                    );
+                }
+            }
+        }
+        // Other nodes may fail for the same reason a moment later.
+        tokio::time::sleep(2 * POLL_INTERVAL).await;
+    }
+
+    fn is(&self, node: NodeId, condition: impl FnOnce(&mut Process) -> bool) -> bool {
+        lock(&self.processes).get_mut(&node).is_some_and(condition)
+    }
+
+    pub fn is_ready(&self, node: NodeId) -> bool {
+        self.is(node, |process| process.status == Status::Ready)
+    }
+
+    pub fn has_exited(&self, node: NodeId) -> bool {
+        self.is(node, |process| process.child.poll().is_some())
+    }
+
+    /// Returns true if every thread of the node's process is stopped.
+    pub fn is_stopped(&self, node: NodeId) -> bool {
+        let is_all = |(stopped, all)| stopped == all;
+        self.is(node, |process| {
+            process.child.process().stopped_threads().is_ok_and(is_all)
+        })
+    }
+
+    /// Calls `change` for each of `nodes` that is up. Signals to it fail only if it has just exited, which its reader
+    /// reports.
+    fn each_up(&self, nodes: &[NodeId], change: impl Fn(NodeId, &mut Process)) {
+        let mut processes = lock(&self.processes);
+        let chosen = processes
+            .iter_mut()
+            .filter(|(node, process)| nodes.contains(node) && process.is_up());
+        chosen.for_each(|(node, process)| change(*node, process));
+    }
+
+    pub fn kill(&self, nodes: &[NodeId]) {
+        self.each_up(nodes, |node, process| {
+            process.status = Status::Killed;
+            let _ = process.child.signal(Signal::SIGKILL);
+            self.network.disconnect(node);
+            self.recorder.node(node, process.incarnation, NodeState::Killed, "");
+        });
+    }
+
+    pub fn set_paused(&self, nodes: &[NodeId], is_paused: bool) {
+        let (signal, state) = match is_paused {
+            true => (Signal::SIGSTOP, NodeState::Paused),
+            false => (Signal::SIGCONT, NodeState::Resumed),
+        };
+        self.each_up(nodes, |node, process| {
+            if std::mem::replace(&mut process.is_paused, is_paused) != is_paused {
+                let _ = process.child.signal(signal);
+                self.recorder.node(node, process.incarnation, state, "");
+            }
+        });
+    }
+
+    /// Waits for killed processes to exit, which takes a moment unless the machine has a problem.
+    fn reap(&self, nodes: &[NodeId]) {
+        let deadline = Instant::now() + Duration::from_secs(2);
+        for node in nodes {
+            while self.is(*node, |process| process.child.poll().is_none()) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+    }
+
+    /// Kills every node with its process group.
+    pub fn shutdown(&self) {
+        self.kill(self.names());
+        self.reap(self.names());
+        self.print_logs();
+    }
+
+    fn print_logs(&self) {
+        let Some(print) = self.config.log_stderr else { return };
+        for (node, process) in lock(&self.processes).iter_mut() {
+            process.printed += print_lines(*node, &self.log(*node), process.printed, print).unwrap_or(0);
+        }
+    }
+}
+
+/// Prints the lines of a log from byte `start` on, and returns their length.
+fn print_lines(node: NodeId, log: &Path, start: u64, print: Printer) -> io::Result<u64> {
+    let (mut log, mut new) = (File::open(log)?, Vec::new());
+    log.seek(SeekFrom::Start(start))?;
+    log.take(PRINTED_BYTES_MAX).read_to_end(&mut new)?;
+    // An incomplete line waits for its end, unless it is longer than what is read at a time.
+    let end = match new.iter().rposition(|byte| *byte == b'\n') {
+        Some(end) => end + 1,
+        None if new.len() as u64 == PRINTED_BYTES_MAX => new.len(),
+        None => 0,
+    };
+    for line in String::from_utf8_lossy(&new[..end]).lines() {
+        print(&format!("{node}: {line}"));
+    }
+    Ok(end as u64)
+}
+
+/// Writes the messages for a node to its standard input.
+async fn write(mut input: pipe::Sender, mut inbox: Inbox) {
+    while let Some(lines) = inbox.take().await {
+        if input.write_all(lines.as_bytes()).await.is_err() {
+            return;
+        }
+    }
+}
