@@ -1,5 +1,6 @@
 //! `tribunal node`: runs one node of the bundled store, with the names of etcd's flags.
 
+mod monitoring;
 mod security;
 
 use std::num::NonZeroUsize;
@@ -75,7 +76,7 @@ pub struct NodeArgs {
     /// Number of entries that stay in the log after a snapshot, for members that are slightly behind
     #[arg(long, default_value_t = ENTRIES_KEPT, value_name = "COUNT")]
     snapshot_catchup_entries: u64,
-    /// Size of all keys and values, with their history, at which puts are refused; 0 for the default
+    /// Limit on the size of all keys and values with their history; 0 for the default
     #[arg(long, default_value_t = QUOTA_BYTES, value_name = "BYTES")]
     quota_backend_bytes: u64,
     /// Additional URLs for health and metrics
@@ -92,6 +93,8 @@ pub struct NodeArgs {
     watch_progress_notify_interval: Duration,
     #[command(flatten)]
     security: security::Security,
+    #[command(flatten)]
+    monitoring: monitoring::Monitoring,
     /// Kind of disk: `real`, or `volatile`, which loses unsynced writes with the process
     #[arg(long, default_value = "real", value_name = "KIND")]
     disk: String,
@@ -127,14 +130,17 @@ pub fn run(args: NodeArgs) -> Exit {
     }
     let threads = args.threads.get();
     let options = options(&args).map_err(usage)?;
+    let logging = args.monitoring.logging();
     let config = config(args).map_err(usage)?;
+    logging.install().map_err(usage)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.context("the runtime does not start")?;
-    runtime.block_on(run_with_options(config, options, interrupted()))?;
+    let ended = runtime.block_on(run_with_options(config, options, interrupted()));
+    ended.inspect_err(|error| logging.report(error))?;
     Ok(0)
 }
 
@@ -151,7 +157,7 @@ pub(super) fn translator() -> Translator {
 }
 
 fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
-    Ok(NodeOptions::from(upkeep(args)?))
+    Ok(args.monitoring.apply(NodeOptions::from(upkeep(args)?)))
 }
 
 fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {

@@ -65,6 +65,7 @@ pub fn run(verb: SnapshotVerb) -> Exit {
         cluster_token: args.initial_cluster_token,
         skips_hash_check: args.skip_hash_check,
     };
+    tribunal_store::real::Logging::default().install()?;
     let restored = block_on(restore(&config)).map_err(|error| match error.downcast_ref() {
         None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
         Some(_) => usage(error),

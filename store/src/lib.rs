@@ -8,6 +8,7 @@ pub mod defect;
 pub mod flags;
 pub mod folder;
 pub mod kv;
+pub mod metrics;
 pub mod points;
 pub mod real;
 pub mod service;

@@ -221,9 +221,7 @@ fn what_is_too_large_is_refused_before_it_is_proposed() {
         assert_eq!(group.get(&group.nodes[0], LONG, "written").await, Ok(None));
 
         // Deletes need no room; a compaction frees some.
-        let answer: Result<pb::PutResponse, _> = ask(&group, 0, method::PUT, &put("a", &long)).await;
-        answer.expect("there was room");
-        let full: Result<pb::PutResponse, _> = ask(&group, 0, method::PUT, &put("a", "")).await;
+        let full: Result<pb::PutResponse, _> = ask(&group, 0, method::PUT, &put("a", &long)).await;
         assert_eq!(full, Err(ApiError::no_space()));
         let service = MaintenanceService::new(group.nodes[0].clone());
         let alarms = || async {

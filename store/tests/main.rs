@@ -15,6 +15,7 @@ mod membership;
 mod requests;
 mod restore;
 mod rights;
+mod scale;
 mod services;
 mod snapshots;
 mod support;

@@ -11,6 +11,7 @@
 //! [`support::skip`].
 
 mod maelstrom;
+mod monitoring;
 mod own_store;
 mod process_world;
 mod requests;

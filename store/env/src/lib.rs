@@ -14,6 +14,7 @@ pub mod transport;
 
 use std::future::Future;
 use std::io;
+use std::task::Poll;
 
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Evidence;
@@ -57,4 +58,29 @@ pub trait Env: Clone + Send + Sync + 'static {
     /// Waits until all evidence recorded so far is written (`write(2)`), so that it survives a kill of the process. A
     /// reply that depends on evidence awaits this.
     fn settle(&self) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Lets the node's other tasks run, including those that wait for the network or a timer. Long work calls this
+    /// between its slices.
+    fn yield_now(&self) -> impl Future<Output = ()> + Send {
+        let mut has_yielded = false;
+        std::future::poll_fn(move |context| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+    }
+
+    /// Runs a long computation without delaying the node's other tasks: on another thread in a real process, and as a
+    /// task in simulation.
+    ///
+    /// # Panics
+    /// If `work` panics.
+    fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+        async {
+            let result = Self::Runtime::spawn_blocking(work).await;
+            result.unwrap_or_else(|error| panic!("offloaded work failed: {error}"))
+        }
+    }
 }

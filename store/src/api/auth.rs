@@ -13,6 +13,8 @@ use super::users::Credentials;
 use crate::auth::Caller;
 use crate::service::{ApiError, AuthService, Code, Consensus, Context};
 
+const LOGGED_NAME_CHARS: usize = 100;
+
 impl<C: Consensus> Adapter<C, AuthService<C>> {
     /// Makes a change; the response consists of a header only.
     async fn change<R>(
@@ -92,7 +94,12 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
     async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> Reply<pb::AuthenticateResponse> {
         // A client that requests a new token may send an expired one.
         let (context, pb::AuthenticateRequest { name, password }) = self.gate.enter_unknown(request)?;
-        let token = self.token(context, &name, password).await.map_err(status)?;
+        let token = self.token(context, &name, password).await.map_err(|error| {
+            // The name comes from a client without credentials, so only its start is logged.
+            let user: String = name.chars().take(LOGGED_NAME_CHARS).collect();
+            tracing::warn!(user, error = error.text, "authentication failed");
+            status(error)
+        })?;
         Ok(Response::new(pb::AuthenticateResponse {
             header: Some(self.service.header()),
             token,

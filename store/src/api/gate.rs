@@ -26,7 +26,7 @@ pub struct CertificateName(pub Option<Arc<str>>);
 pub(super) struct Gate<C> {
     pub consensus: C,
     pub users: Arc<Users>,
-    now: Arc<dyn Fn() -> Duration + Send + Sync>,
+    pub now: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl<C: Consensus> Gate<C> {

@@ -10,6 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
+use super::large::marked;
 use super::status;
 use crate::service::{Consensus, KvService, range_stream};
 
@@ -24,7 +25,7 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
-        self.unary(request, KvService::range).await
+        marked(self.unary(request, KvService::range).await)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
@@ -32,11 +33,11 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Reply<DeleteRangeResponse> {
-        self.unary(request, KvService::delete_range).await
+        marked(self.unary(request, KvService::delete_range).await)
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Reply<TxnResponse> {
-        self.unary(request, KvService::txn).await
+        marked(self.unary(request, KvService::txn).await)
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Reply<CompactionResponse> {

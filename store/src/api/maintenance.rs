@@ -1,6 +1,5 @@
 //! `etcdserverpb.Maintenance`.
 
-use futures_util::stream;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response};
 use tribunal_proto::etcdserverpb::maintenance_server::Maintenance;
@@ -11,6 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
+use super::large::freed_elsewhere;
 use super::status;
 use crate::service::{ApiError, Consensus, MaintenanceService};
 
@@ -41,7 +41,10 @@ impl<C: Consensus> Maintenance for Adapter<C, MaintenanceService<C>> {
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let (context, request) = self.gate.enter(request).await?;
         let file = self.service.snapshot(context, request).await.map_err(status)?;
-        Ok(Response::new(Box::pin(stream::iter(file.map(Ok)))))
+        Ok(Response::new(Box::pin(freed_elsewhere(
+            self.gate.consensus.clone(),
+            file.map(Ok),
+        ))))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Reply<MoveLeaderResponse> {

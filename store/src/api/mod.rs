@@ -14,8 +14,10 @@ mod depth;
 mod gate;
 mod http;
 mod kv;
+mod large;
 mod lease;
 mod maintenance;
+mod observed;
 mod users;
 mod watch;
 
@@ -45,6 +47,9 @@ pub use users::{Credentials, Later, TOKEN_TTL, UserSettings};
 use adapter::Adapter;
 use depth::Bounded;
 use gate::Gate;
+use large::Offloaded;
+pub(crate) use observed::GrpcMetrics;
+use observed::Observed;
 
 /// Maximum size in bytes of a message from a client: etcd's limit of a request and its allowance for overhead, so that
 /// a request slightly above the limit gets etcd's own error.
@@ -70,15 +75,28 @@ pub fn router_with<C: Consensus>(
     let election = ElectionServer::new(Adapter::new(&gate, ClaimService::new));
     let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
     let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
-    let watch = WatchServer::new(watch::Adapter::new(gate, watches));
-    let routes = Routes::new(Bounded(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)))
-        .add_service(auth.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(cluster.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(lock.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(election.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(lease.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(watch.max_decoding_message_size(MESSAGE_BYTES_MAX));
+    let watch = WatchServer::new(watch::Adapter::new(gate.clone(), watches));
+    let kv = Offloaded(
+        consensus.clone(),
+        Bounded(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)),
+    );
+    let routes = Routes::new(Observed::new(&gate, kv))
+        .add_service(Observed::new(&gate, auth.max_decoding_message_size(MESSAGE_BYTES_MAX)))
+        .add_service(Observed::new(
+            &gate,
+            cluster.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(Observed::new(&gate, lock.max_decoding_message_size(MESSAGE_BYTES_MAX)))
+        .add_service(Observed::new(
+            &gate,
+            election.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(Observed::new(&gate, lease.max_decoding_message_size(MESSAGE_BYTES_MAX)))
+        .add_service(Observed::new(
+            &gate,
+            maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(Observed::new(&gate, watch.max_decoding_message_size(MESSAGE_BYTES_MAX)));
     Routes::from(http::add_to(routes.into_axum_router(), consensus).fallback(unknown))
 }
 

@@ -3,8 +3,11 @@
 use openraft::ServerState;
 use openraft_rt::{AsyncRuntime, Select2, WatchReceiver as _};
 use tribunal_env::Env;
+use tribunal_history::evidence::Role;
+use tribunal_history::{Evidence, Term};
 
 use super::node::Node;
+use crate::metrics::Metrics;
 use crate::service::{Consensus as _, MemberInfo};
 
 /// The last reported state.
@@ -33,6 +36,43 @@ impl<E: Env> Node<E> {
                 return;
             }
         }
+    }
+
+    /// Counts leaders and records evidence of roles, from openraft's metrics: short-lived roles may be missing.
+    pub(super) async fn record_roles(self) {
+        let mut metrics = self.inner.raft.server_metrics();
+        let (mut before, mut led_term) = (None, None);
+        loop {
+            let (state, term, has_leader) = {
+                let metrics = metrics.borrow_and_update();
+                (
+                    metrics.state,
+                    Term(metrics.vote.leader_id.term),
+                    metrics.current_leader.is_some(),
+                )
+            };
+            if has_leader && led_term.replace(term) != Some(term) {
+                self.inner.metrics.leader_changed();
+            }
+            let role = match state {
+                ServerState::Leader => Role::Leader,
+                ServerState::Follower => Role::Follower,
+                ServerState::Candidate => Role::Candidate,
+                ServerState::Learner => Role::Learner,
+                ServerState::Shutdown => Role::Shutdown,
+            };
+            if before != Some((role, term)) {
+                self.inner.env.record(Evidence::Role { role, term });
+                before = Some((role, term));
+            }
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn own_metrics(&self) -> &Metrics {
+        &self.inner.metrics
     }
 
     fn standing_now(&self) -> Standing {

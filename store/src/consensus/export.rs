@@ -1,9 +1,5 @@
 //! Export of the applied state for etcd's tools.
 
-use std::time::Duration;
-
-use openraft::storage::RaftStateMachine as _;
-use openraft_rt::AsyncRuntime as _;
 use tribunal_env::Env;
 
 use super::node::Node;
@@ -14,29 +10,34 @@ use crate::service::ApiError;
 impl<E: Env> Node<E> {
     /// Returns the current state as a database. Writes continue meanwhile.
     pub(super) async fn database(&self) -> Result<Pages<Record>, ApiError> {
-        let mut machine = self.inner.machine.clone();
-        let mut frozen = machine.get_snapshot_builder().await;
-        let mut export = Export::default();
+        let mut frozen = self.inner.machine.freeze();
+        let mut parts = Vec::new();
         loop {
             match frozen.next_part() {
-                Ok(Some(part)) => export.add(part),
+                Ok(Some(part)) => parts.push(part),
                 Ok(None) => break,
                 Err(_replaced) => {
-                    frozen = machine.get_snapshot_builder().await;
-                    export = Export::default();
+                    frozen = self.inner.machine.freeze();
+                    parts.clear();
                 }
             }
-            // Yields to other tasks.
-            E::Runtime::sleep(Duration::ZERO).await;
+            self.env().yield_now().await;
         }
         let meta = frozen.meta();
         let membership = meta.last_membership.membership();
         let last = meta.last_log_id;
-        Ok(export.finish(&Surroundings {
+        let surroundings = Surroundings {
             index: last.map_or(0, |last| last.index),
             term: last.map_or(0, |last| last.leader_id.term),
             voters: membership.voter_ids().collect(),
             learners: membership.learner_ids().collect(),
-        }))
+        };
+        drop(frozen);
+        let lay_out = move || {
+            let mut export = Export::default();
+            parts.into_iter().for_each(|part| export.add(part));
+            export.finish(&surroundings)
+        };
+        Ok(self.env().offload(lay_out).await)
     }
 }

@@ -56,6 +56,10 @@ impl<E: Env> PeerHandler<E> {
         Self { node }
     }
 
+    pub(crate) fn env(&self) -> &E {
+        self.node.env()
+    }
+
     /// Executes a call. The evidence for the answer is written before this returns.
     pub async fn call(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
         let answer = self.dispatch(method, body).await?;
@@ -151,6 +155,10 @@ impl<E: Env> PeerHandler<E> {
             wire::COMPARE => {
                 let comparison: Comparison = read(method, &body)?;
                 Ok(wire::encode(&self.node.compared(comparison).await))
+            }
+            wire::NO_SPACE => {
+                self.node.set_space_alarm(read(method, &body)?);
+                Ok(Bytes::new())
             }
             wire::INTRODUCE => {
                 let introduction: Introduction = read(method, &body)?;

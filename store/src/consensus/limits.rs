@@ -5,9 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tribunal_env::Env;
-use tribunal_proto::etcdserverpb::request_op::Request as Operation;
-use tribunal_proto::etcdserverpb::{RequestOp, TxnRequest};
-use tribunal_proto::peer::{Command, command::Request};
+use tribunal_proto::peer::Command;
 
 use super::node::Node;
 use super::types::Proposal;
@@ -58,43 +56,8 @@ impl<E: Env> Node<E> {
         let proposal = Proposal::new(command);
         // A command that was just encoded can only fail if it is nested too deep.
         proposal.command().map_err(|_| ApiError::too_many_operations())?;
-        if puts(command) && self.is_full() {
-            return Err(ApiError::no_space());
-        }
         Ok(proposal)
     }
-
-    /// Returns true if this member's data have reached the quota.
-    pub(super) fn is_full(&self) -> bool {
-        let machine = &self.inner.machine;
-        let holds_too_much = || machine.with_state(|kv| kv.size_bytes()) >= self.inner.settings.quota_bytes;
-        if !holds_too_much() {
-            return false;
-        }
-        // Compacted revisions are freed step by step by later commands, and there may be none.
-        machine.reclaim();
-        holds_too_much()
-    }
-}
-
-/// Returns true if a command may add keys, values or leases.
-fn puts(command: &Command) -> bool {
-    match &command.request {
-        Some(Request::Put(_) | Request::LeaseGrant(_)) => true,
-        Some(Request::Txn(txn)) => txn_puts(txn),
-        Some(Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) | Request::Auth(_)) | None => {
-            false
-        }
-    }
-}
-
-fn txn_puts(txn: &TxnRequest) -> bool {
-    let puts = |operation: &RequestOp| match &operation.request {
-        Some(Operation::RequestPut(_)) => true,
-        Some(Operation::RequestTxn(txn)) => txn_puts(txn),
-        _ => false,
-    };
-    txn.success.iter().chain(&txn.failure).any(puts)
 }
 
 #[cfg(test)]

@@ -254,6 +254,20 @@ impl<E: Env> LogStore<E> {
         Some(entries.into_iter().map(|entry| entry.payload).collect())
     }
 
+    /// Returns the entry up to which the log must be purged, so that at most `kept_bytes` of the entries that the newest
+    /// snapshot covers remain. Returns `None` if there are no more than that.
+    pub(super) fn purge_point(&self, kept_bytes: u64) -> Option<u64> {
+        let memory = self.lock();
+        let last = memory.snapshot?.index;
+        let covered = memory.entries.partition_point(|(_, position)| position.index <= last);
+        let mut bytes = 0;
+        let mut newest_first = memory.entries.range(..covered).rev();
+        newest_first.find_map(|(entry, position)| {
+            bytes += entry_bytes(entry);
+            (bytes > kept_bytes).then_some(position.index.0)
+        })
+    }
+
     pub(super) fn wal(&self) -> &Wal<E> {
         &self.wal
     }
@@ -564,6 +578,15 @@ fn record_configuration<E: Env>(env: &E, position: Position, payload: &Payload) 
             configuration: configuration(membership),
         });
     }
+}
+
+/// Returns the approximate size of an entry, in memory and on disk.
+pub(super) fn entry_bytes(entry: &Entry) -> u64 {
+    let payload = match &entry.payload {
+        Payload::Normal(proposal) => proposal.command_bytes(),
+        Payload::Blank | Payload::Membership(_) => 0,
+    };
+    (size_of::<Position>() + payload) as u64
 }
 
 pub(super) fn log_id(term: Term, index: LogIndex) -> LogId {

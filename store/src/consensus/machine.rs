@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -12,20 +13,21 @@ use serde::{Deserialize, Serialize};
 use tribunal_env::Env;
 use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision, Term};
-use tribunal_proto::peer::{CommandReply, command_reply};
+use tribunal_proto::peer::{Command, CommandReply, command_reply};
 
-use super::log::{LogStore, log_id};
+use super::log::{LogStore, entry_bytes, log_id};
 use super::marks::Marks;
 use super::past::{Milestones, Past};
 use super::planted;
 use super::progress::Progress;
+use super::space::LogLimits;
 use super::types::{LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, configuration};
 use crate::defect::{Defect, Defects};
-use crate::kv::{Decoder, Frozen, Kv, Part};
+use crate::kv::{self, Access, AccessMut, Decoder, Frozen, Kv, LARGE_BYTES, Part, Reclaimed};
 use crate::points;
 use crate::service::{ApiError, Code};
 use crate::wal::snapshot::{ContentId, SnapshotStore, Stored};
-use crate::wal::{Chain, Position, WalError};
+use crate::wal::{self, Chain, Position, WalError};
 
 /// The state machine; clones share it.
 pub struct Machine<E: Env> {
@@ -37,6 +39,17 @@ pub struct Machine<E: Env> {
     applied: Progress<E>,
     /// Planted defects; those that concern snapshots act here.
     defects: Defects,
+    limits: LogLimits,
+    sizes: Arc<Sizes>,
+    /// Increases whenever there is memory or disk to free; see [`super::space`].
+    space_signal: Progress<E>,
+}
+
+/// Sizes in bytes that requests read without the state's lock.
+#[derive(Default)]
+struct Sizes {
+    used: AtomicU64,
+    snapshot: AtomicU64,
 }
 
 #[derive(Default)]
@@ -47,8 +60,8 @@ struct State {
     /// Ids of the members that were removed.
     removed: BTreeSet<u64>,
     marks: Marks,
-    /// Number of times that a snapshot has replaced the state.
-    replaced: u64,
+    /// Size of the state in the newest snapshot, plus that of the entries applied since.
+    stored_bytes: u64,
 }
 
 /// Metadata of a snapshot; its chunks hold the state.
@@ -97,6 +110,10 @@ fn invalid(what: &str, error: &dyn std::fmt::Display) -> io::Error {
 impl<E: Env> Machine<E> {
     /// Creates a state machine that is empty until openraft loads the last snapshot into it.
     pub fn new(env: E, log: LogStore<E>, snapshots: SnapshotStore<E>) -> Self {
+        let sizes = Sizes {
+            used: Kv::new().used_bytes().into(),
+            ..Sizes::default()
+        };
         Self {
             env,
             log,
@@ -104,7 +121,15 @@ impl<E: Env> Machine<E> {
             state: Arc::default(),
             applied: Progress::new(0),
             defects: Defects::new(),
+            limits: LogLimits::new(wal::Settings::default().segment_bytes),
+            sizes: Arc::new(sizes),
+            space_signal: Progress::new(0),
         }
+    }
+
+    /// Sets the limits on the size of the log.
+    pub(super) fn limit(self, limits: LogLimits) -> Self {
+        Self { limits, ..self }
     }
 
     /// Plants the defects that act here.
@@ -115,12 +140,12 @@ impl<E: Env> Machine<E> {
 
     /// Runs `read` on the applied state, under its lock.
     pub fn with_state<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
-        read(&self.read().kv)
+        read(&self.lock().kv)
     }
 
     /// Returns the last applied membership, or `None` if there is none yet.
     pub(super) fn membership(&self) -> Option<StoredMembership> {
-        let state = self.read();
+        let state = self.lock();
         state.membership.log_id().is_some().then(|| state.membership.clone())
     }
 
@@ -139,107 +164,81 @@ impl<E: Env> Machine<E> {
 
     /// Returns true if a member was removed, according to the entries applied here.
     pub(super) fn is_removed(&self, member: u64) -> bool {
-        self.read().removed.contains(&member)
+        self.lock().removed.contains(&member)
     }
 
     /// Returns the number of removed members, according to the entries applied here.
     pub(super) fn count_removed(&self) -> usize {
-        self.read().removed.len()
+        self.lock().removed.len()
     }
 
     /// Returns a copy of the applied state, and the index of the next entry.
     pub(super) fn copy(&self) -> (Kv, u64) {
-        let state = self.read();
+        let state = self.lock();
         (state.kv.clone(), state.applied.map_or(0, |last| last.index + 1))
     }
 
     /// Runs `read` on the marks of the last entries.
     pub(super) fn with_marks<R>(&self, read: impl FnOnce(&Marks) -> R) -> R {
-        read(&self.read().marks)
+        read(&self.lock().marks)
     }
 
-    /// Frees the memory of all compacted revisions.
-    pub(super) fn reclaim(&self) {
-        self.write().kv.reclaim_all();
-    }
-
-    pub(super) fn snapshots(&self) -> &SnapshotStore<E> {
-        &self.snapshots
-    }
-
-    /// The index of the next entry to apply; changes whenever entries were applied.
-    pub(super) fn applied(&self) -> &Progress<E> {
-        &self.applied
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
-    type SnapshotData = Stored<E>;
-    type SnapshotBuilder = FrozenState<E>;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let state = self.read();
-        Ok((state.applied, state.membership.clone()))
-    }
-
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
-    where
-        S: Stream<Item = Result<EntryResponder<Types<E>>, io::Error>> + Unpin + OptionalSend,
-    {
-        while let Some((entry, responder)) = entries.try_next().await? {
-            points::linger(&self.env, points::APPLY_BEFORE).await;
-            let log_id = entry.log_id;
-            let (reply, revision, operation) = {
-                let mut operation = 0;
-                let mut state = self.write();
-                let reply = match entry.payload {
-                    Payload::Blank => Reply::default(),
-                    Payload::Normal(proposal) => {
-                        let command = proposal.command();
-                        operation = command.as_ref().map_or(0, |command| command.operation);
-                        Reply(match command {
-                            Ok(command) => planted::apply(&mut state.kv, &command, responder.is_some(), &self.defects),
-                            Err(error) => refuse(log_id.index, &error),
-                        })
-                    }
-                    Payload::Membership(membership) => {
-                        let before: Vec<u64> = state.membership.nodes().map(|(id, _)| *id).collect();
-                        let gone = before.into_iter().filter(|id| membership.get_node(id).is_none());
-                        state.removed.extend(gone);
-                        state.membership = StoredMembership::new(Some(log_id), membership);
-                        Reply::default()
-                    }
-                };
-                state.applied = Some(log_id);
-                let State { kv, marks, .. } = &mut *state;
-                marks.push(log_id.index, kv);
-                (reply, state.kv.revision(), operation)
-            };
-            self.env.record(Evidence::Apply {
-                index: LogIndex(log_id.index),
-                term: Term(log_id.leader_id.term),
-                revision,
-                operation,
-            });
-            self.applied.set(log_id.index + 1);
-            points::pass(&self.env, points::APPLY_BEFORE_REPLY);
-            if let Some(responder) = responder {
-                responder.send(reply);
-            }
+    /// Frees a bounded number of compacted versions.
+    pub(super) fn reclaim(&self) -> Reclaimed {
+        let mut state = self.lock_mut();
+        if !state.kv.has_garbage() {
+            return Reclaimed::All;
         }
-        Ok(())
+        let reclaimed = state.kv.reclaim();
+        self.sizes.used.store(state.kv.used_bytes(), Ordering::Relaxed);
+        drop(state);
+        if !self.with_state(Kv::has_garbage) {
+            // The state is smaller now, so the log may be too large for it.
+            self.signal_space();
+        }
+        reclaimed
     }
 
-    async fn get_snapshot_builder(&mut self) -> FrozenState<E> {
-        let mut state = self.write();
+    /// Size of the database that is in use: etcd's `dbSizeInUse`.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.sizes.used.load(Ordering::Relaxed)
+    }
+
+    /// Size of the database including compacted data that its snapshot still holds: etcd's `dbSize`.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        self.used_bytes().max(self.sizes.snapshot.load(Ordering::Relaxed))
+    }
+
+    /// Returns true if the snapshot and the log hold too much data that is no longer live.
+    pub(super) fn needs_snapshot(&self) -> bool {
+        self.limits.needs_snapshot(self.lock().stored_bytes, self.used_bytes())
+    }
+
+    /// Returns the entry up to which the log must be purged to be within its limit, if it is not.
+    pub(super) fn purge_point(&self) -> Option<u64> {
+        self.log.purge_point(self.limits.kept_bytes(self.used_bytes()))
+    }
+
+    pub(super) fn space_signal(&self) -> &Progress<E> {
+        &self.space_signal
+    }
+
+    fn signal_space(&self) {
+        self.space_signal.increment();
+    }
+
+    /// Applies a command. `answers` is true if a request waits for the reply on this member.
+    async fn execute(&self, command: &Command, answers: bool) -> CommandReply {
+        if self.defects.is_empty() {
+            kv::apply_in_slices(self, command).await
+        } else {
+            planted::apply(&mut self.lock_mut().kv, command, answers, &self.defects)
+        }
+    }
+
+    /// Takes the applied state for a snapshot or an export.
+    pub(super) fn freeze(&self) -> FrozenState<E> {
+        let mut state = self.lock_mut();
         let mut last_log_id = state.applied;
         if self.defects.contains(&Defect::ApplyTwiceAfterRestart) {
             last_log_id = self.one_before(&state);
@@ -257,14 +256,116 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             removed: state.removed.clone(),
             revision: state.kv.revision(),
             content: state.kv.freeze(),
-            replaced: state.replaced,
         }
+    }
+
+    pub(super) fn snapshots(&self) -> &SnapshotStore<E> {
+        &self.snapshots
+    }
+
+    /// The index of the next entry to apply; changes whenever entries were applied.
+    pub(super) fn applied(&self) -> &Progress<E> {
+        &self.applied
+    }
+
+    fn lock(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_mut(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<E: Env> Access for &Machine<E> {
+    fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
+        self.with_state(read)
+    }
+
+    fn pause(&self) -> impl Future<Output = ()> + Send {
+        self.env.yield_now()
+    }
+
+    fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+        self.env.offload(work)
+    }
+}
+
+impl<E: Env> AccessMut for &Machine<E> {
+    fn write<R>(&mut self, write: impl FnOnce(&mut Kv) -> R) -> R {
+        write(&mut self.lock_mut().kv)
+    }
+}
+
+impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
+    type SnapshotData = Stored<E>;
+    type SnapshotBuilder = FrozenState<E>;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let state = self.lock();
+        Ok((state.applied, state.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<Types<E>>, io::Error>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            points::linger(&self.env, points::APPLY_BEFORE).await;
+            let log_id = entry.log_id;
+            let (reply, operation) = match &entry.payload {
+                Payload::Normal(proposal) => match proposal.command() {
+                    Ok(command) => (self.execute(&command, responder.is_some()).await, command.operation),
+                    Err(error) => (refuse(log_id.index, &error), 0),
+                },
+                Payload::Blank | Payload::Membership(_) => (CommandReply::default(), 0),
+            };
+            let (revision, has_space_to_free) = {
+                let state = &mut *self.lock_mut();
+                state.stored_bytes += entry_bytes(&entry);
+                if let Payload::Membership(membership) = entry.payload {
+                    let before = state.membership.nodes().map(|(id, _)| *id);
+                    state
+                        .removed
+                        .extend(before.filter(|id| membership.get_node(id).is_none()));
+                    state.membership = StoredMembership::new(Some(log_id), membership);
+                }
+                state.applied = Some(log_id);
+                state.marks.push(log_id.index, &state.kv);
+                let has_garbage = state.kv.reclaim() != Reclaimed::All;
+                let used = state.kv.used_bytes();
+                self.sizes.used.store(used, Ordering::Relaxed);
+                let needs_snapshot = self.limits.needs_snapshot(state.stored_bytes, used);
+                (state.kv.revision(), has_garbage || needs_snapshot)
+            };
+            if has_space_to_free {
+                self.signal_space();
+            }
+            self.env.record(Evidence::Apply {
+                index: LogIndex(log_id.index),
+                term: Term(log_id.leader_id.term),
+                revision,
+                operation,
+            });
+            self.applied.set(log_id.index + 1);
+            points::pass(&self.env, points::APPLY_BEFORE_REPLY);
+            match responder {
+                Some(responder) => responder.send(Reply(reply)),
+                None => (&*self).discard(reply).await,
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> FrozenState<E> {
+        self.lock_mut().stored_bytes = self.used_bytes();
+        self.freeze()
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: Stored<E>) -> Result<(), io::Error> {
         let (About { chain, removed, .. }, milestones) = about(&stored)?;
         let kv = self.load(&stored).await?;
-        let content = stored.id();
+        let (content, length) = (stored.id(), stored.length());
         // After a restart it already is the current one.
         let is_known = self
             .snapshots
@@ -286,7 +387,8 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             };
             self.tell(origin, last, (content, kv.revision()), meta);
         }
-        self.enter(meta, kv, removed);
+        self.sizes.snapshot.store(length, Ordering::Relaxed);
+        self.enter(meta, kv, removed).await;
         points::pass(&self.env, points::SNAPSHOT_INSTALL_BEFORE_PURGE);
         Ok(())
     }
@@ -323,9 +425,10 @@ impl<E: Env> Machine<E> {
     /// Planted defect `stale-snapshot-installed`: replaces the state with an older snapshot. A newer one is left to
     /// consensus.
     pub(super) async fn install_late(&self, snapshot: &Snapshot<E>) -> Result<(), io::Error> {
-        if self.read().applied > snapshot.meta.last_log_id {
+        if self.lock().applied > snapshot.meta.last_log_id {
             let kv = self.load(&snapshot.snapshot).await?;
-            self.enter(&snapshot.meta, kv, about(&snapshot.snapshot)?.0.removed);
+            self.enter(&snapshot.meta, kv, about(&snapshot.snapshot)?.0.removed)
+                .await;
         }
         Ok(())
     }
@@ -334,8 +437,18 @@ impl<E: Env> Machine<E> {
     async fn load(&self, stored: &Stored<E>) -> Result<Kv, io::Error> {
         let mut decoder = Decoder::default();
         let mut chunks = stored.chunks();
-        while let Some(chunk) = chunks.next().await? {
-            decoder.add(&chunk).map_err(|error| invalid("state", &error))?;
+        loop {
+            let chunk = chunks.next().await?;
+            self.env.yield_now().await;
+            let Some(chunk) = chunk else { break };
+            let add = move || decoder.add(&chunk).map(|()| decoder);
+            // The last chunk makes the decoder sort all changes.
+            let added = if stored.length() < LARGE_BYTES as u64 {
+                add()
+            } else {
+                self.env.offload(add).await
+            };
+            decoder = added.map_err(|error| invalid("state", &error))?;
         }
         let mut kv = decoder.finish().map_err(|error| invalid("state", &error))?;
         if self.defects.contains(&Defect::ReusedRevision) {
@@ -345,10 +458,11 @@ impl<E: Env> Machine<E> {
     }
 
     /// Replaces the current state with that of a snapshot.
-    fn enter(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>) {
+    async fn enter(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>) {
         let before = {
-            let mut state = self.write();
-            state.replaced += 1;
+            let mut state = self.lock_mut();
+            state.stored_bytes = kv.used_bytes();
+            self.sizes.used.store(kv.used_bytes(), Ordering::Relaxed);
             state.applied = meta.last_log_id;
             state.membership = meta.last_membership.clone();
             state.removed = removed;
@@ -358,9 +472,10 @@ impl<E: Env> Machine<E> {
             }
             std::mem::replace(&mut state.kv, kv)
         };
-        // Dropped outside the lock, since it may be large.
-        drop(before);
         self.applied.set(meta.last_log_id.map_or(0, |last| last.index + 1));
+        if before.size_bytes() >= LARGE_BYTES as u64 {
+            self.env.offload(move || drop(before)).await;
+        }
     }
 
     async fn keep(&self, meta: &SnapshotMeta, stored: Stored<E>) -> Result<bool, io::Error> {
@@ -413,17 +528,6 @@ pub struct FrozenState<E: Env> {
     removed: BTreeSet<u64>,
     revision: Revision,
     content: Frozen,
-    /// `State::replaced` at the time; the state can be read while that is unchanged.
-    replaced: u64,
-}
-
-impl<E: Env> Drop for FrozenState<E> {
-    fn drop(&mut self) {
-        let mut state = self.machine.write();
-        if state.replaced == self.replaced {
-            state.kv.thaw();
-        }
-    }
 }
 
 impl<E: Env> FrozenState<E> {
@@ -435,8 +539,8 @@ impl<E: Env> FrozenState<E> {
 
     /// Returns the next part, not encoded.
     pub(super) fn next_part(&mut self) -> Result<Option<Part>, Replaced> {
-        let state = self.machine.read();
-        if state.replaced != self.replaced {
+        let state = self.machine.lock();
+        if !self.content.is_of(&state.kv) {
             return Err(Replaced);
         }
         Ok(self.content.next(&state.kv))
@@ -448,7 +552,7 @@ impl<E: Env> FrozenState<E> {
 
     /// Planted defect `snapshot-without-log-tail`: labels the snapshot with the last entry applied by now.
     fn label_late(&mut self) {
-        let applied = self.machine.read().applied;
+        let applied = self.machine.lock().applied;
         if let Some(position) = applied.and_then(|last| self.machine.log.position(last.index)) {
             self.meta.last_log_id = applied;
             self.chain = position.chain;
@@ -493,6 +597,10 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             self.machine.log.note_snapshot(last);
             let content = (stored.id(), self.revision);
             self.machine.tell(SnapshotOrigin::Built, last, content, &meta);
+            self.machine.sizes.snapshot.store(stored.length(), Ordering::Relaxed);
+            if self.machine.purge_point().is_some() {
+                self.machine.signal_space();
+            }
         }
         Ok(Snapshot { meta, snapshot: stored })
     }
@@ -507,6 +615,9 @@ impl<E: Env> Clone for Machine<E> {
             state: Arc::clone(&self.state),
             applied: self.applied.clone(),
             defects: self.defects.clone(),
+            limits: self.limits,
+            sizes: Arc::clone(&self.sizes),
+            space_signal: self.space_signal.clone(),
         }
     }
 }

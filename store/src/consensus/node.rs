@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::{Config, ConfigError, Raft, ServerState, SnapshotPolicy};
+use openraft::{Config, ConfigError, Raft, SnapshotPolicy};
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use rand_chacha::rand_core::Rng as _;
 use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
-use tribunal_history::evidence::Role;
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
@@ -25,13 +25,16 @@ use super::machine::Machine;
 use super::network::Network;
 use super::opening::Opened;
 use super::past::Apart;
+use super::quota::SpaceAlarm;
 use super::read::Reads;
+use super::space::LogLimits;
 use super::types::{Member, Types};
 use super::wire::{Introduction, MemberDetails, Welcome};
 use crate::bolt::Pages;
 use crate::defect::{Defect, Defects};
 use crate::folder::{Folder, OpenError, Unfit};
 use crate::kv::{Kv, Record};
+use crate::metrics::Metrics;
 use crate::service::{
     ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus,
 };
@@ -74,7 +77,7 @@ pub struct NodeSettings {
     pub snapshot_count: u64,
     /// Entries that stay in the log after a snapshot.
     pub entries_kept: u64,
-    /// Bytes of keys and values with their history from which puts are refused.
+    /// Limit on the size of the database: keys and values with their history.
     pub quota_bytes: u64,
     /// Settings of the log.
     pub wal: wal::Settings,
@@ -149,6 +152,8 @@ pub(super) struct Inner<E: Env> {
     /// Members whose state is known to differ from the others'.
     pub(super) corrupt: Mutex<BTreeSet<u64>>,
     pub(super) deadlines: Deadlines,
+    pub(super) space_alarm: SpaceAlarm,
+    pub(super) metrics: Metrics,
     /// Evidence of the start, recorded once the member takes part.
     boot: Evidence,
 }
@@ -194,7 +199,9 @@ impl<E: Env> Node<E> {
         let mut log = LogStore::new(env.clone(), wal, image)
             .map_err(|error| unfit(error.into()))?
             .plant(&settings.defects);
-        let machine = Machine::new(env.clone(), log.clone(), snapshots).plant(&settings.defects);
+        let machine = Machine::new(env.clone(), log.clone(), snapshots)
+            .limit(LogLimits::new(settings.wal.segment_bytes))
+            .plant(&settings.defects);
         if settings.forces_new_cluster {
             if is_new {
                 return Err(StartError::NothingToForce);
@@ -284,6 +291,8 @@ impl<E: Env> Node<E> {
                 apart,
                 corrupt: Mutex::default(),
                 deadlines: Deadlines::default(),
+                space_alarm: SpaceAlarm::default(),
+                metrics: Metrics::default(),
                 boot,
             }),
         };
@@ -297,7 +306,10 @@ impl<E: Env> Node<E> {
         drop(E::Runtime::spawn(node.clone().follow_membership()));
         drop(E::Runtime::spawn(node.clone().promote_pending()));
         drop(E::Runtime::spawn(node.clone().compare_members()));
-        drop(E::Runtime::spawn(node.clone().end_leases()));
+        let keeper = node.clone();
+        drop(E::Runtime::spawn(async move {
+            join(keeper.clone().end_leases(), keeper.free_space()).await;
+        }));
         Ok(node)
     }
 
@@ -430,32 +442,6 @@ impl<E: Env> Node<E> {
         }
         E::Runtime::sleep(pause).await;
         true
-    }
-
-    /// Records evidence of roles, from openraft's metrics: short-lived roles may be missing.
-    async fn record_roles(self) {
-        let mut metrics = self.inner.raft.server_metrics();
-        let mut before = None;
-        loop {
-            let (state, term) = {
-                let metrics = metrics.borrow_and_update();
-                (metrics.state, Term(metrics.vote.leader_id.term))
-            };
-            let role = match state {
-                ServerState::Leader => Role::Leader,
-                ServerState::Follower => Role::Follower,
-                ServerState::Candidate => Role::Candidate,
-                ServerState::Learner => Role::Learner,
-                ServerState::Shutdown => Role::Shutdown,
-            };
-            if before != Some((role, term)) {
-                self.inner.env.record(Evidence::Role { role, term });
-                before = Some((role, term));
-            }
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
     }
 
     /// The info that this member sends about itself.
@@ -618,7 +604,31 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn lacks_space(&self) -> bool {
-        self.is_full()
+        self.space_alarm().is_some()
+    }
+
+    fn space_alarm_member(&self) -> Option<MemberId> {
+        self.space_alarm()
+    }
+
+    fn end_space_alarm(&self) -> impl Future<Output = ()> + Send {
+        self.announce_space_alarm(None)
+    }
+
+    fn quota_bytes(&self) -> u64 {
+        self.inner.settings.quota_bytes
+    }
+
+    fn metrics(&self) -> Option<&Metrics> {
+        Some(&self.inner.metrics)
+    }
+
+    fn yield_now(&self) -> impl Future<Output = ()> + Send {
+        self.inner.env.yield_now()
+    }
+
+    fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+        self.inner.env.offload(work)
     }
 
     fn status(&self) -> NodeStatus {
@@ -638,7 +648,7 @@ impl<E: Env> Consensus for Node<E> {
                 .membership()
                 .learner_ids()
                 .any(|id| id == self.inner.own.0),
-            size_bytes: self.inner.log.wal().size_bytes(),
+            size_bytes: self.inner.machine.allocated_bytes(),
         }
     }
 

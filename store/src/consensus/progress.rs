@@ -29,6 +29,11 @@ impl<E: Env> Progress<E> {
         sender.send_if_different(value);
     }
 
+    pub(super) fn increment(&self) {
+        let sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
+        sender.send_if_different(self.get() + 1);
+    }
+
     pub(super) fn get(&self) -> u64 {
         *self.receiver.borrow_watched()
     }

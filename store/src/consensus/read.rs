@@ -77,8 +77,10 @@ impl<E: Env> Node<E> {
                 }
                 ReadIndexed::Stopped => return Err(ApiError::stopped()),
                 ReadIndexed::NotLeader if self.pause(deadline).await => {}
-                ReadIndexed::NotLeader if leader.is_none() => return Err(ApiError::no_leader()),
-                ReadIndexed::NotLeader => return Err(ApiError::timed_out()),
+                ReadIndexed::NotLeader => {
+                    self.inner.metrics.read_index_failed();
+                    return Err(leader.map_or_else(ApiError::no_leader, |_| ApiError::timed_out()));
+                }
             }
         };
         points::linger(self.env(), points::READ_AFTER_CONFIRMATION).await;

@@ -26,6 +26,7 @@ pub(super) const MEET: Method = "member/meet";
 pub(super) const CHANGE: Method = "member/change";
 pub(super) const STANDING: Method = "member/standing";
 pub(super) const COMPARE: Method = "member/compare";
+pub(super) const NO_SPACE: Method = "member/no-space";
 /// Introduces a member with its folder, and asks what the other one knows of it.
 pub const INTRODUCE: Method = "member/introduce";
 

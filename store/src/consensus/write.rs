@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft_rt::{AsyncRuntime, Select2, WatchReceiver as _};
 use prost::Message as _;
@@ -14,6 +15,7 @@ use super::node::Node;
 use super::types::{Payload, Proposal};
 use super::wire::{self, Forwarded, Proposed};
 use crate::defect::Defect;
+use crate::kv::{LARGE_BYTES, Weighed as _, is_physical_compaction};
 use crate::points;
 use crate::service::{ApiError, Applied, Code, Context};
 use crate::wal::Position;
@@ -30,12 +32,26 @@ enum Attempt {
 impl<E: Env> Node<E> {
     pub(super) async fn write(&self, context: Context, command: peer::Command) -> Result<Applied, ApiError> {
         let proposal = self.prepare(&command)?;
+        self.check_quota(&command).await?;
         let _waits = self.inner.waiting.enter(&proposal)?;
         let deadline = self.deadline(context);
+        let pending = self.inner.metrics.proposal_started();
+        let applied = self.replicate(context, &proposal, deadline).await?;
+        pending.succeeded();
+        if is_physical_compaction(&command) {
+            let here = self.inner.machine.applied().reaches(applied.index.0 + 1);
+            // The compaction has taken effect, even if this member has not applied it by the deadline.
+            let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), here).await;
+            self.reclaim(deadline).await;
+        }
+        Ok(applied)
+    }
+
+    async fn replicate(&self, context: Context, proposal: &Proposal, deadline: Duration) -> Result<Applied, ApiError> {
         loop {
             let attempt = match self.leader() {
-                Some(leader) if leader == self.id() => self.propose_here(&proposal, deadline).await,
-                Some(leader) => self.forward(leader, context, &proposal, deadline).await,
+                Some(leader) if leader == self.id() => self.propose_here(proposal, deadline).await,
+                Some(leader) => self.forward(leader, context, proposal, deadline).await,
                 None => Attempt::NotAppended,
             };
             match attempt {
@@ -66,11 +82,18 @@ impl<E: Env> Node<E> {
             Err(error) => Attempt::Failed(error),
         };
         match proposed {
-            Attempt::Applied(applied) => Proposed::Applied {
-                reply: applied.reply.encode_to_vec().into(),
-                term: applied.term.0,
-                index: applied.index.0,
-            },
+            Attempt::Applied(Applied { reply, term, index }) => {
+                let reply = if reply.is_large() {
+                    self.env().offload(move || reply.encode_to_vec()).await
+                } else {
+                    reply.encode_to_vec()
+                };
+                Proposed::Applied {
+                    reply: reply.into(),
+                    term: term.0,
+                    index: index.0,
+                }
+            }
             Attempt::NotAppended => Proposed::NotAppended,
             Attempt::Failed(error) => Proposed::Failed {
                 code: error.code as u32,
@@ -230,7 +253,7 @@ impl<E: Env> Node<E> {
             Err(CallError::TimedOut(_)) => return self.unanswered(),
         };
         match wire::decode(wire::PROPOSE, &bytes) {
-            Ok(Proposed::Applied { reply, term, index }) => match peer::CommandReply::decode(reply) {
+            Ok(Proposed::Applied { reply, term, index }) => match self.decode_reply(reply).await {
                 Ok(reply) => Attempt::Applied(Applied {
                     reply,
                     term: Term(term),
@@ -242,6 +265,13 @@ impl<E: Env> Node<E> {
             Ok(Proposed::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
             Err(error) => malformed(&error),
         }
+    }
+
+    async fn decode_reply(&self, reply: Bytes) -> Result<peer::CommandReply, prost::DecodeError> {
+        if reply.len() < LARGE_BYTES {
+            return peer::CommandReply::decode(reply);
+        }
+        self.env().offload(move || peer::CommandReply::decode(reply)).await
     }
 
     /// Returns the outcome of a command that was sent to the leader and not answered: it may have been executed.

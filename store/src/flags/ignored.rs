@@ -66,11 +66,6 @@ const GROUPS: &[Group] = &[
         switches: "discovery-insecure-transport discovery-insecure-skip-tls-verify",
     },
     Group {
-        reason: "the log of this process is plain text on standard error",
-        with_value: "logger log-level log-outputs log-format",
-        switches: "",
-    },
-    Group {
         reason: "this server does not rotate its log or set levels by package",
         with_value: "log-rotation-config-json log-package-levels",
         switches: "enable-log-rotation debug",
@@ -88,7 +83,7 @@ const GROUPS: &[Group] = &[
     },
     Group {
         reason: "there is no profiling or tracing",
-        with_value: "metrics warning-apply-duration warning-unary-request-duration distributed-tracing-address \
+        with_value: "warning-apply-duration warning-unary-request-duration distributed-tracing-address \
                      distributed-tracing-service-name distributed-tracing-instance-id \
                      distributed-tracing-sampling-rate",
         switches: "enable-pprof enable-distributed-tracing",

@@ -21,6 +21,9 @@ pub struct Change {
     pub key: Bytes,
 }
 
+/// Number of changes below which the list does not give back its capacity.
+const CAPACITY_MIN: usize = 1_024;
+
 /// The changes of all revisions that are not compacted, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes(VecDeque<Change>);
@@ -32,9 +35,16 @@ impl Changes {
 
     /// Removes the oldest change if its revision is older than `compacted`. That revision itself can still be watched.
     pub fn take(&mut self, compacted: i64) -> Option<Bytes> {
-        self.0
-            .pop_front_if(|change| change.main < compacted)
-            .map(|change| change.key)
+        let change = self.0.pop_front_if(|change| change.main < compacted)?;
+        if self.0.capacity() > 8 * self.0.len().max(CAPACITY_MIN) {
+            self.0.shrink_to(2 * self.0.len());
+        }
+        Some(change.key)
+    }
+
+    /// Returns true if there is a change before `revision`.
+    pub fn has_before(&self, revision: i64) -> bool {
+        self.0.front().is_some_and(|change| change.main < revision)
     }
 }
 
@@ -53,8 +63,19 @@ impl Kv {
         if from < self.compacted {
             return Err(KvError::Compacted);
         }
-        let older = self.changes.0.partition_point(|change| change.main < from);
-        Ok(self.changes.0.range(older..))
+        Ok(self.changes_from((from, 0)))
+    }
+
+    /// Returns the changes from a main and sub revision on. The caller must know that they are not freed, for example
+    /// because it holds a view.
+    pub(crate) fn changes_from(&self, from: (i64, i64)) -> impl Iterator<Item = &Change> {
+        let older = self
+            .changes
+            .0
+            .partition_point(|change| (change.main, change.sub) < from);
+        // Later changes belong to a transaction that is still being applied.
+        let later = self.changes.0.range(older..);
+        later.take_while(|change| change.main <= self.revision)
     }
 
     /// Converts a change to an event for watchers, on request with the key's previous state unless that is compacted.

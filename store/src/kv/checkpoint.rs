@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::history::{History, Version};
 use super::lease::Lease;
+use super::view::View;
 use super::{Change, Kv};
 use crate::auth::Auth;
 
@@ -67,16 +68,14 @@ impl Kv {
         std::iter::from_fn(next).collect()
     }
 
-    /// Begins to encode the current state. Its versions are kept until [`Kv::thaw`].
+    /// Begins to encode the current state. Its versions are kept until the result is dropped.
     pub fn freeze(&mut self) -> Frozen {
-        self.readers.0 += 1;
         Frozen::of(self)
     }
 
-    /// Ends what [`Kv::freeze`] began.
-    pub fn thaw(&mut self) {
-        self.readers.0 = self.readers.0.saturating_sub(1);
-    }
+    /// Does nothing: dropping a [`Frozen`] releases its versions.
+    #[doc(hidden)]
+    pub fn thaw(&mut self) {}
 
     /// Decodes a state.
     ///
@@ -111,8 +110,7 @@ impl Kv {
 
 /// The state of one moment while it is encoded; the store continues meanwhile.
 pub struct Frozen {
-    revision: i64,
-    compacted: i64,
+    view: View,
     digest: u128,
     leases: Vec<pb::Lease>,
     auth: Option<pb::Auth>,
@@ -151,8 +149,7 @@ impl From<pb::Version> for Version {
 impl Frozen {
     fn of(kv: &Kv) -> Self {
         Self {
-            revision: kv.revision,
-            compacted: kv.compacted,
+            view: kv.view(),
             digest: kv.digest,
             leases: kv.leases().map(|(id, ttl)| pb::Lease { id, ttl }).collect(),
             auth: kv.auth.to_stored(),
@@ -178,8 +175,8 @@ impl Frozen {
                     format,
                     leases,
                     auth,
-                    revision: self.revision,
-                    compacted: self.compacted,
+                    revision: self.view.revision,
+                    compacted: self.view.compacted,
                     digest: Bytes::copy_from_slice(&self.digest.to_le_bytes()),
                 })))
             }
@@ -188,6 +185,11 @@ impl Frozen {
             Next::Tail => Some(self.tail()),
             Next::Nothing => None,
         }
+    }
+
+    /// Returns false if `kv` has replaced the state that was frozen.
+    pub(crate) fn is_of(&self, kv: &Kv) -> bool {
+        kv.holds(&self.view)
     }
 
     /// Encodes a part.
@@ -213,13 +215,17 @@ impl Frozen {
             .as_ref()
             .map_or(Bound::Unbounded, |(key, _)| Bound::Included(key));
         for (key, history) in kv.keys.range::<Bytes, _>((from, Bound::Unbounded)) {
-            let seen = history.since(self.compacted).iter();
-            let seen = seen.take_while(|version| version.main <= self.revision);
-            let done = behind
-                .as_ref()
-                .filter(|(last, _)| last == key)
-                .map(|(_, version)| *version);
-            for version in seen.filter(|version| done.is_none_or(|done| (version.main, version.sub) > done)) {
+            let seen = history.since(self.view.compacted);
+            let done = match &behind {
+                Some((last, done)) if last == key => {
+                    seen.partition_point(|version| (version.main, version.sub) <= *done)
+                }
+                _ => 0,
+            };
+            for version in seen[done..]
+                .iter()
+                .take_while(|version| version.main <= self.view.revision)
+            {
                 if bytes >= CHUNK_BYTES {
                     let last = keys
                         .last()

@@ -2,19 +2,37 @@
 //!
 //! Each key keeps the version visible at the compacted revision, and all later ones. If that version is a delete of an
 //! earlier revision, it is removed too. Every removable version was changed before the compacted revision, so a
-//! compaction needs to look only at the [`changes`](super::changes) before it. Since they may be many, each applied
-//! command removes a bounded number. No answer depends on the progress, and checkpoints do not either.
+//! compaction needs to look only at the [`changes`](super::changes) before it. Since they may be many, they are freed in
+//! bounded steps: one with each applied command, and the rest in the background. No answer depends on the progress, and checkpoints do not either.
 //!
 //! Source: etcd, `Compact` in `server/storage/mvcc/kvstore.go` and `compact` in `key_index.go`; its documentation,
 //! "History compaction".
 
+use bytes::Bytes;
 use tribunal_proto::etcdserverpb::{CompactionRequest, CompactionResponse, ResponseHeader};
 
+use super::history::Version;
 use super::{Kv, KvError};
 
-/// Number of changes that one command removes. It usually exceeds those that a command makes, so that a compaction
-/// ends.
-pub(super) const STEPS: usize = 512;
+/// Number of changes and versions that one step frees.
+const STEP: usize = 512;
+
+/// The compacted versions of one key that are not freed yet. A key that is overwritten often can have millions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Garbage {
+    key: Bytes,
+    versions: Vec<Version>,
+}
+
+/// The result of a step that frees compacted versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reclaimed {
+    All,
+    /// Another step can free more.
+    Part,
+    /// The rest is in use by an open view.
+    Blocked,
+}
 
 impl Kv {
     /// The oldest readable revision; -1 before the first compaction.
@@ -22,8 +40,7 @@ impl Kv {
         self.compacted
     }
 
-    /// Drops the states before a revision. The memory is freed later, or at once if the request asks for that
-    /// (`physical`).
+    /// Drops the states before a revision. The memory is freed later.
     pub(super) fn compact(&mut self, request: &CompactionRequest) -> Result<CompactionResponse, KvError> {
         if request.revision <= self.compacted {
             return Err(KvError::Compacted);
@@ -31,10 +48,8 @@ impl Kv {
         if request.revision > self.revision {
             return Err(KvError::FutureRevision);
         }
+        self.views.retire(self.compacted);
         self.compacted = request.revision;
-        if request.physical {
-            self.reclaim_all();
-        }
         Ok(CompactionResponse {
             header: Some(ResponseHeader {
                 revision: self.revision,
@@ -43,29 +58,42 @@ impl Kv {
         })
     }
 
-    /// Removes all compacted versions at once.
-    pub(crate) fn reclaim_all(&mut self) {
-        self.reclaim(usize::MAX);
+    /// Frees all compacted versions that no open view needs.
+    pub(super) fn reclaim_all(&mut self) {
+        while self.reclaim() == Reclaimed::Part {}
     }
 
-    /// Removes the compacted versions of at most `steps` changes; does nothing while an older state is being read.
-    pub(super) fn reclaim(&mut self, steps: usize) {
-        if self.readers.0 > 0 {
-            return;
-        }
-        for _ in 0..steps {
-            let Some(key) = self.changes.take(self.compacted) else {
-                return;
+    /// Returns true if compacted versions may still be in memory.
+    pub(crate) fn has_garbage(&self) -> bool {
+        !self.garbage.versions.is_empty() || self.changes.has_before(self.compacted)
+    }
+
+    /// Frees a bounded number of compacted versions.
+    pub(crate) fn reclaim(&mut self) -> Reclaimed {
+        let floor = self.views.oldest().unwrap_or(self.compacted);
+        for _ in 0..STEP {
+            if let Some(version) = self.garbage.versions.pop() {
+                self.size_bytes -= version.size_bytes(&self.garbage.key);
+                continue;
+            }
+            let Some(key) = self.changes.take(floor) else {
+                self.garbage = Garbage::default();
+                return if self.has_garbage() {
+                    Reclaimed::Blocked
+                } else {
+                    Reclaimed::All
+                };
             };
             // An earlier step may have removed the key.
             let Some(history) = self.keys.get_mut(&key) else {
                 continue;
             };
-            let gone = history.forget(self.compacted);
-            self.size_bytes -= gone.iter().map(|version| version.size_bytes(&key)).sum::<u64>();
+            let versions = history.forget(floor);
             if history.versions().is_empty() {
                 self.keys.remove(&key);
             }
+            self.garbage = Garbage { key, versions };
         }
+        Reclaimed::Part
     }
 }

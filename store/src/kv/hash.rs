@@ -5,10 +5,13 @@
 //!
 //! Source: etcd, `HashByRev` in `server/storage/mvcc/hash.go`. The hash values differ from etcd's.
 
+use bytes::Bytes;
 use tribunal_history::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Kv, KvError};
+use super::history::History;
+use super::slices::{Access, BYTES_PER_UNIT, Session, Visit, at_once};
+use super::{KeyRange, Kv, KvError};
 
 /// A hash and the revisions it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,20 +30,32 @@ impl Kv {
     /// # Errors
     /// The revision is compacted, or in the future.
     pub fn hash(&self, revision: i64) -> Result<KvHash, KvError> {
-        let up_to = if revision > 0 { revision } else { self.revision };
-        if up_to > self.revision {
+        at_once(Session::new(self).hash(revision))
+    }
+}
+
+impl<A: Access> Session<A> {
+    /// See [`Kv::hash`].
+    pub(crate) async fn hash(&mut self, revision: i64) -> Result<KvHash, KvError> {
+        let (newest, compacted) = (self.view.revision, self.view.compacted);
+        let up_to = if revision > 0 { revision } else { newest };
+        if up_to > newest {
             return Err(KvError::FutureRevision);
         }
-        if up_to < self.compacted {
+        if up_to < compacted {
             return Err(KvError::Compacted);
         }
         let mut hash = Xxh3::new();
-        for (key, history) in &self.keys {
-            for version in history
-                .since(self.compacted)
-                .iter()
-                .filter(|version| version.main <= up_to)
-            {
+        // Versions of the current key that earlier slices have hashed.
+        let mut done = 0;
+        let add = |key: &Bytes, history: &History, left: &mut usize| {
+            let versions = history.since(compacted).iter().skip(done);
+            for version in versions.take_while(|version| version.main <= up_to) {
+                if *left == 0 {
+                    return Visit::Again;
+                }
+                *left = left.saturating_sub(1 + (key.len() + version.value.len()) / BYTES_PER_UNIT);
+                done += 1;
                 // The lengths separate adjacent fields.
                 let lengths = [key.len(), version.value.len()].map(|length| length as u64);
                 lengths.iter().for_each(|length| hash.update(&length.to_le_bytes()));
@@ -55,12 +70,15 @@ impl Kv {
                 ];
                 numbers.iter().for_each(|number| hash.update(&number.to_le_bytes()));
             }
-        }
+            done = 0;
+            Visit::Next
+        };
+        self.scan_histories(KeyRange::From(&[]), add).await;
         Ok(KvHash {
             // etcd's response has room for only half of the hash.
             hash: hash.digest() as u32,
             revision: Revision(up_to),
-            compacted: self.compacted,
+            compacted,
         })
     }
 }

@@ -39,11 +39,18 @@ impl Version {
 
     pub fn key_value(&self, key: &Bytes) -> KeyValue {
         KeyValue {
+            value: self.value.clone(),
+            ..self.key_only(key)
+        }
+    }
+
+    pub fn key_only(&self, key: &Bytes) -> KeyValue {
+        KeyValue {
             key: key.clone(),
             create_revision: self.create_revision,
             mod_revision: self.main,
             version: self.version,
-            value: self.value.clone(),
+            value: Bytes::new(),
             lease: self.lease,
         }
     }
@@ -115,7 +122,14 @@ impl History {
 
     /// Removes the versions that [`History::since`] leaves out. The caller must remove an empty history.
     pub fn forget(&mut self, compacted: i64) -> Vec<Version> {
-        self.versions.drain(..self.forgotten(compacted)).collect()
+        match self.forgotten(compacted) {
+            0 => Vec::new(),
+            forgotten => {
+                // The kept versions move to a new allocation, so that the capacity shrinks with them.
+                let kept = self.versions.split_off(forgotten);
+                std::mem::replace(&mut self.versions, kept)
+            }
+        }
     }
 
     pub fn versions(&self) -> &[Version] {

@@ -13,6 +13,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::history::Version;
+use super::slices::AccessMut;
 use super::txn::Transaction;
 use super::{Kv, KvError};
 
@@ -76,13 +77,6 @@ impl Kv {
         })
     }
 
-    /// Ends a lease and deletes its keys, all in one revision.
-    pub(super) fn revoke(&mut self, request: &LeaseRevokeRequest) -> Result<LeaseRevokeResponse, KvError> {
-        let lease = self.leases.remove(&request.id).ok_or(KvError::LeaseNotFound)?;
-        Transaction::begin(self).delete(lease.keys);
-        Ok(LeaseRevokeResponse { header: self.header() })
-    }
-
     fn header(&self) -> Option<ResponseHeader> {
         Some(ResponseHeader {
             revision: self.revision,
@@ -110,5 +104,24 @@ impl Kv {
                 lease.keys.insert(key.clone());
             }
         }
+    }
+}
+
+impl<A: AccessMut> Transaction<A> {
+    /// Ends a lease and deletes its keys, all in one revision.
+    pub(super) async fn revoke(mut self, request: &LeaseRevokeRequest) -> Result<LeaseRevokeResponse, KvError> {
+        let exists = self.session.access.read(|kv| kv.leases.contains_key(&request.id));
+        if !exists {
+            return Err(KvError::LeaseNotFound);
+        }
+        // Deleting a key detaches it.
+        while let Some(key) = self.session.access.read(|kv| kv.lease_keys(request.id).next().cloned()) {
+            self.delete(&key).await;
+        }
+        let header = self.commit(|kv| {
+            kv.leases.remove(&request.id);
+            kv.header()
+        });
+        Ok(LeaseRevokeResponse { header })
     }
 }

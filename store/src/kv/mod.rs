@@ -12,7 +12,9 @@
 //! a command is proposed (`crate::service`).
 //!
 //! A compaction takes effect at once: earlier states are no longer readable, and a checkpoint omits the data that only
-//! they need. The memory is freed step by step, with later commands (`compaction`).
+//! they need. The memory is freed step by step (`compaction`).
+//!
+//! Operations on many keys run in `slices`, on a `view` of the state.
 //!
 //! Source: etcd, `server/storage/mvcc` and `server/etcdserver/apply`; its documentation, "Data model".
 
@@ -27,7 +29,10 @@ mod lease;
 mod permitted;
 mod range;
 mod room;
+mod slices;
 mod txn;
+mod view;
+mod weight;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -35,7 +40,9 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use prost::Message as _;
 use tribunal_history::Revision;
-use tribunal_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse};
+use tribunal_proto::etcdserverpb::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+};
 use tribunal_proto::peer::{AuthChange, AuthChanged, Command, CommandReply, command, command_reply};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -49,12 +56,18 @@ pub use range::KeyRange;
 pub use room::ANSWER_BYTES_MAX;
 pub use txn::{count_operations, is_read_only};
 
+pub(crate) use compaction::Reclaimed;
+pub(crate) use slices::{Access, AccessMut, SLICE, Session};
+pub(crate) use weight::{LARGE_BYTES, Weighed};
+
 use crate::auth::Auth;
 use changes::Changes;
+use compaction::Garbage;
 use history::{History, Version};
 use lease::Leases;
-use room::Room;
-use txn::{Plan, Transaction};
+use slices::at_once;
+use txn::Transaction;
+use view::Views;
 
 /// The state: all keys with their histories.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,28 +84,17 @@ pub struct Kv {
     changes: Changes,
     leases: Leases,
     auth: Auth,
-    readers: Readers,
+    garbage: Garbage,
+    views: Views,
 }
 
 impl Eq for Kv {}
 
-/// Number of readers that are reading an older state from this one; see [`Kv::freeze`]. Not part of the state.
-#[derive(Debug, Default)]
-struct Readers(u32);
+/// Size of an empty state: one page.
+const EMPTY_BYTES: u64 = 4_096;
 
-impl Clone for Readers {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl PartialEq for Readers {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Readers {}
+/// Size of a lease, as etcd estimates it.
+pub(crate) const LEASE_BYTES: u64 = 64;
 
 /// etcd's initial value, below any revision that can be requested.
 const NEVER_COMPACTED: i64 = -1;
@@ -115,7 +117,8 @@ impl Kv {
             changes: Changes::default(),
             leases: Leases::new(),
             auth: Auth::default(),
-            readers: Readers::default(),
+            garbage: Garbage::default(),
+            views: Views::default(),
         }
     }
 
@@ -128,7 +131,7 @@ impl Kv {
     pub fn count_keys(&self) -> u64 {
         self.keys
             .values()
-            .filter(|history| !history.newest().is_deleted())
+            .filter(|history| history.at(self.revision).is_some())
             .count() as u64
     }
 
@@ -143,14 +146,18 @@ impl Kv {
         self.size_bytes
     }
 
+    /// The size that counts toward the quota: [`Kv::size_bytes`], the leases, and a constant, because etcd's tools divide
+    /// by it.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        EMPTY_BYTES + self.size_bytes + LEASE_BYTES * self.leases.len() as u64
+    }
+
     /// Reads keys, at the newest or an earlier revision.
     ///
     /// # Errors
     /// The revision is compacted, or in the future; the answer is too large.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
-        let response = range::range(self, request, self.revision)?;
-        Room::new().take(&response.kvs)?;
-        Ok(response)
+        at_once(Session::new(self).range(request))
     }
 
     /// Executes a read-only transaction.
@@ -161,16 +168,12 @@ impl Kv {
     /// # Panics
     /// If the transaction may write, see [`is_read_only`].
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
-        assert!(
-            is_read_only(request),
-            "a transaction that may write goes through the log"
-        );
-        Plan::new(self, request)?.read(self)
+        at_once(Session::new(self).read_txn(request))
     }
 
     /// Returns whether a transaction's conditions hold now; for the planted defect `txn-not-atomic`.
     pub(crate) fn conditions_hold(&self, request: &TxnRequest) -> bool {
-        txn::conditions_hold(self, request)
+        at_once(Session::new(self).conditions_hold(request))
     }
 
     /// Planted defect `reused-revision`: drops deleted keys, and takes the newest revision from the remaining ones.
@@ -183,13 +186,13 @@ impl Kv {
     /// Applies a command from the log. The reply's headers hold only the newest revision, after this command. A command
     /// that is refused changes nothing, except one whose answer is too large: it has taken effect.
     pub fn apply(&mut self, command: &Command) -> CommandReply {
-        let response = self
-            .try_apply(command)
-            .unwrap_or_else(|error| command_reply::Response::Error(error.into()));
-        self.reclaim(compaction::STEPS);
-        CommandReply {
-            response: Some(response),
+        let reply = at_once(apply_in_slices(&mut *self, command));
+        if is_physical_compaction(command) {
+            self.reclaim_all();
+        } else {
+            self.reclaim();
         }
+        reply
     }
 
     /// Planted defect `compacted-read-answered`: a compaction removes states but still accepts reads of them.
@@ -201,39 +204,19 @@ impl Kv {
         reply
     }
 
-    fn try_apply(&mut self, command: &Command) -> Result<command_reply::Response, KvError> {
-        self.check_command(command)?;
-        match &command.request {
-            Some(command::Request::Put(request)) => {
-                self.check_lease(request.lease)?;
-                self.check_kept(request)?;
-                // A long value is most of the buffer that it came in, so it is not copied.
-                let value = if request.value.len() < LONG {
-                    Bytes::copy_from_slice(&request.value)
-                } else {
-                    request.value.clone()
-                };
-                Ok(command_reply::Response::Put(
-                    Transaction::begin(self).put(request, value),
-                ))
-            }
-            Some(command::Request::DeleteRange(request)) => Ok(command_reply::Response::DeleteRange(
-                Transaction::begin(self).delete_range(request),
-            )),
-            Some(command::Request::Txn(request)) => {
-                let plan = Plan::new(self, request)?;
-                Transaction::begin(self)
-                    .execute(&plan)
-                    .map(command_reply::Response::Txn)
-            }
-            Some(command::Request::Compact(request)) => self.compact(request).map(command_reply::Response::Compact),
-            Some(command::Request::LeaseGrant(request)) => self.grant(request).map(command_reply::Response::LeaseGrant),
-            Some(command::Request::LeaseRevoke(request)) => {
-                self.revoke(request).map(command_reply::Response::LeaseRevoke)
-            }
-            Some(command::Request::Auth(change)) => self.change_auth(change).map(command_reply::Response::Auth),
-            None => Err(KvError::EmptyCommand),
-        }
+    /// Applies a put that is not part of a transaction.
+    fn put(&mut self, request: &PutRequest) -> Result<PutResponse, KvError> {
+        self.check_lease(request.lease)?;
+        self.check_kept(request)?;
+        // A long value is most of the buffer that it came in, so it is not copied.
+        let value = if request.value.len() < LONG {
+            Bytes::copy_from_slice(&request.value)
+        } else {
+            request.value.clone()
+        };
+        let response = self.stage_put(request, value, 0);
+        self.revision += 1;
+        Ok(response)
     }
 
     /// Changes users and roles, which creates no revision.
@@ -272,6 +255,36 @@ impl Kv {
         }
         self.changes.push(Change { main, sub, key });
     }
+}
+
+/// Like [`Kv::apply`], but pauses during a large command and frees no compacted versions. Only one command may be
+/// applied at a time.
+pub(crate) async fn apply_in_slices<A: AccessMut>(access: A, command: &Command) -> CommandReply {
+    let response = try_apply(access, command).await;
+    CommandReply {
+        response: Some(response.unwrap_or_else(|error| command_reply::Response::Error(error.into()))),
+    }
+}
+
+async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<command_reply::Response, KvError> {
+    use command::Request;
+    use command_reply::Response;
+
+    access.read(|kv| kv.check_command(command))?;
+    Ok(match command.request.as_ref().ok_or(KvError::EmptyCommand)? {
+        Request::Put(request) => Response::Put(access.write(|kv| kv.put(request))?),
+        Request::DeleteRange(request) => Response::DeleteRange(Transaction::begin(access).delete_alone(request).await),
+        Request::Txn(request) => Response::Txn(Transaction::begin(access).txn(request).await?),
+        Request::Compact(request) => Response::Compact(access.write(|kv| kv.compact(request))?),
+        Request::LeaseGrant(request) => Response::LeaseGrant(access.write(|kv| kv.grant(request))?),
+        Request::LeaseRevoke(request) => Response::LeaseRevoke(Transaction::begin(access).revoke(request).await?),
+        Request::Auth(change) => Response::Auth(access.write(|kv| kv.change_auth(change))?),
+    })
+}
+
+/// Returns true for a compaction whose response must wait until the compacted versions are freed.
+pub(crate) fn is_physical_compaction(command: &Command) -> bool {
+    matches!(&command.request, Some(command::Request::Compact(request)) if request.physical)
 }
 
 /// Length in bytes from which a value keeps its buffer and is not copied.

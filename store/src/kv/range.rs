@@ -9,8 +9,10 @@ use tribunal_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tribunal_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use tribunal_proto::mvccpb::KeyValue;
 
+use super::KvError;
 use super::history::Version;
-use super::{Kv, KvError};
+use super::room::Room;
+use super::slices::{Access, Found, Session};
 
 /// The keys that a request selects by `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,7 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    fn bounds(self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
+    pub(super) fn bounds(self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
         match self {
             Self::One(key) => (Bound::Included(key), Bound::Included(key)),
             Self::From(first) => (Bound::Included(first), Bound::Unbounded),
@@ -52,74 +54,80 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-impl Kv {
-    /// Returns the keys in a range that exist at a revision, in ascending order.
-    pub(super) fn select<'a>(
-        &'a self,
-        range: KeyRange<'a>,
-        revision: i64,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> {
-        self.keys
-            .range::<[u8], _>(range.bounds())
-            .filter_map(move |(key, history)| Some((key, history.at(revision)?)))
-    }
-}
-
-/// Reads with `current` as the newest revision: in a transaction that has written, that is the revision it creates.
-pub(super) fn range(kv: &Kv, request: &RangeRequest, current: i64) -> Result<RangeResponse, KvError> {
-    if request.revision > current {
-        return Err(KvError::FutureRevision);
-    }
-    let revision = if request.revision > 0 {
-        request.revision
-    } else {
-        current
-    };
-    if revision < kv.compacted {
-        return Err(KvError::Compacted);
-    }
-    let mut found = kv.select(KeyRange::new(&request.key, &request.range_end), revision);
-    let header = Some(ResponseHeader {
-        revision: current,
-        ..ResponseHeader::default()
-    });
-    if request.count_only {
-        return Ok(RangeResponse {
-            header,
-            count: found.count() as i64,
-            ..RangeResponse::default()
-        });
+impl<A: Access> Session<A> {
+    /// See [`super::Kv::range`].
+    pub(crate) async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
+        self.range_at(request, self.view.revision, &mut Room::new()).await
     }
 
-    let limit = usize::try_from(request.limit)
-        .ok()
-        .filter(|limit| *limit > 0)
-        .unwrap_or(usize::MAX);
-    let mut count = 0;
-    let mut kvs = Vec::new();
-    let fetched = if sees_all(request) {
-        usize::MAX
-    } else {
-        limit.saturating_add(1)
-    };
-    for (key, version) in found.by_ref() {
-        count += 1;
-        if kvs.len() < fetched && passes(request, version) {
-            kvs.push(version.key_value(key));
+    /// Reads with `current` as the newest revision: in a transaction that has written, that is the revision it creates.
+    pub(super) async fn range_at(
+        &mut self,
+        request: &RangeRequest,
+        current: i64,
+        room: &mut Room,
+    ) -> Result<RangeResponse, KvError> {
+        if request.revision > current {
+            return Err(KvError::FutureRevision);
         }
+        let revision = if request.revision > 0 {
+            request.revision
+        } else {
+            current
+        };
+        if revision < self.view.compacted {
+            return Err(KvError::Compacted);
+        }
+        let limit = usize::try_from(request.limit)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(usize::MAX);
+        let fetched = if request.count_only {
+            0
+        } else if sees_all(request) {
+            usize::MAX
+        } else {
+            limit.saturating_add(1)
+        };
+        let (target, order, keys_only) = (request.sort_target(), request.sort_order(), request.keys_only);
+        let needs_values = !keys_only || target == SortTarget::Value;
+
+        let (mut count, mut found) = (0, Found::default());
+        let collect = |key: &Bytes, version: &Version| {
+            count += 1;
+            if found.kvs.len() < fetched && passes(request, version) {
+                found.push(if needs_values {
+                    version.key_value(key)
+                } else {
+                    version.key_only(key)
+                });
+            }
+        };
+        self.scan(KeyRange::new(&request.key, &request.range_end), revision, collect)
+            .await;
+
+        let more = found.kvs.len() > limit;
+        let mut left = *room;
+        let shape = move |mut kvs: Vec<KeyValue>| {
+            sort(target, order, &mut kvs);
+            kvs.truncate(limit);
+            if keys_only {
+                kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
+            }
+            (left.take(&kvs).map(|()| kvs), left)
+        };
+        let (kvs, left) = self.finish(found, shape).await;
+        *room = left;
+        Ok(RangeResponse {
+            header: Some(ResponseHeader {
+                revision: current,
+                ..ResponseHeader::default()
+            }),
+            kvs: kvs?,
+            more,
+            count,
+        })
     }
-    sort(request, &mut kvs);
-    let more = kvs.len() > limit;
-    kvs.truncate(limit);
-    if request.keys_only {
-        kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
-    }
-    Ok(RangeResponse {
-        header,
-        kvs,
-        more,
-        count,
-    })
 }
 
 /// Returns true if sorting or filters apply before the limit. With a sort target but no order, sorting comes after the
@@ -145,16 +153,16 @@ fn passes(request: &RangeRequest, version: &Version) -> bool {
 }
 
 /// Sorts keys, which must be in ascending order. The sort is stable.
-fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
-    let compare: fn(&KeyValue, &KeyValue) -> std::cmp::Ordering = match request.sort_target() {
+fn sort(target: SortTarget, order: SortOrder, kvs: &mut [KeyValue]) {
+    let compare: fn(&KeyValue, &KeyValue) -> std::cmp::Ordering = match target {
         SortTarget::Key => |a, b| a.key.cmp(&b.key),
         SortTarget::Version => |a, b| a.version.cmp(&b.version),
         SortTarget::Create => |a, b| a.create_revision.cmp(&b.create_revision),
         SortTarget::Mod => |a, b| a.mod_revision.cmp(&b.mod_revision),
         SortTarget::Value => |a, b| a.value.cmp(&b.value),
     };
-    match request.sort_order() {
-        SortOrder::None if request.sort_target() == SortTarget::Key => {}
+    match order {
+        SortOrder::None if target == SortTarget::Key => {}
         SortOrder::None | SortOrder::Ascend => kvs.sort_by(compare),
         SortOrder::Descend => kvs.sort_by(|a, b| compare(b, a)),
     }

@@ -7,7 +7,9 @@
 use tribunal_proto::etcdserverpb::TxnRequest;
 use tribunal_proto::mvccpb::KeyValue;
 
+use super::slices::{Access, Session, at_once};
 use super::txn::{self, Plan};
+use super::weight::bytes_of;
 use super::{Kv, KvError};
 
 /// Maximum bytes of keys and values in one answer, each with a constant for its numbers. etcd's clients and servers
@@ -15,6 +17,7 @@ use super::{Kv, KvError};
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The bytes that an answer may still take.
+#[derive(Clone, Copy)]
 pub(super) struct Room {
     left: Option<usize>,
 }
@@ -29,8 +32,11 @@ impl Room {
 
     /// Takes room for keys and values. Once something did not fit, every later call fails.
     pub fn take<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> Result<(), KvError> {
-        let bytes = |kv: &KeyValue| size_of::<KeyValue>() + kv.key.len() + kv.value.len();
-        let needed = kvs.into_iter().map(bytes).sum();
+        self.take_bytes(kvs.into_iter().map(bytes_of).sum())
+    }
+
+    /// Like [`Room::take`], for keys and values that are already measured.
+    pub fn take_bytes(&mut self, needed: usize) -> Result<(), KvError> {
         self.left = self.left.and_then(|left| left.checked_sub(needed));
         self.check()
     }
@@ -47,11 +53,19 @@ impl Kv {
     /// # Errors
     /// The answer would be too large.
     pub fn measure(&self, request: &TxnRequest) -> Result<(), KvError> {
+        at_once(Session::new(self).measure(request))
+    }
+}
+
+impl<A: Access> Session<A> {
+    /// See [`Kv::measure`].
+    pub(crate) async fn measure(&mut self, request: &TxnRequest) -> Result<(), KvError> {
         // A cheap check that usually suffices: every operation may answer with the whole store.
-        let largest = 2 * self.size_bytes * txn::count_operations(request) as u64;
+        let largest = 2 * self.access.read(Kv::size_bytes) * txn::count_operations(request) as u64;
         if largest <= ANSWER_BYTES_MAX as u64 {
             return Ok(());
         }
-        Plan::decide(self, request).measure(self, &mut Room::new())
+        let plan = Plan::decide(self, request).await;
+        plan.measure(self, &mut Room::new()).await
     }
 }

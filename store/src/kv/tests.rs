@@ -16,6 +16,7 @@ mod checkpoint;
 mod etcd;
 mod hash;
 mod lease;
+mod slices;
 mod txn;
 
 fn bytes(text: &str) -> Bytes {
@@ -409,7 +410,7 @@ fn earlier_revisions() {
         Err(KvError::FutureRevision)
     );
     kv.compacted = 5;
-    kv.reclaim(usize::MAX);
+    kv.reclaim_all();
     assert_eq!(
         kv.range(&RangeRequest {
             revision: 4,

@@ -4,11 +4,15 @@
 //! before any of its changes, and each operation of the chosen branches is checked. Only then is it executed, which
 //! cannot fail. So a refused transaction changes nothing.
 //!
+//! A large transaction is applied in [slices](super::slices). Its changes carry the next revision, and readers do not
+//! see that revision until the last change is made.
+//!
 //! Source: etcd 3.6, `Txn`, `compareToPath` and `checkTxn` in `server/etcdserver/txn`.
 
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::etcdserverpb::response_op::Response;
@@ -17,10 +21,15 @@ use tribunal_proto::etcdserverpb::{
     ResponseOp, TxnRequest, TxnResponse,
 };
 
-use super::history::Version;
-use super::range::{self, KeyRange};
+use super::history::{History, Version};
+use super::range::KeyRange;
 use super::room::Room;
+use super::slices::{Access, AccessMut, BYTES_PER_UNIT, Batches, Found, Session, Visit};
+use super::weight::bytes_of;
 use super::{Kv, KvError};
+
+/// Units of work for changing one key.
+const CHANGE_UNITS: usize = 4;
 
 /// Returns true if both branches of a transaction hold only ranges, so that it needs no log entry. A nested transaction
 /// counts as a write, as in etcd.
@@ -36,10 +45,6 @@ pub fn count_operations(txn: &TxnRequest) -> usize {
         _ => 1,
     };
     txn.success.iter().chain(&txn.failure).map(nested).sum()
-}
-
-pub(super) fn conditions_hold(kv: &Kv, request: &TxnRequest) -> bool {
-    request.compare.iter().all(|condition| holds(kv, condition))
 }
 
 /// A transaction whose conditions are evaluated.
@@ -59,179 +64,288 @@ enum Step<'r> {
 
 impl<'r> Plan<'r> {
     /// Evaluates the conditions and checks the operations.
-    pub fn new(kv: &Kv, request: &'r TxnRequest) -> Result<Self, KvError> {
-        let plan = Self::decide(kv, request);
-        plan.check(kv)?;
+    async fn new<A: Access>(session: &mut Session<A>, request: &'r TxnRequest) -> Result<Self, KvError> {
+        let plan = Self::decide(session, request).await;
+        let (newest, compacted) = (session.view.revision, session.view.compacted);
+        session.access.read(|kv| plan.check(kv, newest, compacted))?;
         Ok(plan)
     }
 
-    pub fn decide(kv: &Kv, request: &'r TxnRequest) -> Self {
-        let succeeded = conditions_hold(kv, request);
+    pub async fn decide<A: Access>(session: &mut Session<A>, request: &'r TxnRequest) -> Self {
+        let succeeded = session.conditions_hold(request).await;
         let operations = if succeeded { &request.success } else { &request.failure };
-        let step = |operation: &'r RequestOp| match &operation.request {
-            Some(Request::RequestRange(request)) => Step::Range(request),
-            Some(Request::RequestPut(request)) => Step::Put(request),
-            Some(Request::RequestDeleteRange(request)) => Step::DeleteRange(request),
-            Some(Request::RequestTxn(request)) => Step::Txn(Self::decide(kv, request)),
-            None => Step::Nothing,
-        };
-        Self {
-            succeeded,
-            steps: operations.iter().map(step).collect(),
+        let mut steps = Vec::with_capacity(operations.len());
+        for operation in operations {
+            steps.push(match &operation.request {
+                Some(Request::RequestRange(request)) => Step::Range(request),
+                Some(Request::RequestPut(request)) => Step::Put(request),
+                Some(Request::RequestDeleteRange(request)) => Step::DeleteRange(request),
+                Some(Request::RequestTxn(request)) => Step::Txn(Self::decide_nested(session, request).await),
+                None => Step::Nothing,
+            });
         }
+        Self { succeeded, steps }
+    }
+
+    fn decide_nested<'a, A: Access>(session: &'a mut Session<A>, request: &'r TxnRequest) -> BoxFuture<'a, Self>
+    where
+        'r: 'a,
+    {
+        Box::pin(Self::decide(session, request))
     }
 
     /// Checks the operations in order, so that the first of several errors is reported. A range sees revisions up to
     /// the newest one before the transaction, not the one that it creates.
-    fn check(&self, kv: &Kv) -> Result<(), KvError> {
+    fn check(&self, kv: &Kv, newest: i64, compacted: i64) -> Result<(), KvError> {
         for step in &self.steps {
             match step {
                 Step::Put(request) => {
                     kv.check_lease(request.lease)?;
                     kv.check_kept(request)?;
                 }
-                Step::Range(request) if request.revision > kv.revision => return Err(KvError::FutureRevision),
-                Step::Range(request) if request.revision != 0 && request.revision < kv.compacted => {
+                Step::Range(request) if request.revision > newest => return Err(KvError::FutureRevision),
+                Step::Range(request) if request.revision != 0 && request.revision < compacted => {
                     return Err(KvError::Compacted);
                 }
-                Step::Txn(plan) => plan.check(kv)?,
+                Step::Txn(plan) => plan.check(kv, newest, compacted)?,
                 Step::Range(_) | Step::DeleteRange(_) | Step::Nothing => {}
             }
         }
         Ok(())
     }
 
-    /// Executes a read-only transaction.
-    pub fn read(&self, kv: &Kv) -> Result<TxnResponse, KvError> {
+    /// Takes room for the answer, as estimated from the state before the transaction.
+    pub fn measure<'a, A: Access>(
+        &'a self,
+        session: &'a mut Session<A>,
+        room: &'a mut Room,
+    ) -> BoxFuture<'a, Result<(), KvError>> {
+        Box::pin(async move {
+            let newest = session.view.revision;
+            for step in &self.steps {
+                let previous = match step {
+                    Step::Put(request) if request.prev_kv => KeyRange::One(&request.key),
+                    Step::DeleteRange(request) if request.prev_kv => KeyRange::new(&request.key, &request.range_end),
+                    Step::Range(request) => {
+                        // A range that cannot be read is refused for that, and has no answer.
+                        if let Ok(response) = session.range_at(request, newest, room).await {
+                            session.access.discard(response).await;
+                        }
+                        room.check()?;
+                        continue;
+                    }
+                    Step::Txn(plan) => {
+                        plan.measure(session, room).await?;
+                        continue;
+                    }
+                    Step::Put(_) | Step::DeleteRange(_) | Step::Nothing => continue,
+                };
+                let mut bytes = 0;
+                let add = |key: &Bytes, version: &Version| bytes += bytes_of(&version.key_value(key));
+                session.scan(previous, newest, add).await;
+                room.take_bytes(bytes)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl<A: Access> Session<A> {
+    /// See [`Kv::read_txn`].
+    pub(crate) async fn read_txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
+        assert!(
+            is_read_only(request),
+            "a transaction that may write goes through the log"
+        );
+        let plan = Plan::new(self, request).await?;
         let mut room = Room::new();
-        let mut responses = Vec::with_capacity(self.steps.len());
-        for step in &self.steps {
+        let mut response = TxnResponse {
+            header: header(self.view.revision),
+            succeeded: plan.succeeded,
+            responses: Vec::with_capacity(plan.steps.len()),
+        };
+        for step in &plan.steps {
             let Step::Range(request) = step else {
                 panic!("a transaction that only reads has only ranges")
             };
-            let response = range::range(kv, request, kv.revision)?;
-            room.take(&response.kvs)?;
-            responses.push(ResponseOp {
-                response: Some(Response::ResponseRange(response)),
-            });
-        }
-        Ok(TxnResponse {
-            header: header(kv.revision),
-            succeeded: self.succeeded,
-            responses,
-        })
-    }
-
-    /// Takes room for the answer, as estimated from the state before the transaction.
-    pub fn measure(&self, kv: &Kv, room: &mut Room) -> Result<(), KvError> {
-        for step in &self.steps {
-            match step {
-                // A range that cannot be read is refused for that, and has no answer.
-                Step::Range(request) => match range::range(kv, request, kv.revision) {
-                    Ok(response) => room.take(&response.kvs)?,
-                    Err(_) => continue,
-                },
-                Step::Put(request) if request.prev_kv => {
-                    let old = kv.version_at(&request.key, kv.revision);
-                    room.take(&old.map(|old| old.key_value(&request.key)))?;
+            match self.range_at(request, self.view.revision, &mut room).await {
+                Ok(range) => response.responses.push(ResponseOp {
+                    response: Some(Response::ResponseRange(range)),
+                }),
+                Err(error) => {
+                    self.access.discard(response).await;
+                    return Err(error);
                 }
-                Step::DeleteRange(request) if request.prev_kv => {
-                    let range = KeyRange::new(&request.key, &request.range_end);
-                    for (key, version) in kv.select(range, kv.revision) {
-                        room.take([&version.key_value(key)])?;
-                    }
-                }
-                Step::Txn(plan) => plan.measure(kv, room)?,
-                Step::Put(_) | Step::DeleteRange(_) | Step::Nothing => {}
             }
         }
-        Ok(())
+        Ok(response)
+    }
+
+    pub(super) async fn conditions_hold(&mut self, request: &TxnRequest) -> bool {
+        for condition in &request.compare {
+            if !self.holds(condition).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns true if a condition holds for every key of its range. A missing key has version, revisions and lease 0;
+    /// it has no value, so no condition on a value holds for it.
+    async fn holds(&mut self, condition: &Compare) -> bool {
+        let is_of_value = condition.target == CompareTarget::Value as i32;
+        let revision = self.view.revision;
+        let mut holds = None;
+        let compare = |_: &Bytes, history: &History, left: &mut usize| {
+            let Some(version) = history.at(revision) else {
+                return Visit::Next;
+            };
+            if is_of_value {
+                *left = left.saturating_sub(version.value.len() / BYTES_PER_UNIT);
+            }
+            if *holds.insert(compares(condition, version)) {
+                Visit::Next
+            } else {
+                Visit::Stop
+            }
+        };
+        self.scan_histories(KeyRange::new(&condition.key, &condition.range_end), compare)
+            .await;
+        holds.unwrap_or_else(|| !is_of_value && compares(condition, &Version::deleted(0, 0)))
     }
 }
 
 /// Changes that form one revision.
-pub(super) struct Transaction<'a> {
-    kv: &'a mut Kv,
+pub(super) struct Transaction<A> {
+    pub session: Session<A>,
     /// Number of changes so far.
     changes: i64,
-    before: i64,
     room: Room,
 }
 
-impl<'a> Transaction<'a> {
-    pub fn begin(kv: &'a mut Kv) -> Self {
-        let before = kv.revision;
+impl<A: AccessMut> Transaction<A> {
+    pub fn begin(access: A) -> Self {
         Self {
-            kv,
+            session: Session::new(access),
             changes: 0,
-            before,
             room: Room::new(),
         }
     }
 
     /// Returns the newest revision for reads in the transaction: the next one, once there is a change.
     fn current(&self) -> i64 {
-        self.before + i64::from(self.changes > 0)
+        self.session.view.revision + i64::from(self.changes > 0)
     }
 
-    fn record(&mut self, key: &[u8], version: Version) {
-        self.kv.record(key, version);
-        self.changes += 1;
-        self.kv.revision = self.before + 1;
-    }
-
-    /// Makes all changes. Fails if the answer is too large, but the changes remain.
-    pub fn execute(&mut self, plan: &Plan<'_>) -> Result<TxnResponse, KvError> {
-        let responses = self.steps(plan);
-        self.room.check()?;
-        Ok(TxnResponse {
-            header: header(self.current()),
-            succeeded: plan.succeeded,
-            responses,
+    /// Makes the changes visible, together with those of `also`.
+    pub fn commit<R>(&mut self, also: impl FnOnce(&mut Kv) -> R) -> R {
+        let revision = self.current();
+        self.session.access.write(|kv| {
+            kv.revision = revision;
+            also(kv)
         })
     }
 
-    fn steps(&mut self, plan: &Plan<'_>) -> Vec<ResponseOp> {
-        let step = |step: &Step<'_>| {
+    /// Applies a transaction. Fails if the answer is too large, but the changes remain.
+    pub async fn txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
+        let plan = Plan::new(&mut self.session, request).await?;
+        let response = TxnResponse {
+            responses: self.steps(&plan).await,
+            header: header(self.current()),
+            succeeded: plan.succeeded,
+        };
+        self.commit(|_| ());
+        if let Err(error) = self.room.check() {
+            self.session.access.discard(response).await;
+            return Err(error);
+        }
+        Ok(response)
+    }
+
+    /// Applies a delete that is not part of a transaction.
+    pub async fn delete_alone(mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
+        let response = self.delete_range(request).await;
+        self.commit(|_| ());
+        response
+    }
+
+    async fn steps(&mut self, plan: &Plan<'_>) -> Vec<ResponseOp> {
+        let mut responses = Vec::with_capacity(plan.steps.len());
+        for step in &plan.steps {
             let response = match step {
                 Step::Range(_) if self.room.check().is_err() => None,
+                // The plan has checked the revision, so this fails only if there is no room.
                 Step::Range(request) => {
-                    let response = range::range(self.kv, request, self.current());
-                    let response = response.expect("the plan has checked the revision");
-                    let fits = self.room.take(&response.kvs).is_ok();
-                    fits.then_some(Response::ResponseRange(response))
+                    let current = self.current();
+                    let response = self.session.range_at(request, current, &mut self.room).await;
+                    response.ok().map(Response::ResponseRange)
                 }
                 Step::Put(request) => {
                     // Copied, so that the stored value does not keep the buffer of the whole transaction alive.
                     let value = Bytes::copy_from_slice(&request.value);
-                    let response = self.put(request, value);
+                    let sub = self.changes;
+                    let response = self.session.access.write(|kv| kv.stage_put(request, value, sub));
+                    self.changes += 1;
+                    self.session.spend(CHANGE_UNITS).await;
                     let fits = self.room.take(&response.prev_kv).is_ok();
                     fits.then_some(Response::ResponsePut(response))
                 }
-                Step::DeleteRange(request) => {
-                    let response = self.delete_range(request);
-                    let fits = self.room.take(&response.prev_kvs).is_ok();
-                    fits.then_some(Response::ResponseDeleteRange(response))
-                }
-                Step::Txn(plan) => {
-                    // etcd leaves the revision of a nested answer empty.
-                    let (header, responses) = (header(0), self.steps(plan));
-                    Some(Response::ResponseTxn(TxnResponse {
-                        header,
-                        succeeded: plan.succeeded,
-                        responses,
-                    }))
-                }
+                Step::DeleteRange(request) => Some(Response::ResponseDeleteRange(self.delete_range(request).await)),
+                // etcd leaves the revision of a nested answer empty.
+                Step::Txn(plan) => Some(Response::ResponseTxn(TxnResponse {
+                    header: header(0),
+                    succeeded: plan.succeeded,
+                    responses: self.nested_steps(plan).await,
+                })),
                 Step::Nothing => None,
             };
-            ResponseOp { response }
-        };
-        plan.steps.iter().map(step).collect()
+            responses.push(ResponseOp { response });
+        }
+        responses
     }
 
-    /// Puts `value`, unless the request keeps the existing one.
-    pub fn put(&mut self, request: &PutRequest, value: Bytes) -> PutResponse {
-        let old = self.kv.version_at(&request.key, self.current());
+    fn nested_steps<'a>(&'a mut self, plan: &'a Plan<'_>) -> BoxFuture<'a, Vec<ResponseOp>> {
+        Box::pin(self.steps(plan))
+    }
+
+    async fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
+        let (mut keys, mut previous) = (Batches::default(), Found::default());
+        let collect = |key: &Bytes, version: &Version| {
+            keys.push(key.clone());
+            if request.prev_kv {
+                previous.push(version.key_value(key));
+            }
+        };
+        let (range, current) = (KeyRange::new(&request.key, &request.range_end), self.current());
+        self.session.scan(range, current, collect).await;
+        let deleted = keys.len() as i64;
+        for key in keys.into_items() {
+            self.delete(&key).await;
+        }
+        // A transaction checks its room when it ends.
+        let _ = self.room.take_bytes(previous.bytes);
+        DeleteRangeResponse {
+            header: header(self.current()),
+            deleted,
+            prev_kvs: self.session.finish(previous, |kvs| kvs).await,
+        }
+    }
+
+    /// Deletes an existing key.
+    pub async fn delete(&mut self, key: &[u8]) {
+        let version = Version::deleted(self.session.view.revision + 1, self.changes);
+        self.session.access.write(|kv| kv.record(key, version));
+        self.changes += 1;
+        self.session.spend(CHANGE_UNITS).await;
+    }
+}
+
+impl Kv {
+    /// Records a put as change `sub` of the next revision, which the caller must then make the newest one. The request
+    /// may keep the existing value instead of `value`.
+    pub(super) fn stage_put(&mut self, request: &PutRequest, value: Bytes, sub: i64) -> PutResponse {
+        let main = self.revision + 1;
+        let old = self.version_at(&request.key, main);
         let prev_kv = old.filter(|_| request.prev_kv).map(|old| old.key_value(&request.key));
         // `check_kept` has refused to keep the value of a missing key.
         let value = match old {
@@ -243,10 +357,9 @@ impl<'a> Transaction<'a> {
         } else {
             request.lease
         };
-        let main = self.before + 1;
         let version = Version {
             main,
-            sub: self.changes,
+            sub,
             create_revision: old.map_or(main, |old| old.create_revision),
             version: old.map_or(0, |old| old.version) + 1,
             lease,
@@ -259,33 +372,6 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    pub fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let range = KeyRange::new(&request.key, &request.range_end);
-        let (mut keys, mut prev_kvs) = (Vec::new(), Vec::new());
-        for (key, version) in self.kv.select(range, self.current()) {
-            keys.push(key.clone());
-            if request.prev_kv {
-                prev_kvs.push(version.key_value(key));
-            }
-        }
-        let deleted = keys.len() as i64;
-        self.delete(keys);
-        DeleteRangeResponse {
-            header: header(self.current()),
-            deleted,
-            prev_kvs,
-        }
-    }
-
-    /// Deletes existing keys.
-    pub fn delete(&mut self, keys: impl IntoIterator<Item = Bytes>) {
-        for key in keys {
-            self.record(&key, Version::deleted(self.before + 1, self.changes));
-        }
-    }
-}
-
-impl Kv {
     /// Checks that a put that keeps value or lease has an existing key.
     pub(super) fn check_kept(&self, request: &PutRequest) -> Result<(), KvError> {
         let keeps = request.ignore_value || request.ignore_lease;
@@ -294,19 +380,6 @@ impl Kv {
         }
         Ok(())
     }
-}
-
-/// Returns true if a condition holds for every key of its range. A missing key has version, revisions and lease 0; it
-/// has no value, so no condition on a value holds for it.
-fn holds(kv: &Kv, condition: &Compare) -> bool {
-    let mut found = kv
-        .select(KeyRange::new(&condition.key, &condition.range_end), kv.revision)
-        .peekable();
-    if found.peek().is_none() {
-        let absent = Version::deleted(0, 0);
-        return condition.target != CompareTarget::Value as i32 && compares(condition, &absent);
-    }
-    found.all(|(_, version)| compares(condition, version))
 }
 
 /// Compares one version, as etcd does: an unknown target compares equal, an unknown result always holds, and an operand

@@ -15,6 +15,7 @@ use tokio::task::AbortHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use tribunal_env::CallError;
+use tribunal_history::MemberId;
 use tribunal_proto::peer::PeerMessage;
 use tribunal_proto::peer::peer_client::PeerClient;
 
@@ -152,6 +153,7 @@ pub(super) fn answer_all<A: Answers>(
                     body,
                     ..
                 } = call;
+                let received = body.len();
                 let answer = match to == own {
                     true => answers.call(method, body).await,
                     false => Err(HandlerError::Refused("another member is here".to_owned())),
@@ -161,6 +163,7 @@ pub(super) fn answer_all<A: Answers>(
                     Err(HandlerError::Refused(why)) => (REFUSED, why.into()),
                     Err(HandlerError::Failed(why)) => (FAILED, why.into()),
                 };
+                answers.count(MemberId(from), received, body.len());
                 let reply = PeerMessage {
                     from: own,
                     to: from,

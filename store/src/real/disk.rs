@@ -2,14 +2,19 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
+use prometheus::Histogram;
+use prometheus::proto::MetricFamily;
+use tokio::runtime::Handle;
 use tribunal_env::{Disk, DiskFile, OpenMode};
 
 use super::config::DiskKind;
+use super::metrics::DiskMetrics;
 use super::privacy;
 use super::volatile::{VolatileDisk, VolatileFile};
 
@@ -34,8 +39,19 @@ impl AnyDisk {
     /// Creates a disk of this kind in `root`, which must exist.
     pub fn new(kind: DiskKind, root: PathBuf) -> Self {
         match kind {
-            DiskKind::Real => Self::Real(RealDisk { root }),
+            DiskKind::Real => Self::Real(RealDisk {
+                root,
+                metrics: DiskMetrics::new(),
+            }),
             DiskKind::Volatile => Self::Volatile(VolatileDisk::new(root)),
+        }
+    }
+
+    /// Returns the durations of syncs. A volatile disk has none.
+    pub(super) fn metrics(&self) -> Vec<MetricFamily> {
+        match self {
+            Self::Real(disk) => disk.metrics.collect(),
+            Self::Volatile(_) => Vec::new(),
         }
     }
 }
@@ -59,7 +75,10 @@ impl Disk for AnyDisk {
 
     async fn remove(&self, path: &str) -> io::Result<()> {
         match self {
-            Self::Real(disk) => fs::remove_file(disk.root.join(path)),
+            Self::Real(disk) => {
+                let path = disk.root.join(path);
+                blocking(move || fs::remove_file(path)).await
+            }
             Self::Volatile(disk) => disk.remove(path),
         }
     }
@@ -95,14 +114,14 @@ impl Disk for AnyDisk {
 impl DiskFile for AnyFile {
     async fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
         match self {
-            Self::Real(file) => read_at(&file.file, offset, length),
+            Self::Real(file) => read_at(file.file(), offset, length),
             Self::Volatile(file) => file.read_at(offset, length),
         }
     }
 
     async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
         match self {
-            Self::Real(file) => file.file.write_all_at(&bytes, offset),
+            Self::Real(file) => file.file().write_all_at(&bytes, offset),
             Self::Volatile(file) => file.write_at(offset, bytes),
         }
     }
@@ -110,8 +129,16 @@ impl DiskFile for AnyFile {
     async fn sync_data(&self) -> io::Result<()> {
         match self {
             Self::Real(file) => {
-                let file = Arc::clone(&file.file);
-                blocking(move || file.sync_data()).await
+                let (file, durations) = (Arc::clone(file.file()), file.sync_durations.clone());
+                blocking(move || {
+                    let began = Instant::now();
+                    file.sync_data()?;
+                    if let Some(durations) = durations {
+                        durations.observe(began.elapsed().as_secs_f64());
+                    }
+                    Ok(())
+                })
+                .await
             }
             Self::Volatile(file) => file.sync_data(),
         }
@@ -119,14 +146,14 @@ impl DiskFile for AnyFile {
 
     async fn set_len(&self, length: u64) -> io::Result<()> {
         match self {
-            Self::Real(file) => file.file.set_len(length),
+            Self::Real(file) => file.file().set_len(length),
             Self::Volatile(file) => file.set_len(length),
         }
     }
 
     async fn len(&self) -> io::Result<u64> {
         match self {
-            Self::Real(file) => Ok(file.file.metadata()?.len()),
+            Self::Real(file) => Ok(file.file().metadata()?.len()),
             Self::Volatile(file) => file.len(),
         }
     }
@@ -136,6 +163,7 @@ impl DiskFile for AnyFile {
 #[derive(Clone)]
 pub struct RealDisk {
     root: PathBuf,
+    metrics: DiskMetrics,
 }
 
 impl RealDisk {
@@ -152,13 +180,35 @@ impl RealDisk {
             }
         }
         let file = Arc::new(options.open(self.root.join(path))?);
-        Ok(RealFile { file })
+        Ok(RealFile {
+            file: Some(file),
+            sync_durations: self.metrics.of_file(path),
+        })
     }
 }
 
 /// An open file of the system.
 pub struct RealFile {
-    file: Arc<File>,
+    /// `None` only while this is dropped.
+    file: Option<Arc<File>>,
+    sync_durations: Option<Histogram>,
+}
+
+impl RealFile {
+    fn file(&self) -> &Arc<File> {
+        self.file.as_ref().expect("the file is open until it is dropped")
+    }
+}
+
+impl Drop for RealFile {
+    /// Closes a removed file on another thread, because the last close frees all of its blocks.
+    fn drop(&mut self) {
+        if let (Some(file), Ok(runtime)) = (self.file.take(), Handle::try_current())
+            && file.metadata().is_ok_and(|file| file.nlink() == 0)
+        {
+            runtime.spawn_blocking(move || drop(file));
+        }
+    }
 }
 
 /// Runs blocking work on another thread.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use openraft_rt_tokio::TokioRuntime;
 use rand_chacha::ChaCha8Rng;
+use tokio::task::JoinError;
 use tribunal_env::{Env, Stream, seeded};
 use tribunal_history::Evidence;
 use tribunal_history::evidence::Stamped;
@@ -94,5 +95,22 @@ impl Env for RealEnv {
 
     fn settle(&self) -> impl Future<Output = io::Result<()>> + Send {
         std::future::ready(self.flush())
+    }
+
+    /// A task that only wakes itself would run dozens of times before tokio polls the network again.
+    fn yield_now(&self) -> impl Future<Output = ()> + Send {
+        tokio::task::yield_now()
+    }
+
+    async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        match tokio::task::spawn_blocking(work)
+            .await
+            .map_err(JoinError::try_into_panic)
+        {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and is about to drop this task too.
+            Err(Err(_)) => std::future::pending().await,
+        }
     }
 }

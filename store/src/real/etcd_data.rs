@@ -8,7 +8,6 @@ use std::io;
 use std::path::Path;
 
 use super::config::{NodeConfig, NodeError};
-use super::log::say;
 use crate::folder::manifest;
 
 /// Returns an error with the migration commands if the data directory belongs to etcd.
@@ -19,10 +18,10 @@ pub(super) fn reject(config: &NodeConfig) -> Result<(), NodeError> {
     };
     // Earlier releases started beside etcd's files. What they have stored since must stay available.
     if directory.join(manifest::PATH).exists() {
-        say(format_args!(
+        tracing::warn!(
             "warning: {} also contains etcd's data ({found}), which this member does not serve",
             directory.display()
-        ));
+        );
         return Ok(());
     }
     Err(NodeError::DataDir {

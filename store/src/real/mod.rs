@@ -1,8 +1,8 @@
 //! The real environment: a member as a process, with the system's clock, files and network.
 //!
-//! All blocking code is here. Reads, writes to the page cache and directory operations run on the calling thread, since
-//! passing them to another thread costs more than they do; only `fdatasync` of the real disk, which waits for the
-//! device, runs on a blocking thread.
+//! All blocking code is here. Reads, writes to the page cache and most directory operations run on the calling thread,
+//! since passing them to another thread costs more than they do. Syncs and removals on the real disk, which wait for the
+//! device, run on a blocking thread.
 
 #![expect(
     clippy::disallowed_methods,
@@ -19,6 +19,8 @@ mod env;
 mod etcd_data;
 mod evidence;
 mod log;
+mod metrics;
+mod monitor;
 mod options;
 mod privacy;
 mod restore;
@@ -35,6 +37,7 @@ pub use credentials::{BCRYPT_COST, Credentials};
 pub use disk::{AnyDisk, AnyFile};
 pub use env::RealEnv;
 pub use evidence::EvidenceFile;
+pub use log::{LogFormat, LogLevel, Logging};
 pub use options::NodeOptions;
 pub use restore::{RestoreConfig, RestoreError, Restored, restore};
 pub use run::{run, run_with, run_with_options};

@@ -6,10 +6,22 @@ use super::config::Upkeep;
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
     pub(super) upkeep: Upkeep,
+    pub(super) basic_metrics: bool,
+}
+
+impl NodeOptions {
+    /// Leaves the durations of gRPC requests out of the metrics, as etcd's `--metrics basic` does.
+    #[must_use]
+    pub fn basic_metrics(self, basic_metrics: bool) -> Self {
+        Self { basic_metrics, ..self }
+    }
 }
 
 impl From<Upkeep> for NodeOptions {
     fn from(upkeep: Upkeep) -> Self {
-        Self { upkeep }
+        Self {
+            upkeep,
+            ..Self::default()
+        }
     }
 }

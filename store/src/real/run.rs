@@ -21,7 +21,8 @@ use super::disk::AnyDisk;
 use super::env::RealEnv;
 use super::etcd_data;
 use super::evidence::EvidenceFile;
-use super::log::say;
+use super::metrics;
+use super::monitor::report_quorum;
 use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
@@ -111,6 +112,16 @@ async fn serve_until(
             path: config.data_dir.clone(),
             source,
         })?;
+    let sources = env.clone();
+    node.own_metrics().set_basic(options.basic_metrics);
+    node.own_metrics().add_source(move || {
+        [
+            sources.disk().metrics(),
+            sources.transport().metrics(),
+            metrics::of_process(),
+        ]
+        .concat()
+    });
     let handler = Arc::new(PeerHandler::new(node.clone()));
     let mut servers = tokio::task::JoinSet::new();
     for (listener, acceptor) in peer_listeners {
@@ -157,10 +168,11 @@ async fn serve_until(
             node.leave().await;
             Ok(())
         }
+        never = report_quorum(&node, &env, Duration::from_millis(config.heartbeat_ms)) => match never {},
         never = announce(&config, &node) => match never {},
         why = node.failed() => {
             if why == REMOVED {
-                say(format_args!("{}: {REMOVED}", config.name));
+                tracing::warn!("{}: {REMOVED}", config.name);
                 Ok(())
             } else {
                 Err(NodeError::Failed(why))
@@ -186,21 +198,21 @@ async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
         if waits.is_some() && waits != reported {
-            say(format_args!(
+            tracing::warn!(
                 "{} has an empty folder and waits: {}",
                 config.name,
                 waits.as_deref().unwrap_or_default()
-            ));
+            );
             reported = waits;
         }
     }
-    say(format_args!(
+    tracing::info!(
         "{} (member {}) is ready to serve client requests on {}",
         config.name,
         node.id(),
         config.listen_client_urls.join(",")
-    ));
-    node.follow(say).await;
+    );
+    node.follow(|line| tracing::info!("{line}")).await;
     std::future::pending().await
 }
 
@@ -269,7 +281,7 @@ async fn join(config: &NodeConfig, dialler: Option<&Dialler>) -> Result<(Identit
                 Err(why) => why,
             };
             if reported.as_ref() != Some(&why) {
-                say(format_args!("{} waits to join: {why}", config.name));
+                tracing::warn!("{} waits to join: {why}", config.name);
                 reported = Some(why);
             }
         }
@@ -322,10 +334,10 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
     match folder.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(NodeError::DataDirLocked { path: path.to_owned() }),
-        Err(TryLockError::Error(error)) => say(format_args!(
+        Err(TryLockError::Error(error)) => tracing::warn!(
             "{} cannot be locked ({error}); while this node runs, do not delete the file lock in it",
             path.display()
-        )),
+        ),
     }
     match file.try_lock() {
         Ok(()) => {}
@@ -333,7 +345,7 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
     for said in privacy::tighten(path).into_iter().chain(strays(path)) {
-        say(said);
+        tracing::warn!("{said}");
     }
     Ok([folder, file])
 }
@@ -373,10 +385,10 @@ impl Tls {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
             let (secure, open): (Vec<_>, Vec<_>) = urls.iter().cloned().partition(|url| is_secure(url));
             if files.names_any() && !open.is_empty() {
-                say(format_args!(
+                tracing::warn!(
                     "certificates have no effect on URLs that begin with http: {}",
                     open.join(",")
-                ));
+                );
             }
             let names = [&urls[..], advertised].concat();
             let acceptor = (!secure.is_empty()).then(|| Acceptor::open(side, files, &made.join(folder), &names));

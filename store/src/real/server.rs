@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
-use tribunal_env::{CallError, PeerStream};
+use tribunal_env::{CallError, Env as _, PeerStream};
 use tribunal_history::MemberId;
 use tribunal_proto::peer::peer_server::{Peer, PeerServer};
 use tribunal_proto::peer::{PeerCall, PeerMessage, PeerReply};
@@ -32,6 +32,11 @@ pub trait Answers: Send + Sync + 'static {
     /// Executes a call. It runs in its own task, so that a caller that disconnects does not leave it half done.
     fn call(&self, method: String, body: Bytes) -> impl Future<Output = Result<Bytes, HandlerError>> + Send;
 
+    /// Records the sizes in bytes of a member's call and of its response. Does nothing by default.
+    fn count(&self, from: MemberId, received: usize, sent: usize) {
+        let _ = (from, received, sent);
+    }
+
     /// Returns true if this method is a stream; other streams are refused.
     fn accepts(&self, method: &str) -> bool {
         let _ = method;
@@ -48,6 +53,10 @@ pub trait Answers: Send + Sync + 'static {
 impl Answers for PeerHandler<RealEnv> {
     async fn call(&self, method: String, body: Bytes) -> Result<Bytes, HandlerError> {
         Self::call(self, &method, body).await
+    }
+
+    fn count(&self, from: MemberId, received: usize, sent: usize) {
+        self.env().transport().count(from, received, sent);
     }
 }
 
@@ -101,7 +110,9 @@ impl<A> PeerService<A> {
 #[tonic::async_trait]
 impl<A: Answers> Peer for PeerService<A> {
     async fn call(&self, request: Request<PeerCall>) -> Result<Response<PeerReply>, Status> {
-        let PeerCall { to, method, body, .. } = request.into_inner();
+        let PeerCall {
+            from, to, method, body, ..
+        } = request.into_inner();
         // A joining member knows no ids.
         let is_open = to == 0 && (method == GREETING || method == JOIN);
         if !is_open {
@@ -110,10 +121,13 @@ impl<A: Answers> Peer for PeerService<A> {
         if method == GREETING {
             return Ok(Response::new(PeerReply { body: Bytes::new() }));
         }
-        let answers = Arc::clone(&self.answers);
+        let (answers, received) = (Arc::clone(&self.answers), body.len());
         let answer = tokio::spawn(async move { answers.call(method, body).await }).await;
         match answer {
-            Ok(Ok(body)) => Ok(Response::new(PeerReply { body })),
+            Ok(Ok(body)) => {
+                self.answers.count(MemberId(from), received, body.len());
+                Ok(Response::new(PeerReply { body }))
+            }
             Ok(Err(HandlerError::Refused(why))) => Err(Status::failed_precondition(why)),
             Ok(Err(HandlerError::Failed(why))) => Err(Status::aborted(why)),
             Err(_) => Err(Status::aborted("the call was broken off")),

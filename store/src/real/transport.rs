@@ -7,7 +7,7 @@
 //!
 //! A connection that breaks, or that delivers no answer for half an election timeout while calls time out (because of a
 //! partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of a
-//! second.
+//! second. Each connection is probed once per election timeout, so that a follower notices the loss of another one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use prometheus::proto::MetricFamily;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -27,6 +28,7 @@ use tribunal_proto::peer::peer_client::PeerClient;
 use tribunal_proto::peer::{PeerCall, PeerMessage};
 
 use super::calls::{CALLS, Calls, SHORT_BYTES};
+use super::metrics::{NetworkMetrics, PeerMetrics};
 use super::tls::Dialler;
 use crate::consensus::wire::{self, Welcome};
 use crate::kv::ANSWER_BYTES_MAX;
@@ -51,6 +53,7 @@ pub(super) const STREAM_LENGTH: usize = 64;
 pub struct GrpcTransport {
     own: Arc<Own>,
     peers: Arc<Mutex<BTreeMap<MemberId, Arc<Peer>>>>,
+    metrics: Arc<NetworkMetrics>,
 }
 
 struct Own {
@@ -67,6 +70,7 @@ struct Peer {
     member: MemberId,
     urls: Vec<String>,
     link: watch::Sender<Link>,
+    metrics: PeerMetrics,
 }
 
 /// State of the connection to a member.
@@ -118,6 +122,7 @@ impl GrpcTransport {
         let transport = Self {
             own,
             peers: Arc::default(),
+            metrics: Arc::new(NetworkMetrics::new()),
         };
         for (member, urls) in peers {
             transport.learn(member, &urls);
@@ -133,19 +138,33 @@ impl GrpcTransport {
         let known = self.peers().get(&to).cloned();
         known.ok_or_else(|| CallError::Refused(format!("{to} is not a member")))
     }
-}
 
-impl Transport for GrpcTransport {
-    type Stream = GrpcStream;
+    /// Returns true unless the last attempt to connect to a member has failed.
+    pub(super) fn is_reachable(&self, member: MemberId) -> bool {
+        self.peer(member).is_ok_and(|peer| peer.metrics.active.get() == 1)
+    }
 
-    async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+    /// Counts the bytes of a call from a known member and of its response.
+    pub(super) fn count(&self, from: MemberId, received: usize, sent: usize) {
+        if let Some(peer) = self.peers().get(&from) {
+            peer.metrics.received_bytes.inc_by(received as u64);
+            peer.metrics.sent_bytes.inc_by(sent as u64);
+        }
+    }
+
+    pub(super) fn metrics(&self) -> Vec<MetricFamily> {
+        self.metrics.collect()
+    }
+
+    async fn exchange(&self, peer: &Peer, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + within;
-        let peer = self.peer(to)?;
+        let to = peer.member;
         let connection = peer.connection(within).await?;
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(CallError::Refused("no time was left to send it".to_owned()));
         }
+        peer.metrics.sent_bytes.inc_by(body.len() as u64);
         let no_answer = || {
             if connection.silent_for() >= self.own.silence {
                 peer.drop_connection(&connection, "it answered nothing");
@@ -196,6 +215,20 @@ impl Transport for GrpcTransport {
             Err(_) => Err(no_answer()),
         }
     }
+}
+
+impl Transport for GrpcTransport {
+    type Stream = GrpcStream;
+
+    async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+        let peer = self.peer(to)?;
+        let response = self.exchange(&peer, method, body, within).await;
+        match &response {
+            Ok(body) => peer.metrics.received_bytes.inc_by(body.len() as u64),
+            Err(_) => peer.metrics.failures.inc(),
+        }
+        response
+    }
 
     /// Starts to connect at once.
     fn learn(&self, member: MemberId, peer_urls: &[String]) {
@@ -209,7 +242,13 @@ impl Transport for GrpcTransport {
         };
         let (link, _) = watch::channel(down);
         let urls = peer_urls.to_vec();
-        let peer = Arc::new(Peer { member, urls, link });
+        let metrics = self.metrics.of_peer(self.own.member, member);
+        let peer = Arc::new(Peer {
+            member,
+            urls,
+            link,
+            metrics,
+        });
         tokio::spawn(keep_connected(Arc::clone(&self.own), Arc::clone(&peer)));
         if let Some(before) = peers.insert(member, peer) {
             before.link.send_replace(Link::Closed);
@@ -223,6 +262,7 @@ impl Transport for GrpcTransport {
     fn forget(&self, member: MemberId) {
         if let Some(peer) = self.peers().remove(&member) {
             peer.link.send_replace(Link::Closed);
+            self.metrics.forget(self.own.member, member);
         }
     }
 
@@ -352,6 +392,17 @@ impl Peer {
         }
     }
 
+    /// Logs that the member has become reachable or unreachable.
+    fn report(&self, is_reachable: bool, why: &str) {
+        self.metrics.active.set(is_reachable.into());
+        let (member, urls) = (self.member, self.urls.join(","));
+        if is_reachable {
+            tracing::info!(%member, urls, "peer is reachable");
+        } else {
+            tracing::warn!(%member, urls, error = why, "peer is unreachable");
+        }
+    }
+
     /// Drops this connection, unless another one has replaced it.
     fn drop_connection(&self, connection: &Arc<Connection>, why: &str) {
         self.link.send_if_modified(|link| {
@@ -381,13 +432,27 @@ fn closed() -> CallError {
     CallError::Refused("it is no member any more, or is reached elsewhere".to_owned())
 }
 
-/// Connects whenever there is no connection.
+/// Connects whenever there is no connection, and probes the one that there is.
 async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
     let mut link = peer.link.subscribe();
+    let mut was_reachable = None;
     loop {
-        match link.wait_for(|link| !matches!(link, Link::Up(_))).await {
-            Ok(link) if matches!(*link, Link::Down { .. }) => {}
-            Ok(_) | Err(_) => return,
+        let current = link.borrow_and_update().clone();
+        let (is_reachable, why) = match &current {
+            Link::Closed => return,
+            Link::Up(_) => (Some(true), ""),
+            Link::Down { failures: 0, .. } => (was_reachable, ""),
+            Link::Down { why, .. } => (Some(false), &**why),
+        };
+        if std::mem::replace(&mut was_reachable, is_reachable) != is_reachable {
+            peer.report(is_reachable == Some(true), why);
+        }
+        if let Link::Up(connection) = current {
+            tokio::select! {
+                _ = link.changed() => {}
+                () = probe(&own, &peer, &connection) => {}
+            }
+            continue;
         }
         for url in &peer.urls {
             match connect(&own, peer.member, url).await {
@@ -403,6 +468,7 @@ async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
                     break;
                 }
                 Err(reason) => {
+                    peer.metrics.failures.inc();
                     peer.link.send_modify(|link| {
                         if let Link::Down { failures, why } = link {
                             *failures += 1;
@@ -413,6 +479,29 @@ async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
             }
         }
         tokio::time::sleep(REDIAL_PAUSE).await;
+    }
+}
+
+/// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or silent.
+async fn probe(own: &Own, peer: &Peer, connection: &Arc<Connection>) {
+    let mut client = connection.client.clone();
+    loop {
+        let began = Instant::now();
+        let greeting = own.call(peer.member, GREETING, Bytes::new());
+        // A slow member is not a lost one, so a probe waits much longer than a heartbeat does.
+        let patience = 6 * own.silence;
+        match timeout(patience, client.call(greeting)).await {
+            Ok(Ok(_)) => {
+                connection.has_answered();
+                peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
+            }
+            Ok(Err(status)) => return peer.drop_connection(connection, status.message()),
+            Err(_) if connection.silent_for() >= patience => {
+                return peer.drop_connection(connection, "it did not respond to a probe");
+            }
+            Err(_) => peer.metrics.round_trip.observe(began.elapsed().as_secs_f64()),
+        }
+        tokio::time::sleep(2 * own.silence).await;
     }
 }
 

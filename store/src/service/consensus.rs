@@ -11,7 +11,8 @@ use tribunal_proto::peer;
 use crate::auth::Caller;
 use crate::bolt::Pages;
 use crate::defect::Defect;
-use crate::kv::{Kv, Record};
+use crate::kv::{Access, Kv, Record};
+use crate::metrics::Metrics;
 use crate::service::error::ApiError;
 
 /// The origin and the deadline of a request, which are forwarded with it.
@@ -78,7 +79,7 @@ pub struct NodeStatus {
     pub last: LogIndex,
     /// True if the member has no vote.
     pub is_learner: bool,
-    /// Size of its log on disk in bytes.
+    /// Size of its database in bytes, including space that a defragmentation would free. The log is not counted.
     pub size_bytes: u64,
 }
 
@@ -204,6 +205,16 @@ pub trait Consensus: Clone + Send + Sync + 'static {
     /// Spawns a task that outlives the request. Does nothing by default.
     fn spawn(&self, _task: Pin<Box<dyn Future<Output = ()> + Send>>) {}
 
+    /// Lets other tasks run between the slices of a long request. Returns at once by default.
+    fn yield_now(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Runs a long computation without delaying consensus. Runs it in place by default.
+    fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+        async { work() }
+    }
+
     /// Called before a read is answered from the state at `revision`; `barrier` is `None` for a serializable read. The
     /// answer waits for this, so that evidence of the read is written first. Does nothing by default.
     fn reading(
@@ -251,9 +262,29 @@ pub trait Consensus: Clone + Send + Sync + 'static {
         async { false }
     }
 
-    /// Returns true if this member has reached its quota, so that puts are refused. False by default.
+    /// Returns true while the alarm `NOSPACE` is raised, so that puts are rejected. False by default.
     fn lacks_space(&self) -> bool {
         false
+    }
+
+    /// Returns the member that raised the alarm `NOSPACE`, while it lasts. This member by default.
+    fn space_alarm_member(&self) -> Option<MemberId> {
+        self.lacks_space().then(|| self.status().member)
+    }
+
+    /// Ends the alarm `NOSPACE` on all members. Does nothing by default.
+    fn end_space_alarm(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Returns this member's metrics. None by default.
+    fn metrics(&self) -> Option<&Metrics> {
+        None
+    }
+
+    /// The limit on the size of this member's database in bytes. 0, for unknown, by default.
+    fn quota_bytes(&self) -> u64 {
+        0
     }
 
     /// Returns the status of this member.
@@ -261,4 +292,21 @@ pub trait Consensus: Clone + Send + Sync + 'static {
 
     /// Returns the members of the cluster, in order of their ids.
     fn members(&self) -> Vec<MemberInfo>;
+}
+
+/// A member's applied state, for reads in slices.
+pub(super) struct LocalState<'a, C>(pub &'a C);
+
+impl<C: Consensus> Access for LocalState<'_, C> {
+    fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
+        self.0.with_state(read)
+    }
+
+    fn pause(&self) -> impl Future<Output = ()> + Send {
+        self.0.yield_now()
+    }
+
+    fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+        self.0.offload(work)
+    }
 }

@@ -11,10 +11,10 @@ use tribunal_proto::etcdserverpb::{
 };
 use tribunal_proto::peer::{Command, command, command_reply::Response};
 
-use super::consensus::{Consensus, Context};
+use super::consensus::{Barrier, Consensus, Context, LocalState};
 use super::error::{ApiError, Code};
 use super::{header, validate};
-use crate::kv::{self, Kv, KvError};
+use crate::kv::{self, Session};
 
 /// etcd's service `KV`.
 #[derive(Clone, Debug)]
@@ -38,12 +38,15 @@ impl<C: Consensus> KvService<C> {
     /// The request is invalid; its revision is compacted or in the future; there is no leader, or no answer in time.
     pub async fn range(&self, context: Context, request: RangeRequest) -> Result<RangeResponse, ApiError> {
         validate::range(&request)?;
-        let mut response = self
-            .read(context, request.serializable, |kv| {
-                kv.check_range(context.caller, &request)?;
-                kv.range(&request)
-            })
-            .await?;
+        let barrier = self.barrier(context, request.serializable).await?;
+        let (mut response, revision) = loop {
+            let mut session = Session::checked(self.state(), |kv| kv.check_range(context.caller, &request))?;
+            let response = session.range(&request).await;
+            if session.is_intact() {
+                break (response?, Revision(session.revision()));
+            }
+        };
+        self.consensus.reading(context, barrier, revision).await?;
         header::fill(&self.consensus, &mut response.header);
         Ok(response)
     }
@@ -94,18 +97,12 @@ impl<C: Consensus> KvService<C> {
         validate::size(&request)?;
         validate::txn(&request)?;
         let mut response = if kv::is_read_only(&request) {
-            self.read(context, is_serializable(&request), |kv| {
-                kv.check_txn(context.caller, &request)?;
-                kv.read_txn(&request)
-            })
-            .await?
+            self.read_txn(context, &request).await?
         } else {
             // A transaction without permission is refused when it is applied.
-            let measured = self.consensus.with_state(|kv| {
-                let is_permitted = kv.check_txn(context.caller, &request).is_ok();
-                if is_permitted { kv.measure(&request) } else { Ok(()) }
-            });
-            measured.map_err(|_| ApiError::too_large())?;
+            if let Ok(mut session) = Session::checked(self.state(), |kv| kv.check_txn(context.caller, &request)) {
+                session.measure(&request).await.map_err(|_| ApiError::too_large())?;
+            }
             match self.propose(context, command::Request::Txn(request)).await? {
                 Response::Txn(response) => response,
                 other => return Err(unexpected(&other)),
@@ -129,24 +126,32 @@ impl<C: Consensus> KvService<C> {
         }
     }
 
-    async fn read<R: Send>(
-        &self,
-        context: Context,
-        serializable: bool,
-        read: impl FnOnce(&Kv) -> Result<R, KvError> + Send,
-    ) -> Result<R, ApiError> {
-        if !serializable && self.consensus.status().is_learner {
-            return Err(ApiError::not_supported_for_learner());
-        }
-        let barrier = if serializable {
-            None
-        } else {
-            Some(self.consensus.read_barrier(context).await?)
+    async fn read_txn(&self, context: Context, request: &TxnRequest) -> Result<TxnResponse, ApiError> {
+        let barrier = self.barrier(context, is_serializable(request)).await?;
+        let (response, revision) = loop {
+            let mut session = Session::checked(self.state(), |kv| kv.check_txn(context.caller, request))?;
+            let response = session.read_txn(request).await;
+            if session.is_intact() {
+                break (response?, Revision(session.revision()));
+            }
         };
-        let (result, revision): (_, Revision) = self.consensus.with_state(|kv| (read(kv), kv.revision()));
-        let response = result?;
         self.consensus.reading(context, barrier, revision).await?;
         Ok(response)
+    }
+
+    fn state(&self) -> LocalState<'_, C> {
+        LocalState(&self.consensus)
+    }
+
+    /// Waits until the local state is recent enough for a linearizable read.
+    async fn barrier(&self, context: Context, serializable: bool) -> Result<Option<Barrier>, ApiError> {
+        if serializable {
+            return Ok(None);
+        }
+        if self.consensus.status().is_learner {
+            return Err(ApiError::not_supported_for_learner());
+        }
+        self.consensus.read_barrier(context).await.map(Some)
     }
 
     pub(super) async fn propose(&self, context: Context, request: command::Request) -> Result<Response, ApiError> {

@@ -8,10 +8,11 @@ use tribunal_proto::etcdserverpb::{
     StatusResponse,
 };
 
-use super::consensus::{Consensus, Context, MemberInfo};
+use super::consensus::{Consensus, Context, LocalState, MemberInfo};
 use super::error::ApiError;
 use super::header;
 use super::snapshot::SnapshotFile;
+use crate::kv::{KvError, KvHash, Session};
 
 /// The version of etcd whose API this store implements. etcd's clients request it and refuse servers that are too old.
 pub const ETCD_VERSION: &str = "3.5.1";
@@ -35,7 +36,7 @@ impl<C: Consensus> MaintenanceService<C> {
     pub async fn status(&self, context: Context, _request: StatusRequest) -> Result<StatusResponse, ApiError> {
         self.consensus.with_state(|kv| kv.auth().check_known(context.caller))?;
         let status = self.consensus.status();
-        let in_use = self.consensus.with_state(|kv| kv.size_bytes());
+        let in_use = self.consensus.with_state(|kv| kv.used_bytes());
         let no_leader = status.leader.is_none().then(|| ApiError::no_leader().text);
         // etcd's text ends with a space.
         let alarm = |alarm: AlarmMember| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name());
@@ -50,6 +51,7 @@ impl<C: Consensus> MaintenanceService<C> {
             raft_applied_index: status.applied.0,
             errors: no_leader.into_iter().chain(alarms).collect(),
             db_size_in_use: in_use as i64,
+            db_size_quota: i64::try_from(self.consensus.quota_bytes()).unwrap_or(i64::MAX),
             is_learner: status.is_learner,
             ..StatusResponse::default()
         })
@@ -62,7 +64,7 @@ impl<C: Consensus> MaintenanceService<C> {
     /// The revision is compacted, or in the future.
     pub async fn hash_kv(&self, context: Context, request: HashKvRequest) -> Result<HashKvResponse, ApiError> {
         self.check_admin(context)?;
-        let hash = self.consensus.with_state(|kv| kv.hash(request.revision))?;
+        let hash = self.hash_up_to(request.revision).await?;
         Ok(HashKvResponse {
             header: Some(header::of_state(&self.consensus)),
             hash: hash.hash,
@@ -77,7 +79,7 @@ impl<C: Consensus> MaintenanceService<C> {
     /// The user lacks the permission.
     pub async fn hash(&self, context: Context, _request: HashRequest) -> Result<HashResponse, ApiError> {
         self.check_admin(context)?;
-        let hash = self.consensus.with_state(|kv| kv.hash(0))?;
+        let hash = self.hash_up_to(0).await?;
         Ok(HashResponse {
             header: Some(header::of_state(&self.consensus)),
             hash: hash.hash,
@@ -136,7 +138,7 @@ impl<C: Consensus> MaintenanceService<C> {
     }
 
     /// Lists alarms, or ends one. `CORRUPT` is raised for a member whose state differs from the others', `NOSPACE` for
-    /// this member while it refuses puts. Both end by themselves with their cause, and are raised again as long as it
+    /// a member that has reached its quota. Both end by themselves with their cause, and are raised again as long as it
     /// lasts.
     ///
     /// # Errors
@@ -159,6 +161,9 @@ impl<C: Consensus> MaintenanceService<C> {
                 for alarm in alarms.iter().filter(|alarm| alarm.alarm == AlarmType::Corrupt as i32) {
                     self.consensus.end_corrupt_alarm(MemberId(alarm.member_id)).await;
                 }
+                if alarms.iter().any(|alarm| alarm.alarm == AlarmType::Nospace as i32) {
+                    self.consensus.end_space_alarm().await;
+                }
             }
             Ok(AlarmAction::Activate) | Err(_) => return Err(ApiError::unimplemented("raising an alarm")),
         }
@@ -166,6 +171,16 @@ impl<C: Consensus> MaintenanceService<C> {
             header: Some(header::of_state(&self.consensus)),
             alarms,
         })
+    }
+
+    async fn hash_up_to(&self, revision: i64) -> Result<KvHash, KvError> {
+        loop {
+            let mut session = Session::new(LocalState(&self.consensus));
+            let hash = session.hash(revision).await;
+            if session.is_intact() {
+                return hash;
+            }
+        }
     }
 
     fn check_admin(&self, context: Context) -> Result<(), ApiError> {
@@ -179,9 +194,8 @@ impl<C: Consensus> MaintenanceService<C> {
         };
         let corrupt = self.consensus.corrupt_members().into_iter();
         let mut alarms: Vec<AlarmMember> = corrupt.map(|member| alarm(member, AlarmType::Corrupt)).collect();
-        if self.consensus.lacks_space() {
-            alarms.push(alarm(self.consensus.status().member, AlarmType::Nospace));
-        }
+        let full = self.consensus.space_alarm_member();
+        alarms.extend(full.map(|member| alarm(member, AlarmType::Nospace)));
         alarms
     }
 }

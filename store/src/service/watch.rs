@@ -14,6 +14,8 @@
 //! Source: etcd, `server/etcdserver/api/v3rpc/watch.go`; its documentation, "Watch API guarantees".
 
 mod interests;
+mod intervals;
+mod read;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -36,17 +38,13 @@ use super::validate::REQUEST_BYTES_MAX;
 use super::{header, planted};
 use crate::auth::{Access, Caller};
 use crate::defect::Defect;
-use crate::kv::{Change, KeyRange, Kv, KvError};
+use crate::kv::{KeyRange, Kv};
 use interests::{Interests, Subscription};
+use intervals::Intervals;
+use read::{Read, read_events};
 
 /// The id that stands for all watches of a stream, or for none.
 const NO_WATCH: i64 = -1;
-
-/// Number of events collected at a time, unless one revision has more.
-const EVENTS_MAX: usize = 1_000;
-
-/// Number of changes examined at a time, while the state is locked.
-const CHANGES_MAX: usize = 10_000;
 
 /// Interval at which a stream checks that there is a leader, if its client requires one.
 const LEADER_PERIOD: Duration = Duration::from_secs(1);
@@ -133,10 +131,10 @@ impl<C: Consensus> WatchService<C> {
             settings,
             next_id: 0,
             watches: BTreeMap::new(),
-            of_one_key: BTreeMap::new(),
-            of_ranges: Vec::new(),
+            current: Intervals::default(),
             behind: Vec::new(),
             progress_wanted: false,
+            period_ended: false,
             ready: VecDeque::new(),
         };
         futures_util::stream::unfold((watches, Some(requests)), |(mut watches, mut requests)| async move {
@@ -177,11 +175,13 @@ struct Watches<C> {
     users: Users,
     next_id: i64,
     watches: BTreeMap<i64, Watch>,
-    of_one_key: BTreeMap<Bytes, Vec<i64>>,
-    of_ranges: Vec<i64>,
+    /// The watches that are not behind, by their keys.
+    current: Intervals<i64>,
     /// Watches that began in the past and have not caught up.
     behind: Vec<i64>,
     progress_wanted: bool,
+    /// True if quiet watches get a progress notification as soon as the stream is up to date.
+    period_ended: bool,
     /// Completes when quiet watches should receive a progress notification.
     progress_due: Pin<Box<dyn Future<Output = ()> + Send>>,
     ready: VecDeque<WatchResponse>,
@@ -230,11 +230,15 @@ impl<C: Consensus> Watches<C> {
                 self.consensus.sleep(Duration::from_millis(100)).await;
                 continue;
             }
-            if self.gather() {
+            if self.gather().await {
                 continue;
             }
             if std::mem::take(&mut self.progress_wanted) {
                 self.tell_progress(NO_WATCH);
+                continue;
+            }
+            if std::mem::take(&mut self.period_ended) {
+                self.tell_quiet();
                 continue;
             }
             match self.wait(requests).await {
@@ -243,7 +247,8 @@ impl<C: Consensus> Watches<C> {
                 Woken::Request(None) => *requests = None,
                 Woken::Changed => {}
                 Woken::Progress => {
-                    self.tell_quiet();
+                    self.period_ended = true;
+                    self.read_up_to_now();
                     self.progress_due = sleep(&self.consensus, self.settings.progress_period);
                 }
                 Woken::Leader if self.consensus.status().leader.is_none() => return Some(Err(ApiError::no_leader())),
@@ -287,8 +292,7 @@ impl<C: Consensus> Watches<C> {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress_wanted = true;
-                // The progress must be that of this moment.
-                self.has_unread = true;
+                self.read_up_to_now();
             }
             // An unknown watch needs no cancellation.
             Some(RequestUnion::CancelRequest(_)) | None => {}
@@ -343,7 +347,7 @@ impl<C: Consensus> Watches<C> {
         if watch.next <= self.delivered {
             self.behind.push(id);
         } else {
-            self.file(id, &watch);
+            self.current.insert(&watch.key, &watch.range_end, id);
         }
         self.watches.insert(id, watch);
     }
@@ -412,28 +416,13 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
-    /// Adds a watch to the index by which changes find it.
-    fn file(&mut self, id: i64, watch: &Watch) {
-        if watch.range_end.is_empty() {
-            self.of_one_key.entry(watch.key.clone()).or_default().push(id);
-        } else {
-            self.of_ranges.push(id);
-        }
-    }
-
     fn remove(&mut self, id: i64) -> bool {
         let Some(watch) = self.watches.remove(&id) else {
             return false;
         };
         self.subscription.remove(id);
         self.behind.retain(|other| *other != id);
-        self.of_ranges.retain(|other| *other != id);
-        if let Some(ids) = self.of_one_key.get_mut(&watch.key) {
-            ids.retain(|other| *other != id);
-            if ids.is_empty() {
-                self.of_one_key.remove(&watch.key);
-            }
-        }
+        self.current.remove(&watch.key, id);
         true
     }
 
@@ -448,35 +437,46 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
+    /// Makes the stream read up to the newest revision, which a progress notification must carry.
+    fn read_up_to_now(&mut self) {
+        // Without this, the stream would read the changes that did not concern it, and those may be compacted.
+        self.look_up();
+        self.has_unread = true;
+    }
+
     /// Reads the changes since the last call. Returns whether there were any.
-    fn gather(&mut self) -> bool {
+    async fn gather(&mut self) -> bool {
         if let Some(id) = self.behind.pop() {
-            self.catch_up(id);
+            self.catch_up(id).await;
             return true;
         }
         self.look_up();
         if !self.has_unread {
             return false;
         }
-        let consensus = self.consensus.clone();
-        let (users, since) = consensus.with_state(|kv| (Users::of(kv), self.since(kv)));
-        let Some((to, events)) = since else {
-            self.has_unread = false;
-            return false;
-        };
-        if users != self.users {
-            self.check_again();
-            return true;
-        }
-        match events {
-            Ok(events) => {
+        let find = |key: &[u8], found: &mut dyn FnMut(i64)| self.current.find(key, found);
+        match read_events(
+            &self.consensus,
+            &self.watches,
+            self.users,
+            (self.delivered + 1, i64::MAX),
+            find,
+        )
+        .await
+        {
+            Read::Nothing => {
+                self.has_unread = false;
+                return false;
+            }
+            Read::UsersChanged => self.check_again(),
+            Read::Events(to, events) => {
                 self.delivered = to;
                 for (id, events) in events {
                     self.send(id, to, events);
                 }
             }
             // The state was replaced, or this client has not read for long. Some of its watches may begin later.
-            Err(compacted) => {
+            Read::Compacted(compacted) => {
                 self.delivered = compacted - 1;
                 for id in self.watches.keys().copied().collect::<Vec<_>>() {
                     self.cancel_compacted(id, compacted);
@@ -486,88 +486,33 @@ impl<C: Consensus> Watches<C> {
         true
     }
 
-    /// Returns the next events of all watches that are not behind, and the revision up to which they go, or the
-    /// compacted revision if some events are lost. Returns `None` if there is nothing new.
-    #[expect(clippy::type_complexity, reason = "used once, and described above")]
-    fn since(&self, kv: &Kv) -> Option<(i64, Result<BTreeMap<i64, Vec<Event>>, i64>)> {
-        let newest = kv.revision().0;
-        if newest <= self.delivered {
-            return None;
-        }
-        let Ok(changes) = kv.changes(self.delivered + 1) else {
-            return Some((newest, Err(kv.compacted())));
-        };
-        let mut events: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
-        let mut count = 0;
-        let mut to = newest;
-        let mut last = self.delivered;
-        for (number, change) in changes.enumerate() {
-            if change.main > last && (count >= EVENTS_MAX || number >= CHANGES_MAX) {
-                to = last;
-                break;
-            }
-            last = change.main;
-            let of_one_key = self.of_one_key.get(&change.key).into_iter().flatten();
-            let of_ranges = self.of_ranges.iter();
-            let of_ranges = of_ranges.filter(|id| self.watches[id].covers(&change.key));
-            for id in of_one_key.chain(of_ranges) {
-                let watch = &self.watches[id];
-                if watch.next <= change.main
-                    && let Some(event) = event(kv, change, watch)
-                {
-                    events.entry(*id).or_default().push(event);
-                    count += 1;
-                }
-            }
-        }
-        Some((to, Ok(events)))
-    }
-
     /// Reads events for one watch that is behind the others.
-    fn catch_up(&mut self, id: i64) {
+    async fn catch_up(&mut self, id: i64) {
         let Some(watch) = self.watches.get(&id) else { return };
-        let read = |kv: &Kv| -> Result<(i64, Vec<Event>), KvError> {
-            let mut events = Vec::new();
-            let mut last = watch.next - 1;
-            for (number, change) in kv.changes(watch.next)?.enumerate() {
-                let is_enough = events.len() >= EVENTS_MAX || number >= CHANGES_MAX;
-                if change.main > self.delivered || change.main > last && is_enough {
-                    let to = if change.main > self.delivered {
-                        self.delivered
-                    } else {
-                        last
-                    };
-                    return Ok((to, events));
-                }
-                last = change.main;
-                if watch.covers(&change.key) {
-                    events.extend(event(kv, change, watch));
-                }
+        let find = |key: &[u8], found: &mut dyn FnMut(i64)| {
+            if watch.covers(key) {
+                found(id);
             }
-            Ok((self.delivered, events))
+            0
         };
-        let consensus = self.consensus.clone();
-        let (users, events) = consensus.with_state(|kv| (Users::of(kv), read(kv).map_err(|_| kv.compacted())));
-        if users != self.users {
-            self.behind.push(id);
-            self.check_again();
-            return;
-        }
-        match events {
-            Err(compacted) => self.cancel_compacted(id, compacted),
-            Ok((to, events)) => {
-                let watch = self.watches.get_mut(&id).expect("it was there");
-                watch.next = to + 1;
-                if to < self.delivered {
-                    self.behind.push(id);
-                } else {
-                    let watch = self.watches.remove(&id).expect("it was there");
-                    self.file(id, &watch);
-                    self.watches.insert(id, watch);
-                }
-                self.send(id, to, events);
+        let revisions = (watch.next, self.delivered);
+        let (to, mut events) = match read_events(&self.consensus, &self.watches, self.users, revisions, find).await {
+            Read::UsersChanged => {
+                self.behind.push(id);
+                return self.check_again();
             }
+            Read::Compacted(compacted) => return self.cancel_compacted(id, compacted),
+            Read::Nothing => (self.delivered, BTreeMap::new()),
+            Read::Events(to, events) => (to, events),
+        };
+        let watch = self.watches.get_mut(&id).expect("it was there");
+        watch.next = to + 1;
+        if to < self.delivered {
+            self.behind.push(id);
+        } else {
+            self.current.insert(&watch.key, &watch.range_end, id);
         }
+        self.send(id, to, events.remove(&id).unwrap_or_default());
     }
 
     /// Cancels a watch whose next revision is compacted.
@@ -649,12 +594,6 @@ impl<C: Consensus> Watches<C> {
             ..header::of_member(&self.consensus)
         }
     }
-}
-
-/// Converts a change to an event, unless the watch filters it out.
-fn event(kv: &Kv, change: &Change, watch: &Watch) -> Option<Event> {
-    let event = kv.event(change, watch.with_previous);
-    watch.wants(&event).then_some(event)
 }
 
 /// Splits a message that is larger than a request may be into parts with at least one event each.

@@ -14,7 +14,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::Poll;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use tribunal_env::{Disk, DiskFile, Env, OpenMode};
@@ -24,7 +23,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::WalError;
 use crate::points;
 
-const FOLDER: &str = "snap";
+/// The directory of the snapshots, relative to the data directory.
+pub(crate) const FOLDER: &str = "snap";
 const MAGIC: [u8; 8] = *b"TRIBSNP\x03";
 const FRAME_HEAD_BYTES: u64 = 8;
 const HASH_BYTES: u64 = 16;
@@ -268,7 +268,6 @@ impl<E: Env> Chunks<E> {
     pub async fn next(&mut self) -> Result<Option<Bytes>, WalError> {
         let (_, content) = read_frame(&self.stored.content.file, &path_of(&self.stored.name), self.at).await?;
         self.at += FRAME_HEAD_BYTES + content.len() as u64;
-        breathe().await;
         Ok((!content.is_empty()).then_some(content))
     }
 }
@@ -291,7 +290,7 @@ impl<E: Env> Outgoing<E> {
         put_frame(&mut self.unwritten, chunk);
         self.hash.update(&self.unwritten);
         self.incoming.write(self.unwritten.split().freeze()).await?;
-        breathe().await;
+        self.incoming.env.yield_now().await;
         Ok(())
     }
 
@@ -303,19 +302,6 @@ impl<E: Env> Outgoing<E> {
         self.incoming.write(self.unwritten.split().freeze()).await?;
         self.incoming.finish().await
     }
-}
-
-/// Yields to other tasks: reading or writing a long file never waits if the system has it in memory.
-async fn breathe() {
-    let mut has_passed = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_passed, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// A file that is received in pieces.
@@ -433,7 +419,8 @@ async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Sto
         let (frame_head, content) = read_frame(&file, &path, at).await?;
         hash.update(&frame_head);
         hash.update(&content);
-        breathe().await;
+        // Reading a file never waits if the system has it in memory.
+        env.yield_now().await;
         at += FRAME_HEAD_BYTES + content.len() as u64;
         if meta.is_some() && content.is_empty() {
             break;

@@ -476,6 +476,11 @@ impl Group {
         self.envs[place].disk.paths()
     }
 
+    /// Size of all files on a member's disk.
+    pub fn disk_bytes(&self, place: usize) -> usize {
+        self.envs[place].disk.size_bytes()
+    }
+
     /// Fills a member's disk, so that no file can be created, or frees it again.
     pub fn fill(&self, place: usize, is_full: bool) {
         self.envs[place].disk.full.store(is_full, Ordering::SeqCst);

@@ -85,6 +85,11 @@ impl MemoryDisk {
         lock(&lock(&self.files)[path].synced).clone()
     }
 
+    /// Returns the size of all files.
+    pub fn size_bytes(&self) -> usize {
+        lock(&self.files).values().map(|file| lock(&file.written).len()).sum()
+    }
+
     /// Returns all paths.
     pub fn paths(&self) -> Vec<String> {
         lock(&self.files).keys().cloned().collect()

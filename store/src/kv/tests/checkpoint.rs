@@ -115,9 +115,10 @@ fn a_compaction_gives_memory_back_step_by_step() {
     assert_eq!(stepwise.encode(), at_once.encode());
     let copy = Kv::decode(stepwise.encode()).expect("decodes");
     assert_eq!(copy.size_bytes(), at_once.size_bytes());
-    for _ in 0..10 {
+    while stepwise.has_garbage() {
         let _ = stepwise.apply(&Command::default());
     }
+    stepwise.reclaim();
     assert!(stepwise == at_once, "what is left differs");
     assert!(copy.keys == at_once.keys, "what is copied differs");
 }

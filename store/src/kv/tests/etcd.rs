@@ -9,7 +9,6 @@ fn export(kv: &mut Kv) -> Vec<u8> {
     while let Some(part) = frozen.next(kv) {
         export.add(part);
     }
-    kv.thaw();
     export.finish(&Surroundings::default()).collect::<Vec<_>>().concat()
 }
 

@@ -10,8 +10,6 @@ use std::sync::{Mutex, PoisonError};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use crate::real::log::say;
-
 /// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -180,10 +178,10 @@ impl<T: Clone> Reread<T> {
             match (self.read)() {
                 Ok(value) => {
                     present.1 = value;
-                    say(format_args!("read again: {}", self.names()));
+                    tracing::info!("read again: {}", self.names());
                 }
                 // They may not match while both are being replaced.
-                Err(error) => say(format_args!("the certificate before stays in use: {error}")),
+                Err(error) => tracing::warn!("the certificate before stays in use: {error}"),
             }
             present.0 = stamps;
         }

@@ -18,7 +18,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::refusal::Refusals;
 use super::{Acceptor, Connection, Side};
-use crate::real::log::say;
 
 /// Maximum time of a handshake: more than one across the world takes.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -73,7 +72,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                say(format_args!("cannot accept a connection: {error}"));
+                tracing::error!("cannot accept a connection: {error}");
                 sleep(PAUSE).await;
             }
         }

@@ -10,7 +10,6 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::Side;
-use crate::real::log::say;
 
 /// Interval at which the same reason is logged again for an address: clients retry often.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -43,7 +42,7 @@ impl Refusals {
                 Side::Client => "client",
                 Side::Peer => "member",
             };
-            say(format_args!("refused a {who} at {from}: {why}"));
+            tracing::warn!("refused a {who} at {from}: {why}");
         }
     }
 
@@ -52,7 +51,7 @@ impl Refusals {
         if let Some(why) = cause(error).map(|cause| why(cause, self.side))
             && self.is_news(url.to_owned(), &why)
         {
-            say(format_args!("no connection to the member at {url}: {why}"));
+            tracing::warn!("no connection to the member at {url}: {why}");
         }
     }
 

@@ -4,7 +4,7 @@
 //! thousand streams that watch other keys. A stream that was not woken knows that nothing concerned it, up to the last
 //! examined change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -12,8 +12,8 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use tribunal_history::Revision;
 
-use super::CHANGES_MAX;
-use crate::kv::{KeyRange, Kv};
+use super::intervals::Intervals;
+use crate::kv::{Kv, SLICE};
 use crate::service::consensus::Consensus;
 
 /// The watched keys of all streams of a member.
@@ -28,9 +28,8 @@ struct State {
     is_followed: bool,
     next: u64,
     streams: BTreeMap<u64, Stream>,
-    /// Watches of single keys, by the number of their stream and their own id.
-    of_one_key: BTreeMap<Bytes, BTreeSet<(u64, i64)>>,
-    of_ranges: BTreeMap<(u64, i64), (Bytes, Bytes)>,
+    /// The watches, by the number of their stream and their own id.
+    watches: Intervals<(u64, i64)>,
 }
 
 #[derive(Default)]
@@ -53,8 +52,8 @@ pub(super) struct News {
 pub(super) struct Subscription {
     interests: Interests,
     number: u64,
-    /// The watched key ranges, by the ids of the watches.
-    watched: BTreeMap<i64, (Bytes, Bytes)>,
+    /// The first key of each watch, by its id.
+    watched: BTreeMap<i64, Bytes>,
 }
 
 impl Interests {
@@ -88,6 +87,8 @@ impl Interests {
 
     /// Examines all changes, until no stream is left.
     async fn follow<C: Consensus>(self, consensus: C) {
+        // Changes of the revision after `seen` that earlier slices have examined.
+        let mut examined = 0;
         loop {
             let seen = {
                 let mut state = self.state();
@@ -97,89 +98,71 @@ impl Interests {
                 }
                 state.seen
             };
-            match consensus.with_state(|kv| changed(kv, seen)) {
-                Some((to, keys)) => self.tell(to, keys),
-                None => consensus.revised(Revision(seen)).await,
+            let mut woken = Vec::new();
+            let step = consensus.with_state(|kv| self.state().examine(kv, &mut examined, &mut woken));
+            woken.into_iter().for_each(Waker::wake);
+            match step {
+                Step::Idle => consensus.revised(Revision(seen)).await,
+                Step::Paused => consensus.yield_now().await,
+                Step::Done => {}
             }
         }
     }
+}
 
-    /// Wakes the streams that watch one of these keys, or all of them if the changed keys are unknown.
-    fn tell(&self, to: i64, keys: Option<Vec<(i64, Bytes)>>) {
-        let mut state = self.state();
-        let State {
-            seen,
-            streams,
-            of_one_key,
-            of_ranges,
-            ..
-        } = &mut *state;
-        let mut woken = Vec::new();
+/// The result of examining one slice of changes.
+enum Step {
+    /// There were no new changes.
+    Idle,
+    /// More changes are waiting.
+    Paused,
+    Done,
+}
+
+impl State {
+    /// Marks the streams that the next changes concern, and collects their wakers.
+    fn examine(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> Step {
+        let (newest, next) = (kv.revision().0, self.seen + 1);
+        if newest < next {
+            return Step::Idle;
+        }
         let mut wake = |stream: &mut Stream, revision: i64| {
             stream.changed.get_or_insert(revision);
             woken.extend(stream.waker.take());
         };
-        match keys {
-            Some(keys) => {
-                for (revision, key) in keys {
-                    let ranges = of_ranges.iter();
-                    let ranges = ranges.filter(|(_, (from, end))| KeyRange::new(from, end).contains(&key));
-                    let ranges = ranges.map(|(watch, _)| watch);
-                    for (number, _) in of_one_key.get(&key).into_iter().flatten().chain(ranges) {
-                        if let Some(stream) = streams.get_mut(number) {
-                            wake(stream, revision);
-                        }
-                    }
+        if next < kv.compacted() {
+            // The changed keys are unknown.
+            self.streams.values_mut().for_each(|stream| wake(stream, next));
+        } else {
+            let mut work = 0;
+            for change in kv.changes_from((next, *examined)) {
+                if work >= SLICE {
+                    (self.seen, *examined) = (change.main - 1, change.sub);
+                    return Step::Paused;
                 }
+                work += 1 + self.watches.find(&change.key, |(number, _)| {
+                    if let Some(stream) = self.streams.get_mut(&number) {
+                        wake(stream, change.main);
+                    }
+                });
             }
-            None => streams.values_mut().for_each(|stream| wake(stream, *seen + 1)),
         }
-        *seen = to;
-        drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        (self.seen, *examined) = (newest, 0);
+        Step::Done
     }
-}
-
-/// Returns the keys that changed in the next revisions, and the last of these; no keys if they are compacted. `None` if
-/// there are no later revisions.
-#[expect(clippy::type_complexity, reason = "used once, and described above")]
-fn changed(kv: &Kv, seen: i64) -> Option<(i64, Option<Vec<(i64, Bytes)>>)> {
-    let newest = kv.revision().0;
-    if newest <= seen {
-        return None;
-    }
-    let Ok(changes) = kv.changes(seen + 1) else {
-        return Some((newest, None));
-    };
-    let mut keys: Vec<(i64, Bytes)> = Vec::new();
-    for change in changes {
-        let last = keys.last().map_or(change.main, |(last, _)| *last);
-        if keys.len() >= CHANGES_MAX && change.main > last {
-            return Some((last, Some(keys)));
-        }
-        keys.push((change.main, change.key.clone()));
-    }
-    Some((newest, Some(keys)))
 }
 
 impl Subscription {
     /// Starts to wake the stream for the keys of a watch.
     pub fn add(&mut self, id: i64, key: &Bytes, range_end: &Bytes) {
-        let mut state = self.interests.state();
-        let watch = (self.number, id);
-        if range_end.is_empty() {
-            state.of_one_key.entry(key.clone()).or_default().insert(watch);
-        } else {
-            state.of_ranges.insert(watch, (key.clone(), range_end.clone()));
-        }
-        drop(state);
-        self.watched.insert(id, (key.clone(), range_end.clone()));
+        self.interests.state().watches.insert(key, range_end, (self.number, id));
+        self.watched.insert(id, key.clone());
     }
 
     /// Stops waking the stream for the keys of a watch.
     pub fn remove(&mut self, id: i64) {
-        if let Some((key, _)) = self.watched.remove(&id) {
-            self.interests.state().remove((self.number, id), &key);
+        if let Some(key) = self.watched.remove(&id) {
+            self.interests.state().watches.remove(&key, (self.number, id));
         }
     }
 
@@ -208,24 +191,12 @@ impl Subscription {
     }
 }
 
-impl State {
-    fn remove(&mut self, watch: (u64, i64), key: &Bytes) {
-        self.of_ranges.remove(&watch);
-        if let Some(watches) = self.of_one_key.get_mut(key) {
-            watches.remove(&watch);
-            if watches.is_empty() {
-                self.of_one_key.remove(key);
-            }
-        }
-    }
-}
-
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut state = self.interests.state();
         state.streams.remove(&self.number);
-        for (id, (key, _)) in &self.watched {
-            state.remove((self.number, *id), key);
+        for (id, key) in &self.watched {
+            state.watches.remove(key, (self.number, *id));
         }
     }
 }

@@ -1,0 +1,40 @@
+//! The flags of `tribunal node` for its log and metrics.
+
+use clap::Args;
+use tribunal_store::real::{LogFormat, LogLevel, Logging, NodeOptions};
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Monitoring {
+    /// Least severe events to log: trace, debug, info, warn or error
+    #[arg(long, default_value = "info", value_name = "LEVEL")]
+    log_level: LogLevel,
+    /// Format of the log: console or json [default: console, or json with --logger zap]
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<LogFormat>,
+    /// Where to write the log: stderr, stdout, or paths of files
+    #[arg(long, value_delimiter = ',', default_value = "stderr", value_name = "OUTPUTS")]
+    log_outputs: Vec<String>,
+    /// etcd's older way to select the format of the log: zap is json, and capnslog is console
+    #[arg(long, value_parser = ["zap", "capnslog"], value_name = "NAME")]
+    logger: Option<String>,
+    /// Detail of /metrics; basic leaves out the durations of gRPC requests
+    #[arg(long, default_value = "extensive", value_parser = ["basic", "extensive"], value_name = "DETAIL")]
+    metrics: String,
+}
+
+impl Monitoring {
+    pub fn logging(&self) -> Logging {
+        let implied = match self.logger.as_deref() {
+            Some("zap") => LogFormat::Json,
+            _ => LogFormat::Console,
+        };
+        Logging::default()
+            .level(self.log_level)
+            .format(self.log_format.unwrap_or(implied))
+            .outputs(self.log_outputs.clone())
+    }
+
+    pub fn apply(&self, options: NodeOptions) -> NodeOptions {
+        options.basic_metrics(self.metrics == "basic")
+    }
+}

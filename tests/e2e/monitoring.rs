@@ -1,0 +1,192 @@
+//! What an operator sees of a real cluster: its log and its metrics.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these tests are about real processes and real time"
+)]
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+const BOUND: Duration = Duration::from_secs(60);
+
+/// The series that etcd's alerts and dashboard use (`contrib/mixin`).
+const MIXIN: [&str; 19] = [
+    "etcd_disk_backend_commit_duration_seconds_bucket",
+    "etcd_disk_wal_fsync_duration_seconds_bucket",
+    "etcd_mvcc_db_total_size_in_bytes",
+    "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "etcd_network_client_grpc_received_bytes_total",
+    "etcd_network_client_grpc_sent_bytes_total",
+    "etcd_network_peer_received_bytes_total{From=",
+    "etcd_network_peer_round_trip_time_seconds_bucket{To=",
+    "etcd_network_peer_sent_bytes_total{To=",
+    "etcd_network_peer_sent_failures_total{To=",
+    "etcd_server_has_leader",
+    "etcd_server_leader_changes_seen_total",
+    "etcd_server_proposals_failed_total",
+    "etcd_server_proposals_pending",
+    "etcd_server_quota_backend_bytes",
+    "grpc_server_handled_total{",
+    "grpc_server_handling_seconds_bucket{",
+    "grpc_server_started_total{",
+    "process_resident_memory_bytes",
+];
+
+/// A member, which is killed when dropped.
+struct Member {
+    child: Child,
+    address: String,
+    log: std::path::PathBuf,
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Member {
+    fn start(directory: &Path, number: usize) -> Self {
+        // The addresses depend on the process, so that test runs on one machine do not collide.
+        let pid = std::process::id();
+        let host = |number: usize| format!("127.{}.{}.{number}", 100 + pid / 250 % 20, pid % 250);
+        let peers: Vec<_> = (1..=3).map(|n| format!("n{n}=http://{}:2380", host(n))).collect();
+        let (own, peers) = (host(number), peers.join(","));
+        let words = format!(
+            "node --name n{number} --initial-cluster {peers} --listen-client-urls http://{own}:2379 \
+             --listen-peer-urls http://{own}:2380 --heartbeat-interval 50 --election-timeout 500 \
+             --quota-backend-bytes 100000 --bcrypt-cost 4 --log-format json --log-outputs n{number}.log"
+        );
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+        command.args(words.split_whitespace()).current_dir(directory);
+        Self {
+            child: command.stdin(Stdio::null()).spawn().expect("starts"),
+            address: format!("{own}:2379"),
+            log: directory.join(format!("n{number}.log")),
+        }
+    }
+
+    /// Returns the response to an HTTP request, or nothing if the member does not listen.
+    fn request(&self, method: &str, path: &str, body: &str) -> String {
+        let exchange = || {
+            let mut stream = TcpStream::connect(&self.address)?;
+            stream.set_read_timeout(Some(BOUND))?;
+            let head = format!(
+                "Host: {}\r\nContent-Length: {}\r\nConnection: close",
+                self.address,
+                body.len()
+            );
+            write!(stream, "{method} {path} HTTP/1.1\r\n{head}\r\n\r\n{body}")?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response).map(|_| response)
+        };
+        exchange().unwrap_or_default()
+    }
+
+    /// Returns the sum of the series whose lines start with `name` and contain all `labels`.
+    fn metric(&self, name: &str, labels: &[&str]) -> f64 {
+        let page = self.request("GET", "/metrics", "");
+        let is_wanted = |line: &&str| line.starts_with(name) && labels.iter().all(|label| line.contains(label));
+        let value = |line: &str| line.rsplit(' ').next()?.parse::<f64>().ok();
+        page.lines().filter(is_wanted).filter_map(value).sum()
+    }
+
+    fn events(&self) -> Vec<Value> {
+        let text = fs::read_to_string(&self.log).unwrap_or_default();
+        let complete = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        complete
+            .map(|line| serde_json::from_str(line).expect("every line is JSON"))
+            .collect()
+    }
+
+    /// Waits for an event after the first `skipped` ones.
+    fn logs(&self, skipped: usize, level: &str, text: &str) {
+        let is_it =
+            |event: &Value| event["level"] == level && event["msg"].as_str().is_some_and(|msg| msg.contains(text));
+        self.until(text, || self.events().iter().skip(skipped).any(is_it));
+    }
+
+    fn until(&self, what: &str, holds: impl Fn() -> bool) {
+        let deadline = Instant::now() + BOUND;
+        while !holds() {
+            assert!(Instant::now() < deadline, "never {what:?}: {:#?}", self.events());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+#[test]
+fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [first, second, third] = [1, 2, 3].map(|number| Member::start(directory.path(), number));
+    let put = |value: &str| first.request("POST", "/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#));
+    first.until("a put succeeds", || put("YQ==").contains("revision"));
+    first.logs(0, "info", "leads in term");
+    first.until("both peers", || first.metric("etcd_network_active_peers", &[]) == 2.0);
+    first.until("a probe", || {
+        first.metric("etcd_network_peer_round_trip_time_seconds_count", &[]) > 0.0
+    });
+
+    let page = first.request("GET", "/metrics", "");
+    for series in MIXIN {
+        assert!(page.contains(&format!("\n{series}")), "no {series} in {page}");
+    }
+    assert!(page.contains("version=0.0.4") && page.contains("\n# TYPE grpc_server_started_total counter\n"));
+    let of_put = [
+        r#"grpc_method="Put""#,
+        r#"grpc_service="etcdserverpb.KV""#,
+        r#"grpc_type="unary""#,
+    ];
+    let handled = |code: &str| first.metric("grpc_server_handled_total", &[&of_put[..], &[code]].concat());
+    assert_eq!(handled(r#"grpc_code="OK""#), 1.0);
+    assert_eq!(second.metric("grpc_server_started_total", &of_put), 0.0);
+    for name in [
+        "etcd_disk_wal_fsync_duration_seconds_count",
+        "etcd_network_client_grpc_received_bytes_total",
+        "etcd_network_client_grpc_sent_bytes_total",
+        "etcd_network_peer_received_bytes_total",
+        "etcd_network_peer_sent_bytes_total",
+        "etcd_server_leader_changes_seen_total",
+        "grpc_server_handling_seconds_count",
+        "process_resident_memory_bytes",
+    ] {
+        assert!(first.metric(name, &[]) > 0.0, "{name}");
+    }
+
+    first.request(
+        "POST",
+        "/v3/auth/authenticate",
+        r#"{"name":"eve","password":"guessed"}"#,
+    );
+    first.logs(0, "warn", "authentication failed");
+    assert!(!fs::read_to_string(&first.log).expect("reads").contains("guessed"));
+
+    assert!(put(&"AAAA".repeat(40_000)).contains("database space exceeded"));
+    assert_eq!(handled(r#"grpc_code="ResourceExhausted""#), 1.0);
+    first.logs(0, "warn", "NOSPACE is raised");
+
+    let (seen, failures) = (
+        first.events().len(),
+        first.metric("etcd_network_peer_sent_failures_total", &[]),
+    );
+    drop(second);
+    first.logs(seen, "warn", "peer is unreachable");
+    assert!(first.metric("etcd_network_peer_sent_failures_total", &[]) > failures);
+    drop(third);
+    first.logs(seen, "error", "quorum is lost");
+    first.until("an event of openraft", || {
+        first.events().iter().any(|event| event["logger"] == "raft")
+    });
+
+    let seen = first.events().len();
+    let _second = Member::start(directory.path(), 2);
+    first.logs(seen, "info", "peer is reachable");
+    first.logs(seen, "info", "quorum is restored");
+}
