@@ -5,9 +5,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, explain};
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Property, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value};
 
-use crate::judge::{consistent, counted, safety, unseen};
+use crate::judge::{consistent, counted, safety, severity, unseen};
 use crate::sensitivity;
 
 /// A property of a recorded history. Its result is a row in the report, and a violation fails the test.
@@ -127,6 +127,37 @@ impl CheckResult {
         Self::new(Outcome::Unknown, detail.into())
     }
 
+    /// The check itself failed, which is a harness error and says nothing about the store.
+    pub fn error(detail: impl Into<String>) -> Self {
+        Self::new(Outcome::Error, detail.into())
+    }
+
+    /// Combines two results. The worse one decides the outcome, and the findings of both are kept.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        if severity(other.outcome()) < severity(self.outcome()) {
+            self.property = other.property;
+        }
+        self.findings.extend(other.findings);
+        self
+    }
+
+    /// A result that says how much was tested, not whether the store is correct.
+    pub(crate) fn coverage(outcome: Outcome, detail: String) -> Self {
+        let mut result = Self::new(outcome, detail);
+        result.property.class = PropertyClass::Coverage;
+        result
+    }
+
+    /// Sets the id and the title of the property.
+    pub(crate) fn named(mut self, id: &str, title: &str) -> Self {
+        (self.property.id, self.property.title) = (id.to_owned(), title.to_owned());
+        self.findings
+            .iter_mut()
+            .for_each(|finding| id.clone_into(&mut finding.property));
+        self
+    }
+
     /// Returns the outcome.
     pub fn outcome(&self) -> Outcome {
         self.property.verdict
@@ -212,17 +243,12 @@ pub(crate) fn run(check: &dyn Check, history: &History<'_>) -> CheckResult {
     let mut result = catch_unwind(AssertUnwindSafe(|| check.check(history))).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-        CheckResult::new(
-            Outcome::Error,
-            format!("the check {} panicked: {message}", check.name()),
-        )
+        CheckResult::error(format!("the check {} panicked: {message}", check.name()))
     });
     if result.property.id.is_empty() {
-        check.name().clone_into(&mut result.property.id);
-        check.about().clone_into(&mut result.property.title);
+        result = result.named(check.name(), check.about());
         result.summary = format!("passed the check {}", check.name());
         for finding in &mut result.findings {
-            check.name().clone_into(&mut finding.property);
             if let [first, ..] = &finding.operations[..] {
                 let last = finding.operations.last().unwrap_or(first);
                 finding.context = explain::context(history.events, first.invoked_ns, first.invoked_ns, last.invoked_ns);

@@ -9,6 +9,7 @@ use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select}
 use tribunal_nemesis::{Effect, FaultError, Target};
 
 use crate::Node;
+use crate::threads::blocking;
 
 /// A fault. The nemesis gives it turns between the other faults, on one node at a time, and records it in the history.
 ///
@@ -126,18 +127,18 @@ impl<T: Target> NamedFaults<T> {
             return Ok(());
         };
         let node = self.nodes[node].clone();
-        blocking(move || fault.stop(&node)).await?;
+        call(move || fault.stop(&node)).await?;
         self.active.remove(name);
         Ok(())
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "named faults run only on real processes")]
-async fn blocking<R: Send + 'static>(call: impl FnOnce() -> io::Result<R> + Send + 'static) -> Result<R, FaultError> {
-    match tokio::task::spawn_blocking(call).await {
-        Ok(result) => result.map_err(|error| FaultError(error.to_string())),
-        Err(panic) => Err(FaultError(panic.to_string())),
-    }
+/// Calls a method of a named fault.
+async fn call<R: Send + 'static>(method: impl FnOnce() -> io::Result<R> + Send + 'static) -> Result<R, FaultError> {
+    blocking(method)
+        .await
+        .and_then(|result| result.map_err(|error| error.to_string()))
+        .map_err(FaultError)
 }
 
 impl<T: Target> Target for NamedFaults<T> {
@@ -178,7 +179,7 @@ impl<T: Target> Target for NamedFaults<T> {
         if let (Some(named), &[id]) = (named, nodes) {
             let (name, node) = (named.name().to_owned(), self.nodes[&id].clone());
             self.active.insert(name.clone(), (id, None));
-            let proof = blocking(move || named.start(&node)).await?;
+            let proof = call(move || named.start(&node)).await?;
             self.active.insert(name, (id, Some(proof)));
         }
         Ok(())

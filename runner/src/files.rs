@@ -102,7 +102,7 @@ pub(super) fn end(
         (read(test, closed), compressing.join())
     });
     let (events, streamed) = read.map_err(unreadable)?;
-    let checked = match streamed {
+    let mut checked = match streamed {
         Some((counts, judgement)) => Checked {
             events: &events,
             counts,
@@ -110,6 +110,7 @@ pub(super) fn end(
         },
         None => test.check(&events),
     };
+    checked.results.extend(test.extensions.inspect_nodes(dir.path()));
 
     shown.stage(Stage::Report);
     compressed

@@ -26,6 +26,7 @@ mod check;
 mod client;
 mod compat;
 pub mod evidence;
+mod extensions;
 mod fault;
 mod files;
 pub mod holdings;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
-use tribunal_workload::{Client as _, Generator, Lane, Mix, RegisterSettings, Settings, Worker};
+use tribunal_workload::{Client as _, Generator, Lane, Mix, Recorder as _, RegisterSettings, Settings, Worker};
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::judge::Observed;
@@ -93,6 +93,9 @@ impl<W: World> Phases<'_, W> {
         self.start_clients(&mut clients).await;
         self.shown.stage(Stage::Safety);
         self.recorder.phase(Phase::Safety);
+        if let Some(first) = clients.first_mut() {
+            self.set_up(first, seen).await;
+        }
         let limit = self.test.plan.time_limit;
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
@@ -123,6 +126,23 @@ impl<W: World> Phases<'_, W> {
                 .push(format!("a fault could not be undone: {error}"));
         }
         keys
+    }
+
+    /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
+    async fn set_up(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observed) {
+        if state.generator.setup().is_empty() {
+            return;
+        }
+        let (mut worker, generator) = state.work();
+        // An indeterminate operation retires its process, so the setup has one of its own.
+        worker.process = worker.recorder.new_process();
+        let bound = self.test.plan.liveness_bound;
+        if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
+            && !self.stop.swap(true, Ordering::SeqCst)
+        {
+            let error = format!("the setup operation `{function}` did not succeed within {bound:?}");
+            seen.harness_errors.push(error);
+        }
     }
 
     /// Compares the members repeatedly until `over` is set. In a simulation the auditor does so at every step.

@@ -13,6 +13,7 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tribunal_env::{AsyncRuntime as _, Clock, Env as _};
 use tribunal_history::{NodeId, Report, Schedule, jsonl};
 use tribunal_workload::Liar;
+use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
 
 use super::evidence::{self, Snapshots};
@@ -24,6 +25,7 @@ use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::recorder::Recorder;
 use super::run_dir::RunDir;
+use super::threads::blocking;
 use super::{Backend, BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files, maelstrom};
 #[doc(hidden)]
 pub use crate::compat::run;
@@ -167,7 +169,13 @@ async fn run_cluster(
                 stop,
                 shown,
             };
-            phases.run(schedule, &mut seen).await;
+            match prepare(test).await {
+                Ok(()) => phases.run(schedule, &mut seen).await,
+                Err(error) => {
+                    seen.harness_errors.push(error);
+                    stop.store(true, Ordering::SeqCst);
+                }
+            }
             if !stop.load(Ordering::SeqCst) {
                 seen.holdings = Holdings::at_rest(&cluster, plan.liveness_bound).await;
             }
@@ -191,6 +199,13 @@ async fn run_cluster(
         None => {}
     }
     seen
+}
+
+/// Lets the workload prepare the run, on a thread on which it may block.
+async fn prepare(test: &Test) -> Result<(), String> {
+    let (workload, plan) = (Arc::clone(&test.workload), &test.plan);
+    let demand = Demand::new(plan.seed, plan.clients, plan.rate, plan.time_limit);
+    blocking(move || workload.prepare(&demand)).await?
 }
 
 /// The process world with the clients and the named faults of a test.

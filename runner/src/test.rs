@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_history::FaultKind;
+use tribunal_history::{FaultKind, Schedule};
 use tribunal_workload::definition::{GeneratorContext, Protocol};
 use tribunal_workload::{Generator, Lane, RegisterSettings};
 use tribunal_world_process::system::file::ClientKind;
@@ -14,6 +14,7 @@ use tribunal_world_process::{DiskMode, System, SystemFile};
 use tribunal_world_simulation::swarm;
 
 use crate::client::SystemClient;
+use crate::extensions::Extensions;
 use crate::plan::{Simulated, shell_word};
 use crate::program::program;
 use crate::{Check, ClientFactory, Fault, Plan, Registry, SystemUnderTest, Workload};
@@ -36,6 +37,8 @@ pub struct Test {
     pub(crate) client: Arc<dyn ClientFactory>,
     /// The faults that the schedule has by name, in addition to the kinds in the plan.
     pub(crate) faults: Vec<Arc<dyn Fault>>,
+    /// What the system file adds to the test.
+    pub(crate) extensions: Extensions,
     /// The command that repeats the test, if it is not `tribunal run`.
     pub(crate) repeat_command: Option<String>,
 }
@@ -63,6 +66,7 @@ impl From<&Plan> for Test {
             client: Arc::new(SystemClient(backend.protocol())),
             backend,
             faults: Vec::new(),
+            extensions: Extensions::default(),
             repeat_command: None,
         }
     }
@@ -104,6 +108,13 @@ impl Test {
         })
     }
 
+    /// Returns the same test with these faults, instead of those that its seed draws.
+    #[must_use]
+    pub fn with_schedule(mut self, schedule: Schedule) -> Self {
+        self.plan.faults = Some(schedule);
+        self
+    }
+
     /// Returns the same test as plain data, or `None` if it has parts that are not built in.
     pub fn to_plan(&self) -> Option<Plan> {
         let system = match self.backend.clone() {
@@ -111,7 +122,11 @@ impl Test {
             Backend::Simulation(simulated) => SystemUnderTest::Simulation(simulated),
             Backend::Maelstrom(_) => return None,
         };
-        let workload = self.workload.name().parse().ok().filter(|_| self.faults.is_empty())?;
+        let name = self.workload.name();
+        let workload = name
+            .parse()
+            .ok()
+            .filter(|_| self.faults.is_empty() && self.extensions.is_empty_for(name))?;
         Some(self.plan.clone().with(workload, system))
     }
 

@@ -35,6 +35,14 @@ pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T
     result.map_err(Into::into)
 }
 
+/// Calls a user's function on a thread on which it may block. The error is the message of its panic.
+#[expect(clippy::disallowed_methods, reason = "only runs on real processes call it")]
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|panic| panic.to_string())
+}
+
 /// Calls `work` on a new thread, which is outside any runtime of the caller and has enough stack for a simulation.
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     thread::scope(|scope| {

@@ -1,36 +1,46 @@
 //! Workloads of your own JSON requests.
 
-use rand::{RngExt as _, SeedableRng as _};
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_maelstrom::{Body, Value as Json, from_value};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::definition::{GeneratorContext, Protocol, Workload};
+use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
 use crate::recorder::Completion;
 use crate::rpc;
-
-/// The only key of such a workload, so that there is one final read through each node.
-const OBJECT: &str = "object";
-
-/// Number of requests that are drawn to find a write for the liveness phase.
-const DRAWS_MAX: usize = 1_000;
 
 /// A workload that sends JSON requests to the system's client. Every such type is a [`Workload`].
 ///
 /// Each client works with a clone of its own. The history records a request's fields as the operation's input, and the
 /// fields of the `…_ok` response as its output.
 pub trait MessageWorkload: Clone + Send + Sync + 'static {
-    /// The name in reports.
-    const NAME: &'static str;
+    /// Returns the name in flags and reports.
+    fn name(&self) -> &str;
 
     /// Returns the client's next request.
     fn next(&mut self, draw: &mut Draw<'_>) -> Request;
 
-    /// Returns the request that is sent through each node after all faults have ended.
-    fn final_read(&self) -> Request;
+    /// Returns the requests that one client sends before all others start. Each is repeated until it succeeds.
+    fn setup(&self) -> Vec<Request> {
+        Vec::new()
+    }
+
+    /// Returns the requests that are sent through each node after all faults have ended. Each is repeated until it
+    /// succeeds.
+    fn final_reads(&self) -> Vec<Request> {
+        Vec::new()
+    }
+
+    /// Receives the output of each of the client's successful requests.
+    fn observe(&mut self, _function: &str, _output: &Value) {}
+
+    /// Returns true if the client has no more requests.
+    fn is_exhausted(&self) -> bool {
+        false
+    }
 }
 
 /// Random numbers that derive from the seed of the run.
@@ -90,11 +100,16 @@ impl Request {
         self
     }
 
+    /// Returns the message type.
+    pub fn function(&self) -> &'static str {
+        self.function
+    }
+
     fn into_op(self) -> Op {
         Op {
             function: self.function,
             input: fields(&self.body).unwrap_or_else(|error| panic!("request {}: {error}", self.function)),
-            key: OBJECT.to_owned(),
+            key: String::new(),
             access: self.access,
             call: Call::Message(self.body),
         }
@@ -110,7 +125,15 @@ fn fields(body: &Body) -> Result<Value, BadReply> {
 
 impl<W: MessageWorkload> Workload for W {
     fn name(&self) -> &str {
-        W::NAME
+        MessageWorkload::name(self)
+    }
+
+    fn profile(&self) -> Profile {
+        // Only the user knows whether a correct system may reject a write.
+        Profile {
+            checks_liveness: false,
+            ..Profile::default()
+        }
     }
 
     fn supports(&self, protocol: Protocol) -> bool {
@@ -121,7 +144,7 @@ impl<W: MessageWorkload> Workload for W {
         Box::new(MessageGenerator {
             workload: self.clone(),
             values: UniqueValues::new(context.lane),
-            probes: ChaCha8Rng::seed_from_u64(context.lane.index.into()),
+            finals: self.final_reads(),
         })
     }
 }
@@ -129,8 +152,8 @@ impl<W: MessageWorkload> Workload for W {
 struct MessageGenerator<W> {
     workload: W,
     values: UniqueValues,
-    /// Random numbers for the liveness phase.
-    probes: ChaCha8Rng,
+    /// The final requests. The driver reads every key at the end, so each of them has its index as a key.
+    finals: Vec<Request>,
 }
 
 impl<W: MessageWorkload> Generator for MessageGenerator<W> {
@@ -139,16 +162,25 @@ impl<W: MessageWorkload> Generator for MessageGenerator<W> {
         self.workload.next(&mut Draw { rng, values }).into_op()
     }
 
-    fn read(&self, _: &str) -> Op {
-        self.workload.final_read().into_op()
+    fn setup(&self) -> Vec<Op> {
+        self.workload.setup().into_iter().map(Request::into_op).collect()
     }
 
-    fn write(&mut self, _: &str) -> Op {
-        let (rng, values) = (&mut self.probes, &mut self.values);
-        let mut draw = Draw { rng, values };
-        let mut requests = (0..DRAWS_MAX).map(|_| self.workload.next(&mut draw));
-        let write = requests.find(|request| request.access == Access::Write);
-        write.unwrap_or_else(|| self.workload.final_read()).into_op()
+    fn is_exhausted(&self) -> bool {
+        self.workload.is_exhausted()
+    }
+
+    fn read(&self, key: &str) -> Op {
+        let index: usize = key.parse().expect("a key is an index");
+        self.finals[index].clone().into_op()
+    }
+
+    fn write(&mut self, key: &str) -> Op {
+        self.read(key)
+    }
+
+    fn touched(&self, _: &Op) -> Vec<String> {
+        self.keys()
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -159,9 +191,14 @@ impl<W: MessageWorkload> Generator for MessageGenerator<W> {
         rpc::proceed(self, op, responses, |_| None)
     }
 
-    fn observe(&mut self, _: &Op, _: &Completion) {}
+    fn observe(&mut self, op: &Op, completion: &Completion) {
+        if let Completion::Ok(reply) = completion {
+            self.workload.observe(op.function, &reply.output);
+        }
+    }
 
     fn keys(&self) -> Vec<String> {
-        vec![OBJECT.to_owned()]
+        // Padded, so that the keys sort in the order of the requests.
+        (0..self.finals.len()).map(|index| format!("{index:06}")).collect()
     }
 }

@@ -26,6 +26,15 @@ pub trait Workload: Send + Sync + 'static {
     /// Returns true if clients with this protocol can run it.
     fn supports(&self, protocol: Protocol) -> bool;
 
+    /// Prepares a run on real processes, after the cluster has started and before the first generator is created. It
+    /// may block.
+    ///
+    /// # Errors
+    /// Returns a sentence for the report, which ends the run with a harness error.
+    fn prepare(&self, _demand: &Demand) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Returns the generator of one client's operations.
     fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator>;
 
@@ -38,6 +47,31 @@ pub trait Workload: Send + Sync + 'static {
     /// choose them. `model` is the consistency model that was checked, as an adjective.
     fn summary(&self, _model: &str, _keys: u32) -> Option<String> {
         None
+    }
+}
+
+/// What a run needs from its workload.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Demand {
+    /// The seed of the run.
+    pub seed: u64,
+    /// The number of clients that work under faults.
+    pub clients: u32,
+    /// A number of operations that is enough for all of them together.
+    pub operations: u64,
+}
+
+impl Demand {
+    /// Creates the demand of `clients` that together start `rate` operations per second for `time`.
+    pub fn new(seed: u64, clients: u32, rate: f64, time: Duration) -> Self {
+        // The pace is random, so some clients get further than the average.
+        let operations = (rate * time.as_secs_f64() * 1.25) as u64 + u64::from(clients) * 50;
+        Self {
+            seed,
+            clients,
+            operations,
+        }
     }
 }
 

@@ -72,7 +72,7 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     let mut next = session.now().saturating_add(gap());
     loop {
         session.sleep_until(next).await;
-        if session.over() || session.leaves_out_rest() {
+        if session.over() || session.leaves_out_rest() || generator.is_exhausted() {
             break;
         }
         if session.leaves_out_next() {
@@ -101,6 +101,29 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
         connects_failed: session.connects_failed,
         stall: session.stall,
     }
+}
+
+/// Performs the generator's setup operations in order, each until it succeeds, for at most `bound` in all.
+///
+/// # Errors
+/// Returns the function of the operation that did not succeed.
+pub async fn set_up<E: Env, C: Client, R: Recorder>(
+    worker: Worker<'_, E, C, R>,
+    generator: &mut dyn Generator,
+    bound: Duration,
+) -> Result<(), &'static str> {
+    let mut session = Session::new(worker, bound);
+    for op in generator.setup() {
+        while !(session.connect().await && session.perform(generator, &op).await) {
+            if session.over() {
+                return Err(op.function);
+            }
+            session
+                .sleep_until(session.now().saturating_add(PAUSE_BETWEEN_ATTEMPTS))
+                .await;
+        }
+    }
+    Ok(())
 }
 
 /// The time that a node needed to make progress after the heal.

@@ -81,6 +81,16 @@ pub trait Generator: Send + 'static {
     /// Generates the next operation.
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op;
 
+    /// Returns the operations that one client performs before all others start.
+    fn setup(&self) -> Vec<Op> {
+        Vec::new()
+    }
+
+    /// Returns true if there is no next operation.
+    fn is_exhausted(&self) -> bool {
+        false
+    }
+
     /// Makes a linearizable read of `key`.
     fn read(&self, key: &str) -> Op;
 

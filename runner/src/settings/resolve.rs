@@ -17,6 +17,7 @@ use tribunal_world_simulation::swarm::{self, Shape};
 use super::Settings;
 use super::values::{PerNode, WorldName, consistency};
 use crate::client::SystemClient;
+use crate::extensions::Extensions;
 use crate::fault::{as_kind, surrounding};
 use crate::plan::Simulated;
 use crate::{Backend, Check, ClientFactory, Fault, Plan, Profile, Protocol, Registry, Test, Workload, record};
@@ -64,20 +65,24 @@ impl Settings {
             "cannot run the bundled store: {}",
             helper::INSTALL
         );
-        match system.file() {
-            Some(file) => self.described_by(file)?.resolve_for(system, registry, selection),
-            None => self.resolve_for(system, registry, selection),
-        }
+        let Some(file) = system.file() else {
+            return self.resolve_for(system, registry, selection, Extensions::default());
+        };
+        let (extensions, mut registry) = (Extensions::load(file)?, registry.clone());
+        extensions.register(&mut registry);
+        self.described_by(file, &extensions)?
+            .resolve_for(system, &registry, selection, extensions)
     }
 
     /// Returns the same settings, with values from the system file for those that are not given.
-    fn described_by(&self, file: &SystemFile) -> anyhow::Result<Self> {
+    fn described_by(&self, file: &SystemFile, extensions: &Extensions) -> anyhow::Result<Self> {
+        let own = extensions
+            .workload_names()
+            .next()
+            .filter(|_| file.functions().is_empty());
+        let default = own.unwrap_or(file.default_workload().name());
         let given = Self {
-            workload: Some(
-                self.workload
-                    .clone()
-                    .unwrap_or_else(|| file.default_workload().to_string()),
-            ),
+            workload: Some(self.workload.clone().unwrap_or_else(|| default.to_owned())),
             nodes: self.nodes.or_else(|| file.count()),
             ..self.clone()
         };
@@ -93,11 +98,17 @@ impl Settings {
         Ok(given)
     }
 
-    fn resolve_for(&self, system: System, registry: &Registry, selection: &Selection) -> anyhow::Result<Test> {
+    fn resolve_for(
+        &self,
+        system: System,
+        registry: &Registry,
+        selection: &Selection,
+        extensions: Extensions,
+    ) -> anyhow::Result<Test> {
         let workload = registry.workloads().get(self.workload())?;
         let (name, profile) = (workload.name(), workload.profile());
         let client = self.client(&system, &*workload, registry, selection)?;
-        let checks = checks(&*workload, registry, selection)?;
+        let checks = checks(&*workload, registry, selection, &extensions)?;
         let guarantee = system.file().and_then(|file| file.guarantees.get(&name.parse().ok()?));
         let consistency =
             guarantee.map(|model| consistency(model).map_err(|error| anyhow!("guarantees.{name}: {error}")));
@@ -250,6 +261,7 @@ impl Settings {
             checks,
             client,
             faults: faults.into_iter().filter(|fault| as_kind(&**fault).is_none()).collect(),
+            extensions,
             repeat_command: None,
         };
         // A simulated run must use exactly the numbers in its record, to the last digit.
@@ -555,17 +567,27 @@ fn script(nemesis: &str, possible: &BTreeSet<FaultKind>) -> anyhow::Result<Optio
     Ok(Some(script))
 }
 
-/// Returns the checks of a test: the workload's own first.
-fn checks(workload: &dyn Workload, registry: &Registry, selection: &Selection) -> anyhow::Result<Vec<Arc<dyn Check>>> {
-    let names = workload
-        .specification()
+/// Returns the checks of a test. The first is the system file's model, or else the workload's own check.
+fn checks(
+    workload: &dyn Workload,
+    registry: &Registry,
+    selection: &Selection,
+    extensions: &Extensions,
+) -> anyhow::Result<Vec<Arc<dyn Check>>> {
+    let name = workload.name();
+    let mut checks = Vec::from_iter(extensions.model(name));
+    let own = workload.specification().filter(|_| checks.is_empty());
+    for check in own
         .into_iter()
-        .chain(selection.checks.iter().map(String::as_str));
-    let checks: Vec<_> = names.unique().map(|name| registry.checks().get(name)).try_collect()?;
+        .chain(selection.checks.iter().map(String::as_str))
+        .unique()
+    {
+        checks.push(registry.checks().get(check)?);
+    }
+    checks.extend(extensions.checks(name));
     ensure!(
         !checks.is_empty(),
-        "the workload {} has no check of its own: add one",
-        workload.name()
+        "nothing checks the workload {name}: give it a model or a check"
     );
     Ok(checks)
 }

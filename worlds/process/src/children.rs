@@ -64,10 +64,14 @@ pub struct Spawner {
     requests: mpsc::Sender<Request>,
 }
 
+/// Additional environment variables of a child.
+pub(crate) type Variables = Vec<(&'static str, OsString)>;
+
 #[derive(Debug)]
 struct Request {
     launch: Launch,
     surroundings: Surroundings,
+    variables: Variables,
     answer: mpsc::Sender<Result<Child, WorldError>>,
 }
 
@@ -85,7 +89,7 @@ impl Spawner {
                 for request in inbox {
                     // The caller may be gone. Dropping the child then reaps nothing, but the child dies with this
                     // thread.
-                    let child = spawn(&trampoline, &request.launch, &request.surroundings);
+                    let child = spawn(&trampoline, &request.launch, &request.surroundings, request.variables);
                     let _ = request.answer.send(child);
                 }
             })
@@ -107,6 +111,16 @@ impl Spawner {
     /// # Errors
     /// Returns the same errors as [`Spawner::start`].
     pub fn start_in(&self, launch: Launch, surroundings: Surroundings) -> Result<Child, WorldError> {
+        self.start_with(launch, surroundings, Variables::new())
+    }
+
+    /// Like [`Spawner::start_in`], with additional environment variables.
+    pub(crate) fn start_with(
+        &self,
+        launch: Launch,
+        surroundings: Surroundings,
+        variables: Variables,
+    ) -> Result<Child, WorldError> {
         let (answer, answers) = mpsc::channel();
         let gone = |program| WorldError::Spawn {
             program,
@@ -117,6 +131,7 @@ impl Spawner {
             .send(Request {
                 launch,
                 surroundings,
+                variables,
                 answer,
             })
             .map_err(|_| gone(program.clone()))?;
@@ -130,7 +145,12 @@ pub const CANNOT_EXECUTE: u8 = 126;
 /// Exit status of a trampoline whose program does not exist, as in a shell.
 pub const NOT_FOUND: u8 = 127;
 
-fn spawn(trampoline: &Path, launch: &Launch, surroundings: &Surroundings) -> Result<Child, WorldError> {
+fn spawn(
+    trampoline: &Path,
+    launch: &Launch,
+    surroundings: &Surroundings,
+    variables: Variables,
+) -> Result<Child, WorldError> {
     let open = || OpenOptions::new().create(true).append(true).open(&launch.log);
     let output = open().map_err(WorldError::file("open", &launch.log))?;
     let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
@@ -139,6 +159,7 @@ fn spawn(trampoline: &Path, launch: &Launch, surroundings: &Surroundings) -> Res
     command
         .arg(&launch.program)
         .args(&launch.arguments)
+        .envs(variables)
         .stdin(Stdio::null())
         .stdout(output)
         .stderr(errors)

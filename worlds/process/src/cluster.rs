@@ -46,6 +46,9 @@ pub use target::ClusterTarget;
 use tribunal_world::operator::{Membership, Operator};
 use tribunal_world::recorder::ClusterRecorder;
 
+/// Start of the names of the files in a node's directory to which an Antithesis SDK writes assertions.
+pub const ASSERTIONS_PREFIX: &str = "assertions-";
+
 /// Interval at which the nodes are polled; a leader that lasts for one election timeout is seen several times.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -12,7 +12,7 @@ use tribunal_nemesis::{Effect, FaultError};
 
 use super::node::{Node, log_tail};
 use super::shared::Shared;
-use crate::children::{Child, Ending, Launch, Surroundings};
+use crate::children::{Child, Ending, Launch, Surroundings, Variables};
 use crate::error::WorldError;
 use crate::messages::{ClientStart, MessageClient};
 use crate::system::System;
@@ -125,7 +125,13 @@ impl Shared {
         Values::of_node(node, (&file.folder, &data), self.addresses.client(node), &places)
     }
 
-    pub(super) fn start_described(&self, file: &SystemFile, launch: Launch, node: NodeId) -> Result<Child, WorldError> {
+    pub(super) fn start_described(
+        &self,
+        file: &SystemFile,
+        launch: Launch,
+        node: NodeId,
+        variables: Variables,
+    ) -> Result<Child, WorldError> {
         let Nodes::Started(command) = &file.nodes else {
             return Err(WorldError::Closed);
         };
@@ -141,7 +147,7 @@ impl Shared {
             directory: Some(file.folder.clone()),
             ..self.surroundings(node)
         };
-        self.start_words(&command.command, &values, launch.log, surroundings)
+        self.start_words(&command.command, &values, launch.log, surroundings, variables)
     }
 
     fn start_words(
@@ -150,6 +156,7 @@ impl Shared {
         values: &Values,
         log: PathBuf,
         surroundings: Surroundings,
+        variables: Variables,
     ) -> Result<Child, WorldError> {
         let mut words = command.render(values).into_iter();
         let launch = Launch {
@@ -157,7 +164,7 @@ impl Shared {
             arguments: words.collect(),
             log,
         };
-        self.spawner.start_in(launch, surroundings)
+        self.spawner.start_with(launch, surroundings, variables)
     }
 
     /// Runs a command to its end, and returns the beginning of its output. The error is human-readable.
@@ -193,7 +200,7 @@ impl Shared {
             leaves_others: limits.leaves_others,
             disk: None,
         };
-        let child = self.start_words(command, values, log.to_owned(), surroundings);
+        let child = self.start_words(command, values, log.to_owned(), surroundings, Variables::new());
         let mut child = Guard(child.map_err(|error| error.to_string())?);
         let (input, output) = child.0.take_pipes().ok_or("it has no pipes")?;
         drop(input);

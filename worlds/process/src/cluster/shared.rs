@@ -290,9 +290,17 @@ impl Shared {
             arguments,
             log: self.log(id),
         };
+        // Some SDKs truncate this file when they start, so each incarnation has its own.
+        let assertions = self
+            .directory(id)
+            .join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
+        let assertions = std::path::absolute(&assertions).unwrap_or(assertions);
+        let variables = vec![("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions.into())];
         let child = match &self.config.system {
-            System::File(file) => self.start_described(file, launch, id)?,
-            System::Builtin(_) | System::Etcd(_) => self.spawner.start_in(launch, self.surroundings(id))?,
+            System::File(file) => self.start_described(file, launch, id, variables)?,
+            System::Builtin(_) | System::Etcd(_) => {
+                self.spawner.start_with(launch, self.surroundings(id), variables)?
+            }
         };
         let process = child.process();
         node.incarnation = incarnation;

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use toml::Spanned;
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_workload::Workload;
@@ -123,6 +124,17 @@ struct Written {
     guarantees: BTreeMap<Spanned<String>, Spanned<String>>,
     #[serde(default)]
     fault: BTreeMap<Spanned<String>, WrittenFault>,
+    // The runner reads these.
+    #[serde(default, rename = "model")]
+    _model: IgnoredAny,
+    #[serde(default, rename = "workload")]
+    _workload: IgnoredAny,
+    #[serde(default, rename = "check")]
+    _check: IgnoredAny,
+    #[serde(default, rename = "logs")]
+    _logs: IgnoredAny,
+    #[serde(default, rename = "assertions")]
+    _assertions: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -154,11 +166,41 @@ struct WrittenFault {
 }
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "expected a command: a text, or a list of its words")]
-enum Words {
+#[non_exhaustive]
+pub enum Words {
+    /// One string.
     Line(String),
+    /// A list of words.
     List(Vec<String>),
+}
+
+impl Words {
+    /// Returns the words.
+    ///
+    /// # Errors
+    /// Returns an error if a quote is not closed.
+    pub fn split(self) -> Result<Vec<String>, String> {
+        match self {
+            Self::List(words) => Ok(words),
+            Self::Line(line) => shlex::split(&line).ok_or_else(|| "a quote is not closed".to_owned()),
+        }
+    }
+}
+
+impl SystemFileError {
+    /// Creates the error at a byte offset in the text of a file.
+    pub fn at(path: &Path, text: &str, offset: usize, message: String) -> Self {
+        let before = text.get(..offset).unwrap_or(text);
+        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
+        Self {
+            path: path.to_owned(),
+            line: before.matches('\n').count() + 1,
+            column: before[line_start..].chars().count() + 1,
+            message,
+        }
+    }
 }
 
 impl SystemFile {
@@ -167,19 +209,24 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if it cannot be read, or has a mistake.
     pub fn load(path: &Path) -> Result<Self, SystemFileError> {
-        let failed = |reason: &dyn fmt::Display| SystemFileError {
-            path: path.to_owned(),
-            line: 1,
-            column: 1,
-            message: format!("cannot be read: {reason}; make one with `tribunal init NAME --lang python`"),
-        };
-        let size = std::fs::metadata(path).map_err(|error| failed(&error))?.len();
-        if size > FILE_BYTES_MAX {
-            return Err(failed(&format!("it has {size} bytes, which no system file has")));
-        }
-        let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-        let absolute = std::path::absolute(path).map_err(|error| failed(&error))?;
+        let text = Self::text(path)?;
+        let absolute = std::path::absolute(path).map_err(|error| unreadable(path, &error))?;
         Self::parse(path, &absolute, &text)
+    }
+
+    /// Returns the text of the file at `path`.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be read, or is too large for a system file.
+    pub fn text(path: &Path) -> Result<String, SystemFileError> {
+        let size = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
+        if size > FILE_BYTES_MAX {
+            return Err(unreadable(
+                path,
+                &format!("it has {size} bytes, which no system file has"),
+            ));
+        }
+        std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))
     }
 
     /// Parses the text of the file at `path`; commands run in the folder of its `absolute` path.
@@ -192,16 +239,7 @@ impl SystemFile {
             (error.span().unwrap_or(0..0), message)
         });
         let file = read.and_then(|written| written.check(path, absolute));
-        file.map_err(|(at, message)| {
-            let before = text.get(..at.start).unwrap_or(text);
-            let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-            SystemFileError {
-                path: path.to_owned(),
-                line: before.matches('\n').count() + 1,
-                column: before[line_start..].chars().count() + 1,
-                message,
-            }
-        })
+        file.map_err(|(at, message)| SystemFileError::at(path, text, at.start, message))
     }
 
     /// Returns the functions that the client supports, for each workload.
@@ -250,6 +288,11 @@ impl SystemFile {
             Nodes::Running(endpoints) => endpoints.get(usize::from(node.0).checked_sub(1)?).map(String::as_str),
         }
     }
+}
+
+fn unreadable(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
+    let message = format!("cannot be read: {reason}; make one with `tribunal init NAME --lang python`");
+    SystemFileError::at(path, "", 0, message)
 }
 
 impl Written {
@@ -433,10 +476,7 @@ fn endpoints_of(endpoints: Spanned<Vec<Spanned<String>>>) -> Result<Vec<String>,
 
 fn command(words: Spanned<Words>) -> Result<Template, Wrong> {
     let span = words.span();
-    let words = match words.into_inner() {
-        Words::List(words) => Ok(words),
-        Words::Line(line) => shlex::split(&line).ok_or_else(|| "a quote is not closed".to_owned()),
-    };
+    let words = words.into_inner().split();
     words.and_then(Template::new).map_err(|wrong| (span, wrong))
 }
 

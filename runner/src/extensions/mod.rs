@@ -1,0 +1,281 @@
+//! The parts of a system file that extend Tribunal: workloads, models, checks, log patterns and assertions.
+//!
+//! `docs/guide/extending.md` describes the format. Every error has the line and column of its cause.
+
+mod assertions;
+mod command_check;
+mod command_workload;
+mod logs;
+mod table_workload;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use serde::Deserialize;
+use toml::Spanned;
+use tribunal_workload::Workload as BuiltIn;
+use tribunal_world_process::SystemFile;
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFileError, Words};
+
+use self::command_check::CommandCheck;
+use self::command_workload::CommandWorkload;
+use self::logs::LogRules;
+use self::table_workload::{OperationTable, TableWorkload};
+use crate::{Check, CheckResult, Registry};
+
+/// The position and the text of an error.
+type Mistake = (Range<usize>, String);
+
+/// The extensions in a system file.
+#[derive(Clone, Default)]
+pub(crate) struct Extensions {
+    workloads: Vec<OwnWorkload>,
+    /// The model of each workload that has one; the key `None` is for all others.
+    models: BTreeMap<Option<String>, Arc<dyn Check>>,
+    /// Each check with the workloads that it applies to; all if there are none.
+    checks: Vec<(Arc<CommandCheck>, Vec<String>)>,
+    logs: LogRules,
+    /// Messages of the assertions that a run must exercise.
+    required_assertions: Vec<String>,
+}
+
+#[derive(Clone)]
+enum OwnWorkload {
+    Table(TableWorkload),
+    Command(CommandWorkload),
+}
+
+/// The file as written. The process world reads the other keys, and rejects unknown ones.
+#[derive(Deserialize)]
+struct Document {
+    model: Option<Spanned<Words>>,
+    #[serde(default)]
+    workload: BTreeMap<Spanned<String>, WorkloadTable>,
+    #[serde(default)]
+    check: BTreeMap<Spanned<String>, CheckTable>,
+    logs: Option<Spanned<LogsTable>>,
+    assertions: Option<Spanned<AssertionsTable>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WorkloadTable {
+    operations: Option<Spanned<Vec<Spanned<OperationTable>>>>,
+    command: Option<Spanned<Words>>,
+    #[serde(default)]
+    reads: Vec<String>,
+    #[serde(default)]
+    setup: Vec<Spanned<OperationTable>>,
+    #[serde(default, rename = "final")]
+    last: Vec<Spanned<OperationTable>>,
+    model: Option<Spanned<Words>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CheckTable {
+    command: Spanned<Words>,
+    about: Option<String>,
+    #[serde(default)]
+    workloads: Vec<Spanned<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LogsTable {
+    #[serde(default)]
+    never: Vec<Spanned<String>>,
+    #[serde(default)]
+    at_least_once: Vec<Spanned<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AssertionsTable {
+    require: Vec<String>,
+}
+
+impl Extensions {
+    /// Reads the extensions of a system file.
+    pub fn load(file: &SystemFile) -> Result<Self, SystemFileError> {
+        Self::parse(file, &SystemFile::text(&file.path)?)
+    }
+
+    fn parse(file: &SystemFile, text: &str) -> Result<Self, SystemFileError> {
+        let document = toml::from_str::<Document>(text)
+            .map_err(|error| (error.span().unwrap_or_default(), error.message().replace('\n', "; ")));
+        let extensions = document.and_then(|document| Self::from_document(file, document));
+        extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))
+    }
+
+    fn from_document(file: &SystemFile, document: Document) -> Result<Self, Mistake> {
+        let mut extensions = Self::default();
+        let mut models = vec![(None, document.model)];
+        // The first workload in the file is the default one.
+        let mut workloads = Vec::from_iter(document.workload);
+        workloads.sort_by_key(|(name, _)| name.span().start);
+        for (name, mut table) in workloads {
+            models.push((Some(name.get_ref().clone()), table.model.take()));
+            extensions.workloads.extend(own_workload(file, &name, table)?);
+        }
+        if let Some(words) = models.into_iter().find_map(|(_, words)| words) {
+            return Err((
+                words.span(),
+                "a system file cannot name a model; use a check".to_owned(),
+            ));
+        }
+        for (name, table) in document.check {
+            plain_name(&name)?;
+            for workload in &table.workloads {
+                let named = workload.get_ref();
+                if named.parse::<BuiltIn>().is_err() && !extensions.workload_names().any(|own| own == named) {
+                    return Err((workload.span(), format!("unknown workload {named:?}")));
+                }
+            }
+            let check = CommandCheck::new(name.into_inner(), table.about, command(table.command)?, &file.folder);
+            let workloads = table.workloads.into_iter().map(Spanned::into_inner).collect();
+            extensions.checks.push((Arc::new(check), workloads));
+        }
+        let spans = [
+            document.logs.as_ref().map(Spanned::span),
+            document.assertions.as_ref().map(Spanned::span),
+        ];
+        if let (Some(span), Nodes::Running(_)) = (spans.into_iter().flatten().next(), &file.nodes) {
+            let message = "Tribunal collects logs and assertions only from nodes that it starts; remove this table";
+            return Err((span, message.to_owned()));
+        }
+        if let Some(logs) = document.logs.map(Spanned::into_inner) {
+            extensions.logs = LogRules::new(&logs.never, &logs.at_least_once)?;
+        }
+        extensions.required_assertions = document
+            .assertions
+            .map_or_else(Vec::new, |table| table.into_inner().require);
+        Ok(extensions)
+    }
+
+    /// Returns the names of the file's own workloads, in order.
+    pub fn workload_names(&self) -> impl Iterator<Item = &str> {
+        self.workloads.iter().map(|workload| match workload {
+            OwnWorkload::Table(table) => crate::Workload::name(table),
+            OwnWorkload::Command(command) => crate::Workload::name(command),
+        })
+    }
+
+    /// Adds the file's workloads to a registry.
+    pub fn register(&self, registry: &mut Registry) {
+        for workload in self.workloads.clone() {
+            match workload {
+                OwnWorkload::Table(table) => registry.add_workload(table),
+                OwnWorkload::Command(command) => registry.add_workload(command),
+            }
+        }
+    }
+
+    /// Returns the model that checks a workload in place of its built-in specification.
+    pub fn model(&self, workload: &str) -> Option<Arc<dyn Check>> {
+        self.models
+            .get(&Some(workload.to_owned()))
+            .or(self.models.get(&None))
+            .cloned()
+    }
+
+    /// Returns the file's checks that apply to a workload.
+    pub fn checks(&self, workload: &str) -> impl Iterator<Item = Arc<dyn Check>> {
+        let applies = move |names: &[String]| names.is_empty() || names.iter().any(|name| name == workload);
+        let checks = self.checks.iter().filter(move |(_, workloads)| applies(workloads));
+        checks.map(|(check, _)| Arc::clone(check) as Arc<dyn Check>)
+    }
+
+    /// Returns true if the file adds nothing to a run of this workload.
+    pub fn is_empty_for(&self, workload: &str) -> bool {
+        let inspects = !self.logs.is_empty() || !self.required_assertions.is_empty();
+        !inspects && self.model(workload).is_none() && self.checks(workload).next().is_none()
+    }
+
+    /// Checks the logs and the assertions that the nodes left in a run directory.
+    pub fn inspect_nodes(&self, run_dir: &Path) -> Vec<CheckResult> {
+        let entries = std::fs::read_dir(run_dir.join("nodes")).into_iter().flatten().flatten();
+        let mut nodes: Vec<_> = entries.map(|entry| entry.path()).collect();
+        nodes.sort();
+        let mut results = self.logs.check(&nodes);
+        results.extend(assertions::check(&nodes, &self.required_assertions));
+        // Different patterns and messages may give the same id.
+        let mut counts = BTreeMap::new();
+        let distinct = |result: CheckResult| {
+            let (id, title) = (result.property.id.clone(), result.property.title.clone());
+            match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
+                1 => result,
+                count => result.named(&format!("{id}_{count}"), &title),
+            }
+        };
+        results.into_iter().map(distinct).collect()
+    }
+}
+
+/// Returns the workload that a table defines, or `None` if it only gives a built-in workload a model.
+fn own_workload(
+    file: &SystemFile,
+    name: &Spanned<String>,
+    table: WorkloadTable,
+) -> Result<Option<OwnWorkload>, Mistake> {
+    plain_name(name)?;
+    let mistake = |message: &str| Err((name.span(), message.to_owned()));
+    if name.get_ref().parse::<BuiltIn>().is_ok() {
+        let is_empty = table.operations.is_none() && table.command.is_none() && table.reads.is_empty();
+        return match is_empty && table.setup.is_empty() && table.last.is_empty() {
+            true => Ok(None),
+            false => mistake("a built-in workload has this name; choose another one, or set only `model`"),
+        };
+    }
+    if !matches!(file.client, ClientKind::Command(..)) {
+        return mistake("your own workload needs a table [client] with a `command`");
+    }
+    let frame = table_workload::Frame::new(name.get_ref(), table.reads, table.setup, table.last)?;
+    match (table.operations, table.command) {
+        (Some(operations), None) => Ok(Some(OwnWorkload::Table(TableWorkload::new(frame, operations)?))),
+        (None, Some(words)) => Ok(Some(OwnWorkload::Command(CommandWorkload::new(
+            frame,
+            command(words)?,
+            &file.folder,
+        )))),
+        _ => mistake("expected either `operations`, or a `command` that prints them"),
+    }
+}
+
+fn command(words: Spanned<Words>) -> Result<Vec<OsString>, Mistake> {
+    let span = words.span();
+    match words.into_inner().split() {
+        Ok(words) if words.first().is_some_and(|program| !program.is_empty()) => {
+            Ok(words.into_iter().map(OsString::from).collect())
+        }
+        Ok(_) => Err((span, "expected a command, such as \"python3 check.py\"".to_owned())),
+        Err(message) => Err((span, message)),
+    }
+}
+
+/// Returns the id of the property for a pattern or a message, such as `assertion-terms-only-grow`.
+fn property_id(prefix: &str, text: &str) -> String {
+    let words = text
+        .split(|c: char| !c.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty());
+    std::iter::once(prefix).chain(words).join("-")
+}
+
+/// Names become property ids and parts of file names.
+fn plain_name(name: &Spanned<String>) -> Result<(), Mistake> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    match !name.get_ref().is_empty() && name.get_ref().chars().all(is_plain) {
+        true => Ok(()),
+        false => Err((
+            name.span(),
+            "expected a name of letters, digits, `-` and `_`".to_owned(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests;
