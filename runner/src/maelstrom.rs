@@ -17,6 +17,7 @@ use tribunal_world_maelstrom::{Cluster, Config, Faults, Statistics, Topology, sc
 use tribunal_world_process::{Snapshots, ToolEnv};
 
 use crate::client::SystemClient;
+use crate::extensions::Extensions;
 use crate::judge::{Observed, coverage, grouped, property, troubles};
 use crate::phases::Phases;
 use crate::plan::shell_word;
@@ -186,6 +187,7 @@ impl MaelstromSettings {
             checks,
             client: Arc::new(SystemClient(Protocol::Messages)),
             faults: Vec::new(),
+            extensions: Extensions::default(),
             repeat_command: Some(command),
         })
     }
