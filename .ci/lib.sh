@@ -1,4 +1,4 @@
-# Sourced by the steps: the release binary, a scratch folder that is removed, and ways to say what went wrong.
+# Sourced by the steps: the release binary, a temporary directory, and helpers for assertions.
 set -u
 tribunal=${TRIBUNAL:-target/release/tribunal}
 scratch=$(mktemp -d)
@@ -37,13 +37,42 @@ children() {
   pgrep -fc -- "$scratch" || true
 }
 
-# needs PROGRAM…: skips the step by name if one is missing; an error where the peers are required.
+# is_missing NAME: true if it is acceptable that this prerequisite is missing. With TRIBUNAL_REQUIRE_PEERS=1, that is
+# only so if .ci/run has reported it.
+is_missing() {
+  [[ ${TRIBUNAL_REQUIRE_PEERS:-} != 1 || " ${TRIBUNAL_MISSING:-} " == *" $1 "* ]]
+}
+
+# skipped NAME WHAT: reports that WHAT is skipped because a prerequisite is missing, or fails if it is required.
+skipped() {
+  is_missing "$1" || fail "$1 is required for $2, and not available"
+  echo "  SKIPPED: $2 needs $1"
+}
+
+# needs PROGRAM…: ends the step if one of them is not installed.
 needs() {
   local program
   for program in "$@"; do
     command -v "$program" >/dev/null && continue
-    [ "${TRIBUNAL_REQUIRE_PEERS:-}" = 1 ] && fail "$program is required and not installed"
-    echo "  SKIPPED: $(basename "$0") needs $program"
+    skipped "$program" "the rest of the step"
     exit 0
   done
+}
+
+# in_parallel COUNT FUNCTION ITEM…: calls the function for each item, COUNT at a time, each with a $scratch of its own.
+# Prints their output in order, and fails if any of them failed.
+in_parallel() {
+  local count=$1 function=$2 item failed=
+  shift 2
+  for item in "$@"; do
+    while [ "$(jobs -rp | wc -l)" -ge "$count" ]; do sleep 0.2; done
+    mkdir "$scratch/$item"
+    (scratch=$scratch/$item && "$function" "$item" && touch "$scratch/passed") >"$scratch/$item.log" 2>&1 &
+  done
+  wait
+  for item in "$@"; do
+    cat "$scratch/$item.log"
+    [ -e "$scratch/$item/passed" ] || failed+=" $item"
+  done
+  [ -z "$failed" ] || fail "failed:$failed"
 }

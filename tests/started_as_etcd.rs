@@ -94,7 +94,7 @@ fn post(address: &str, path: &str, body: &str) -> String {
 fn is_free() -> bool {
     let free = TcpStream::connect(DEFAULT).is_err();
     if !free {
-        println!("skipped: somebody listens on {DEFAULT}");
+        crate::support::skip(format!("another program listens on {DEFAULT}"));
     }
     free
 }

@@ -2,7 +2,7 @@
 //!
 //! Porcupine's histories are in `tests/data/`. Those of Knossos have their own license and are read from
 //! `knossos/cas-register/{bad,good}/*.edn` in the folder that `TRIBUNAL_HISTORIES` names; if it is not set, that test
-//! says so and proves nothing.
+//! is skipped, or fails with `TRIBUNAL_REQUIRE_PEERS=1`.
 
 use std::path::{Path, PathBuf};
 
@@ -58,6 +58,11 @@ fn porcupines_histories_are_judged_as_porcupine_does() {
 #[test]
 fn knossos_histories_are_judged_as_knossos_does() {
     let Some(folder) = std::env::var_os("TRIBUNAL_HISTORIES") else {
+        let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
+        assert!(
+            !is_required,
+            "TRIBUNAL_REQUIRE_PEERS is set, and TRIBUNAL_HISTORIES is not"
+        );
         println!("skipped: TRIBUNAL_HISTORIES names no folder with public histories");
         return;
     };
