@@ -24,7 +24,7 @@ use crate::spec::etcd_kv::{self, EtcdKv, Txn};
 use crate::spec::{CasRegister, Kv, Register, Spec, cas_register, kv, register};
 
 pub use crate::random::Draw;
-pub use requests::{Planted, Requests, requests};
+pub use requests::{Planted, Requests, requests, requests_with_model};
 pub use transactions::list_transactions;
 
 /// The parameters of a generated history.

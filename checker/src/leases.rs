@@ -7,16 +7,22 @@
 //! The end of a lease may be late if the machines are busy, and a new leader gives each lease its full time again. So
 //! there is a margin, and the caller, who knows the machine, decides whether that was enough.
 //!
+//! A lease that was revoked or seen to be gone never comes back: a later renewal must not succeed. The puts and reads
+//! of keys are also checked against the model of the key-value API.
+//!
 //! Source: etcd's documentation, "Lease", and `Renew`, `Revoke` and `Promote` in `server/lease/lessor.go`.
 
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Event, NodeState, Operation, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
+use crate::requests::parse::Call;
+use crate::requests::{Format, History};
+use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::etcd_kv::Refusal;
 use crate::spec::{Fields, ParseOperation};
 use crate::verdict::{JudgeError, Judgement, Options, only};
@@ -37,14 +43,21 @@ const NOTED_WITHIN_NS: u64 = 5_000_000_000;
 const SHOWN_MAX: usize = 3;
 
 /// A lease and the operations on it.
-#[derive(Default)]
 struct Lease<'a> {
     id: i64,
     /// The operations on it with their indexes, in order of invocation.
     all: Vec<(usize, &'a Operation)>,
     /// Its time to live, in nanoseconds.
     ttl_ns: u64,
+    /// The index of the last lease that had the same id.
+    predecessor: Option<usize>,
 }
+
+/// The recorded form of the workload's requests on keys.
+const FORMAT: Format = Format {
+    parse: |operation| Ok(request(operation)),
+    describe,
+};
 
 /// Judges a history of the workload `lease`.
 ///
@@ -53,57 +66,158 @@ struct Lease<'a> {
 pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     only(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let mut leases: BTreeMap<i64, Lease> = BTreeMap::new();
-    for (index, operation) in operations.iter().enumerate() {
-        let Some(id) = lease_of(operation)? else { continue };
-        let lease = leases.entry(id).or_default();
-        lease.id = id;
-        lease.all.push((index, operation));
-        if operation.function == "grant" {
-            lease.ttl_ns = ttl_ns(operation).unwrap_or(0);
+    let leases = leases(&operations)?;
+    let anomalies = anomalies(events, &operations, &leases, &beginnings(events))?;
+    let draw = |id| labelled(&operations[id], describe(&operations[id]));
+    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    let count = |is: &dyn Fn(&Lease, &Operation) -> bool| -> usize {
+        leases
+            .iter()
+            .map(|lease| lease.those(|one| is(lease, one)).count())
+            .sum()
+    };
+    let renewals = count(&|_, one| one.function == "renew" && gives_time(one).is_some());
+    let ends = count(&|lease, one| lease.is_gone(one));
+    let checked = count(&|_, one| one.ending == Ending::Ok && ["renew", "look"].contains(&one.function.as_str()));
+    let tried = count(&|_, one| one.function == "renew");
+    let seen = match ends {
+        0 => "no lease was seen to end".to_owned(),
+        _ => format!("{ends} responses showed a lease that had expired or was revoked, and none came back"),
+    };
+    let passed = format!(
+        "{} leases were renewed {renewals} times, and none ended before its time; {seen}",
+        leases.len()
+    );
+    let untested = if leases.is_empty() {
+        Some("no lease was granted".to_owned())
+    } else if tried > 0 && count(&|_, one| one.function == "renew" && one.ending == Ending::Ok) == 0 {
+        Some(format!("none of {tried} renewals got a response"))
+    } else {
+        (checked == 0).then(|| "no lease was renewed or read".to_owned())
+    };
+    let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
+    let mut judgement = counted.found("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
+    if let Some(why) = untested.filter(|_| judgement.outcome != Outcome::Fail) {
+        (judgement.outcome, judgement.detail) = (Outcome::Vacuous, format!("{why}, so leases were not tested"));
+    }
+    judgement.partitions = leases.len();
+    judgement.findings.truncate(options.findings_max);
+    Ok(judgement)
+}
+
+/// Measures sensitivity, on the operations of one lease at a time.
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+    let operations = pair(events)?;
+    let (all, began) = (leases(&operations)?, beginnings(events));
+    let window = |at: usize| all[at].all.iter().map(|(_, one)| (*one).clone()).collect();
+    let is_violated = |window: &[Operation]| Ok(!anomalies(&[], window, &leases(window)?, &began)?.is_empty());
+    let errors: [windows::Injection; 2] = [
+        (Mutation::StaleRead, inject_stale_read),
+        (Mutation::LostAcknowledgement, inject_lost_lease),
+    ];
+    windows::measure(all.len(), each, &window, &errors, &is_violated)
+}
+
+/// Makes a read return the state from before the key was attached.
+fn inject_stale_read(window: &mut [Operation]) -> Option<()> {
+    let look = windows::find(window, |one| one.function == "look" && one.output == Value::Bool(true))?;
+    window[look].output = false.into();
+    Some(())
+}
+
+/// Makes the store forget the lease after an acknowledged renewal.
+fn inject_lost_lease(window: &mut [Operation]) -> Option<()> {
+    let renewal = windows::find(window, |one| one.function == "renew" && gives_time(one).is_some())?;
+    for later in window[renewal + 1..].iter_mut().filter(|one| one.ending == Ending::Ok) {
+        match later.function.as_str() {
+            "look" => later.output = false.into(),
+            "renew" => later.output = Value::map([("ttl", 0.into())]),
+            _ => {}
         }
     }
-    let (mut renewals, mut ends) = (0, 0);
-    // By class: the first finding is shown, the others are counted.
+    Some(())
+}
+
+/// Groups the operations by lease. An id that is granted again begins a new lease.
+fn leases(operations: &[Operation]) -> Result<Vec<Lease<'_>>, ParseOperation> {
+    let (mut leases, mut newest): (Vec<Lease>, BTreeMap<i64, usize>) = Default::default();
+    for (index, operation) in operations.iter().enumerate() {
+        let Some(id) = lease_of(operation)? else { continue };
+        let is_grant = operation.function == "grant";
+        if is_grant || !newest.contains_key(&id) {
+            let predecessor = newest.insert(id, leases.len());
+            let ttl_ns = ttl_ns(operation).filter(|_| is_grant).unwrap_or(0);
+            leases.push(Lease {
+                id,
+                all: Vec::new(),
+                ttl_ns,
+                predecessor,
+            });
+        }
+        leases[newest[&id]].all.push((index, operation));
+    }
+    Ok(leases)
+}
+
+/// Returns the first violation of each class.
+fn anomalies(
+    events: &[Event],
+    operations: &[Operation],
+    leases: &[Lease],
+    began: &[u64],
+) -> Result<Vec<Anomaly>, JudgeError> {
     let mut found: BTreeMap<AnomalyClass, Vec<Found>> = BTreeMap::new();
-    let began = beginnings(events);
-    for lease in leases.values() {
-        renewals += lease.those(|one| gives_time(one).is_some()).count();
-        ends += lease.those(|one| lease.is_gone(one)).count();
+    for lease in leases {
         let early = lease.ended_early();
         // The consequences of an early end are not reported again.
         let back = lease.came_back().filter(|_| early.is_none());
+        let twice = lease
+            .predecessor
+            .and_then(|earlier| leases[earlier].granted_again(lease.all[0]));
         for (class, one) in [
-            (AnomalyClass::WrongAnswer, lease.wrong_time()),
+            (AnomalyClass::WrongAnswer, twice.or_else(|| lease.wrong_time()).or(back)),
             (AnomalyClass::LeaseEndedEarly, early),
-            (
-                AnomalyClass::LeaseNeverEnded,
-                back.or_else(|| lease.never_ended(&began)),
-            ),
+            (AnomalyClass::LeaseNeverEnded, lease.never_ended(began)),
         ] {
             found.entry(class).or_default().extend(one);
         }
     }
-    let mut findings = Vec::new();
-    for (class, mut found) in found {
-        found.sort_unstable();
-        if let Some((_, shown, sentence)) = found.first() {
-            let more = if_any(found.len() - 1, |n| format!(" So did {n} other leases."));
-            let anomaly = Anomaly::new(class, shown.clone(), format!("{sentence}{more}"));
-            findings.push(anomaly.finding(SPECIFICATION, events, operations.len(), |id| drawn(&operations[id])));
-        }
+    let first = |(class, found): (AnomalyClass, Vec<Found>)| {
+        let more = if_any(found.len().saturating_sub(1), |n| format!(" So did {n} other leases."));
+        let (_, shown, sentence) = found.into_iter().min()?;
+        Some(Anomaly::new(class, shown, format!("{sentence}{more}")))
+    };
+    let mut anomalies: Vec<Anomaly> = found.into_iter().filter_map(first).collect();
+    // The replay gives the end of each key a revision of its own, so it needs one key per lease, as in the workload.
+    let attached = |lease: &Lease| {
+        lease
+            .those(|one| one.function == "attach")
+            .map(|(_, one)| one.input.get("key"))
+            .all_equal()
+    };
+    if !leases.iter().all(attached) {
+        return Ok(anomalies);
     }
-    let passed = format!(
-        "{} leases were renewed {renewals} times, and none ended before its time; {ends} answers said that one was \
-         gone, each of them later",
-        leases.len()
-    );
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
-    Ok(Judgement {
-        partitions: leases.len(),
-        reads: renewals + ends,
-        ..counted.found("clock", renewals, findings, passed)
-    })
+    // The model names a lost write. Any other disagreement with it mostly repeats a violation found above.
+    match History::new(events, operations, FORMAT)?.decide_sparse() {
+        Some(lost) if lost.class == AnomalyClass::LostWrite => anomalies.insert(0, lost),
+        Some(other) if anomalies.iter().all(|one| one.class == AnomalyClass::LeaseNeverEnded) => {
+            anomalies.insert(0, other)
+        }
+        _ => {}
+    }
+    Ok(anomalies)
+}
+
+/// Translates an operation to a request of the key-value API.
+fn request(operation: &Operation) -> Option<Call> {
+    let key = operation.input.get("key")?.as_text()?;
+    let lease = operation.input.get("lease").and_then(Value::as_int).unwrap_or(0);
+    match operation.function.as_str() {
+        "attach" | "write" => Some(Call::put(operation, key, String::new(), lease)),
+        "look" | "read" => Some(Call::exists(operation, key, operation.output.as_bool())),
+        _ => None,
+    }
 }
 
 /// Returns the lease that an operation concerns, if any.
@@ -162,10 +276,15 @@ impl<'a> Lease<'a> {
 
     /// Returns true if an operation says that the lease is gone, or its key, which had certainly been attached.
     fn is_gone(&self, operation: &Operation) -> bool {
-        let attaches = |(_, one): (_, &Operation)| one.function == "attach" && one.ending == Ending::Ok;
+        let attaches = |(_, one): (_, &Operation)| {
+            one.function == "attach" && one.ending == Ending::Ok && one.input.get("key") == operation.input.get("key")
+        };
         match (operation.function.as_str(), operation.ending) {
             ("renew", Ending::Ok) => ttl_ns(operation) == Some(0),
-            ("attach", Ending::Fail) => operation.cause.as_ref().and_then(Refusal::of) == Some(Refusal::NoLease),
+            ("revoke", Ending::Ok) => true,
+            ("attach" | "revoke", Ending::Fail) => {
+                operation.cause.as_ref().and_then(Refusal::of) == Some(Refusal::NoLease)
+            }
             ("look", Ending::Ok) => operation.output == Value::Bool(false) && self.before(operation).any(attaches),
             _ => false,
         }
@@ -185,8 +304,43 @@ impl<'a> Lease<'a> {
         format!("Lease {} of {} s", self.id, self.ttl_ns / 1_000_000_000)
     }
 
-    /// Finds the first renewal whose answer has another time to live than the lease.
+    /// Finds a second grant of this lease's id while the lease must still exist.
+    fn granted_again(&self, (index, grant): (usize, &Operation)) -> Option<Found> {
+        let end = grant.completed_ns?;
+        let may_be_revoked = self
+            .those(|one| one.function == "revoke" && one.ending != Ending::Fail)
+            .next()
+            .is_some();
+        let (given, _) = self
+            .those(|one| gives_time(one) > Some(end))
+            .next()
+            .filter(|_| !may_be_revoked)?;
+        let sentence = format!(
+            "{} had not expired when {} granted its id again at {}.",
+            self.name(),
+            grant.node,
+            seconds(end)
+        );
+        Some((end, vec![given, index], sentence))
+    }
+
+    /// Finds a grant of less time than was requested, or the first renewal whose response has another time to live than
+    /// the lease. A store may grant more, as etcd does below its minimum.
     fn wrong_time(&self) -> Option<Found> {
+        let ttl = |value: &Value| value.get("ttl").and_then(Value::as_int);
+        let (index, grant) = self.all[0];
+        if let Some((requested, granted)) = ttl(&grant.input).zip(ttl(&grant.output))
+            && granted < requested
+        {
+            let end = grant.completed_ns.unwrap_or_default();
+            let sentence = format!(
+                "Lease {} was requested for {requested} s, and {} granted only {granted} s at {}.",
+                self.id,
+                grant.node,
+                seconds(end)
+            );
+            return Some((end, vec![index], sentence));
+        }
         let is_wrong = |one: &Operation| gives_time(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
         let (index, renewed) = self.those(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
         let sentence = format!(
@@ -231,19 +385,31 @@ impl<'a> Lease<'a> {
 
     /// Finds the first answer that the lease or its key exists after an answer that it is gone.
     fn came_back(&self) -> Option<Found> {
-        self.those(Self::is_there).find_map(|(index, there)| {
-            let (gone, said) = self.before(there).find(|(_, other)| self.is_gone(other))?;
-            let end = there.completed_ns?;
-            let sentence = format!(
-                "{} was gone, as {} said at {}, and {} still had it at {}.",
-                self.name(),
-                said.node,
-                seconds(said.completed_ns.unwrap_or_default()),
-                there.node,
-                seconds(end)
-            );
-            Some((end, vec![gone, index], sentence))
-        })
+        let (gone, said) = self
+            .those(|one| self.is_gone(one))
+            .min_by_key(|(_, one)| one.completed)?;
+        self.those(|one| Self::is_there(one) && said.completed < Some(one.invoked))
+            .find_map(|(index, there)| {
+                let end = there.completed_ns?;
+                let how = match (said.function.as_str(), said.ending) {
+                    ("revoke", Ending::Ok) => "revoked",
+                    _ => "reported gone",
+                };
+                let then = if there.function == "renew" {
+                    "renewed it"
+                } else {
+                    "still had it"
+                };
+                let sentence = format!(
+                    "{} was {how} through {} at {}, and {} {then} at {}.",
+                    self.name(),
+                    said.node,
+                    seconds(said.completed_ns.unwrap_or_default()),
+                    there.node,
+                    seconds(end)
+                );
+                Some((end, vec![gone, index], sentence))
+            })
     }
 
     /// Finds the first answer that the lease exists long after it had to end.
@@ -270,7 +436,8 @@ impl<'a> Lease<'a> {
     }
 }
 
-fn drawn(operation: &Operation) -> DrawnOperation {
+/// Describes an operation with its response in one line.
+fn describe(operation: &Operation) -> String {
     let answer = match (operation.function.as_str(), &operation.output) {
         ("grant", output) => output
             .get("lease")
@@ -289,13 +456,11 @@ fn drawn(operation: &Operation) -> DrawnOperation {
         .and_then(Value::as_text)
         .map_or_else(String::new, |key| format!(" {key}"));
     let answer = answer.map_or_else(String::new, |answer| format!(" → {answer}"));
-    labelled(operation, format!("{}{key}{answer}", operation.function))
+    format!("{}{key}{answer}", operation.function)
 }
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::Outcome;
-
     use super::*;
 
     /// Judges the history of one lease: begin and end of each request in milliseconds, function, input and output.
@@ -342,6 +507,21 @@ mod tests {
         assert_eq!(early.findings[0].operations.len(), 3, "what gave it time, and its end");
         let gone = judged(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);
         assert_eq!(gone.outcome, Outcome::Fail, "the lease itself may be missing too");
+    }
+
+    #[test]
+    fn a_revoked_lease_cannot_be_renewed() {
+        let renewed = |ttl| {
+            judged(&[
+                GRANT,
+                (100, 110, "revoke", RENEW, "null"),
+                (200, 210, "renew", RENEW, ttl),
+            ])
+        };
+        assert_eq!(renewed(r#"{"ttl":0}"#).outcome, Outcome::Pass);
+        let sentence = "Lease 5 of 2 s was revoked through n2 at 0.110 s, and n2 renewed it at 0.210 s.";
+        assert_eq!(renewed(r#"{"ttl":2}"#).detail, sentence);
+        assert_eq!(judged(&[GRANT]).outcome, Outcome::Vacuous);
     }
 
     #[test]

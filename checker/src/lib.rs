@@ -60,6 +60,7 @@ pub mod budget;
 pub mod consistency;
 mod entries;
 pub mod explain;
+mod faults;
 pub mod generate;
 mod invariants;
 pub mod judge;

@@ -102,12 +102,15 @@ static ALL: [Specification; 28] = [
         sensitivity: sensitivity::of_etcd,
         ..specification::<EtcdKv>()
     },
-    offline(
-        requests::SPECIFICATION,
-        requests::SUMMARY,
-        Linearizable,
-        requests::judge,
-    ),
+    Specification {
+        sensitivity: requests::sensitivity,
+        ..offline(
+            requests::SPECIFICATION,
+            requests::SUMMARY,
+            Linearizable,
+            requests::judge,
+        )
+    },
     Specification {
         follow: Some(online::fifo),
         ..specification::<FifoQueue>()
@@ -116,7 +119,10 @@ static ALL: [Specification; 28] = [
     guarantee::<GSet>(),
     guarantee::<Kafka>(),
     specification::<Kv>(),
-    offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge),
+    Specification {
+        sensitivity: leases::sensitivity,
+        ..offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge)
+    },
     Specification {
         name: transactions::LIST_APPEND,
         summary: "transactions that append to lists and read them",
@@ -126,7 +132,10 @@ static ALL: [Specification; 28] = [
         property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
     },
-    offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge),
+    Specification {
+        sensitivity: locks::sensitivity,
+        ..offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge)
+    },
     offline(
         transactions::LONG_FORK,
         "transactions that write one register or read several, as of one snapshot each",
@@ -157,7 +166,10 @@ static ALL: [Specification; 28] = [
     invariant::<TotalQueue>(),
     specification::<UniqueIds>(),
     specification::<UnorderedQueue>(),
-    offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::judge),
+    Specification {
+        sensitivity: watches::sensitivity,
+        ..offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::judge)
+    },
 ];
 
 /// Returns all specifications, by name.

@@ -30,6 +30,7 @@ use crate::spec::{Erased, EtcdKv, Recorded, Spec};
 use crate::verdict::{JudgeError, Options};
 
 pub(crate) mod transactions;
+pub(crate) mod windows;
 
 /// An injected error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

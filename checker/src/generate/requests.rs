@@ -76,6 +76,8 @@ struct Open {
 struct World {
     draw: Draw,
     keys: u64,
+    /// Maximum nesting of transactions.
+    depth: u32,
     state: EtcdKv,
     /// The revision of the last compaction, before which everything is gone.
     compacted: Option<u64>,
@@ -87,7 +89,21 @@ struct World {
 
 /// Generates a history. The second value is true if the violation was planted.
 pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
+    let (events, is_planted, ..) = generate(shape, 2);
+    (events, is_planted)
+}
+
+/// Generates a history from which the events of watches can be derived. Also returns the final state of the model, and
+/// its revision at the time of each event. Transactions are not nested, so a revision changes a key at most once.
+pub fn requests_with_model(shape: &Requests) -> (Vec<Event>, EtcdKv, Vec<u64>) {
+    let (events, _, state, revisions) = generate(shape, 0);
+    (events, state, revisions)
+}
+
+fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>) {
+    let mut revisions = Vec::new();
     let mut world = World {
+        depth,
         draw: Draw::new(shape.seed),
         keys: shape.keys,
         state: EtcdKv::default(),
@@ -159,8 +175,9 @@ pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
                 }
             }
         }
+        revisions.resize(events.len(), world.state.revision());
     }
-    (events, is_planted && world.wrong.is_none())
+    (events, is_planted && world.wrong.is_none(), world.state, revisions)
 }
 
 impl World {
@@ -242,7 +259,7 @@ impl World {
 
     fn request(&mut self) -> (&'static str, Value) {
         match self.draw.below(100) {
-            0..45 => ("txn", self.txn(2)),
+            0..45 => ("txn", self.txn(self.depth)),
             45..65 => ("put", self.put()),
             65..88 => ("range", self.range()),
             88..94 => ("delete", self.delete()),

@@ -4,20 +4,36 @@
 //! So each change is a transaction that compares the lock's key: the store refuses it if the client no longer holds the
 //! lock. Then each change builds on the one before it, and no update is lost.
 //!
+//! Four things are checked:
+//!
+//! - **Mutual exclusion**: a lock is not granted while another client certainly holds it (`holders`).
+//! - **Fencing**: a guarded change takes effect if and only if its client still holds the lock (`holders`).
+//! - **Lost updates**: no two guarded changes build on the same value.
+//! - **Requests**: reads and changes agree with the model of the key-value API, so no acknowledged change is lost.
+//!
 //! Changes that do not compare the lock's key lose updates on every store. They are counted, but are no violation.
 //!
 //! Source: etcd's documentation, <https://etcd.io/docs/v3.5/learning/why/#notes-on-the-usage-of-lock-and-lease>; M.
 //! Kleppmann, "How to do distributed locking", 2016.
 
-use std::collections::BTreeMap;
+mod holders;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
-use crate::spec::{Fields, ParseOperation};
+use crate::faults::{self, Periods};
+use crate::objects::judge_paired;
+use crate::requests::parse::Call;
+use crate::requests::{Format, History};
+use crate::sensitivity::{Mutation, Sensitivity, windows};
+use crate::spec::erased::reader;
+use crate::spec::{Fields, ParseOperation, Register};
 use crate::verdict::{JudgeError, Judgement, Options, only};
+use holders::Holders;
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lock";
@@ -28,8 +44,36 @@ pub const SUMMARY: &str = "two holders of a lock never both change what it guard
 /// The title of the property in reports.
 pub const TITLE: &str = "Two holders of a lock never both change what it guards";
 
-/// Changes of guarded keys, by key and by the value that they were built on.
-type Changes<'a> = BTreeMap<(&'a str, &'a Value), Vec<usize>>;
+/// The recorded form of the workload's requests on keys.
+const FORMAT: Format = Format {
+    parse: |operation| Ok(request(operation)),
+    describe,
+};
+
+/// A change of a key that a lock guards.
+struct Change<'a> {
+    key: &'a str,
+    /// The value that the client had read.
+    expected: &'a Value,
+    /// The key of the lock that the change compares; `None` for a plain put.
+    lock: Option<&'a str>,
+    /// True if it was acknowledged, or if it is indeterminate and its value was read.
+    took_effect: bool,
+}
+
+/// The results of checking a history.
+struct Checked {
+    /// The first violation of each kind.
+    anomalies: Vec<Anomaly>,
+    /// Number of grants, and of those that followed another grant of the same lock.
+    granted: usize,
+    handed_over: usize,
+    /// Number of guarded changes that took effect, and of those that the store rejected.
+    made: usize,
+    rejected: usize,
+    /// Number of plain puts that overwrote another one.
+    overwritten: usize,
+}
 
 /// Judges a history of the workload `lock`.
 ///
@@ -38,90 +82,289 @@ type Changes<'a> = BTreeMap<(&'a str, &'a Value), Vec<usize>>;
 pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     only(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let (mut compared, mut plain) = (Changes::new(), Changes::new());
-    let (mut made, mut refused) = (0, 0);
-    for (index, operation) in operations.iter().enumerate() {
-        let Some((key, expected, changed)) = change(operation)? else {
-            continue;
-        };
-        if !changed {
-            refused += 1;
-            continue;
-        }
-        let compares = operation.input.get("lock").is_some();
-        made += usize::from(compares);
-        let changes = if compares { &mut compared } else { &mut plain };
-        changes.entry((key, expected)).or_default().push(index);
-    }
-    let lost = plain.values().map(|same| same.len() - 1).sum::<usize>();
-    let mut twice: Vec<_> = compared.into_iter().filter(|(_, same)| same.len() > 1).collect();
-    twice.sort_by_key(|(_, same)| same[1]);
-    let finding = |(what, same): &(_, Vec<usize>)| finding(events, &operations, *what, same);
-    let beside = if_any(lost, |lost| {
+    let Checked {
+        anomalies,
+        granted,
+        handed_over,
+        made,
+        rejected,
+        overwritten,
+    } = check(events, &operations, &clock_faults(events))?;
+    let draw = |id| labelled(&operations[id], describe(&operations[id]));
+    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    let mut findings: Vec<_> = anomalies.into_iter().map(finding).collect();
+    let by_values = findings
+        .is_empty()
+        .then(|| check_values(events, &operations, options))
+        .transpose()?
+        .flatten();
+    findings.extend(by_values.iter().flat_map(|judgement| judgement.findings.clone()));
+    let plain = if_any(overwritten, |lost| {
         format!(
             "; of the changes that did not compare the lock's key {lost} overwrote another one, which is to be \
              expected on every store"
         )
     });
-    let passed = format!(
-        "{made} changes compared the lock's key, and each was built on the one before; {refused} were refused, since \
-         the lock had ended{beside}"
-    );
+    let passed = match (granted, made + handed_over) {
+        (0, 0) => "no lock was ever granted, so locks were not tested".to_owned(),
+        (_, 0) => {
+            "no lock passed to a second holder and no guarded change succeeded, so locks were not tested".to_owned()
+        }
+        _ => format!(
+            "locks were granted {granted} times, never to two clients at once; {made} changes compared the lock's key, \
+             and each was built on the one before; {rejected} were rejected, since the lock had ended{plain}"
+        ),
+    };
     let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut judgement = counted.found("order of changes", made, twice.iter().map(finding).collect(), passed);
-    if twice.len() > 1 {
-        judgement.detail += &format!(" The same is true of {} others{beside}.", twice.len() - 1);
+    let mut judgement = counted.found("order of changes", made + handed_over, findings, passed);
+    if let Some(open) = by_values.filter(|judgement| [Outcome::Unknown, Outcome::Error].contains(&judgement.outcome)) {
+        (judgement.outcome, judgement.detail) = (open.outcome, open.detail);
     }
     judgement.findings.truncate(options.findings_max);
     Ok(judgement)
 }
 
-/// Returns the key of an answered change, the value that it builds on, and whether it was made.
-fn change(operation: &Operation) -> Result<Option<(&str, &Value, bool)>, ParseOperation> {
-    let fields = Fields::named(SPECIFICATION, operation);
-    match operation.function.as_str() {
-        "change" => {}
-        "grant" | "lock" | "look" | "unlock" | "read" | "write" => return Ok(None),
-        _ => return Err(fields.wrong_input("one of grant, lock, look, change, unlock, read, write")),
-    }
-    let key = operation.input.get("key").and_then(Value::as_text);
-    let Some((key, expected)) = key.zip(operation.input.get("expect")) else {
-        return Err(fields.wrong_input("an input with \"key\", a string, and \"expect\""));
-    };
-    if operation.ending != Ending::Ok {
-        return Ok(None);
-    }
-    match operation.output.get("changed").and_then(Value::as_bool) {
-        Some(changed) => Ok(Some((key, expected, changed))),
-        None => Err(fields.wrong_output("an output with \"changed\", true or false")),
-    }
+/// Returns the periods in which a member's clock was wrong, so that leases could expire at any time.
+fn clock_faults(events: &[Event]) -> Periods {
+    Periods::new(faults::spans(events, |kind| {
+        matches!(kind, FaultKind::ClockDrift | FaultKind::ClockJump)
+    }))
 }
 
-/// Returns the finding for changes that were built on the same value.
-fn finding(events: &[Event], operations: &[Operation], (key, expected): (&str, &Value), same: &[usize]) -> Finding {
+fn check(events: &[Event], operations: &[Operation], clock_faults: &Periods) -> Result<Checked, JudgeError> {
+    let changes = changes(operations)?;
+    let holders = Holders::new(operations, &changes, clock_faults);
+    // The changes that took effect: by whether they are guarded, by key, and by the value that they were built on.
+    let mut built_on: BTreeMap<(bool, &str, &Value), Vec<usize>> = BTreeMap::new();
+    for (index, change) in changes.iter().filter(|(_, change)| change.took_effect) {
+        built_on
+            .entry((change.lock.is_some(), change.key, change.expected))
+            .or_default()
+            .push(*index);
+    }
+    let (guarded, plain): (Vec<_>, Vec<_>) = built_on.into_iter().partition(|((is_guarded, ..), _)| *is_guarded);
+    let mut twice: Vec<_> = guarded.iter().filter(|(_, same)| same.len() > 1).collect();
+    twice.sort_by_key(|(_, same)| same[1]);
+    let lost = twice
+        .into_iter()
+        .map(|((_, key, expected), same)| lost_update(operations, key, expected, same));
+    let (granted, handed_over) = holders.counts();
+    // If the store loses writes, it loses locks too, so that cause comes first.
+    let of_requests = History::new(events, operations, FORMAT)?.decide_sparse();
+    let kinds = [
+        lost.collect(),
+        holders.overlaps(),
+        holders.after_unlock,
+        holders.rejected_early,
+    ];
+    let first = |found: Vec<Anomaly>| {
+        let more = if_any(found.len().saturating_sub(1), |n| {
+            format!(" This happened {n} more times.")
+        });
+        let mut first = found.into_iter().next()?;
+        first.sentence += &more;
+        Some(first)
+    };
+    let is_rejected =
+        |(index, change): &(&usize, &Change)| !change.took_effect && operations[**index].ending == Ending::Ok;
+    Ok(Checked {
+        anomalies: of_requests
+            .into_iter()
+            .chain(kinds.into_iter().filter_map(first))
+            .collect(),
+        granted,
+        handed_over,
+        made: guarded.iter().map(|(_, same)| same.len()).sum(),
+        rejected: changes.iter().filter(is_rejected).count(),
+        overwritten: plain.iter().map(|(_, same)| same.len() - 1).sum(),
+    })
+}
+
+/// Checks the guarded keys as registers if responses lack the revisions that the model needs; otherwise returns `None`.
+fn check_values(
+    events: &[Event],
+    operations: &[Operation],
+    options: &Options,
+) -> Result<Option<Judgement>, JudgeError> {
+    let lacks_revision = |one: &Operation| one.ending == Ending::Ok && one.revision.is_none() && request(one).is_some();
+    if !operations.iter().any(lacks_revision) {
+        return Ok(None);
+    }
+    let as_register = |operation: &Operation| {
+        let key = ("key", operation.input.get("key")?.clone());
+        let (function, input, output) = match operation.function.as_str() {
+            "look" => ("read", Value::map([key]), operation.output.clone()),
+            "change" if !is_rejected(operation) => (
+                "write",
+                Value::map([key, ("value", operation.input.get("value")?.clone())]),
+                Value::Null,
+            ),
+            _ => return None,
+        };
+        Some(Operation {
+            function: function.to_owned(),
+            input,
+            output,
+            ..operation.clone()
+        })
+    };
+    let registers: Vec<Operation> = operations.iter().filter_map(as_register).collect();
+    judge_paired(reader::<Register>(), events, &registers, options).map(Some)
+}
+
+/// Returns the changes of a history, by the index of their operation.
+fn changes(operations: &[Operation]) -> Result<BTreeMap<usize, Change<'_>>, ParseOperation> {
+    let looks = operations
+        .iter()
+        .filter(|one| one.function == "look" && one.ending == Ending::Ok);
+    let read: BTreeSet<(&str, &Value)> = looks.map(|look| (text(&look.input, "key"), &look.output)).collect();
+    let mut changes = BTreeMap::new();
+    for (index, operation) in operations.iter().enumerate() {
+        let (fields, input) = (Fields::named(SPECIFICATION, operation), &operation.input);
+        match operation.function.as_str() {
+            "change" => {}
+            "grant" | "lock" | "look" | "unlock" | "read" | "write" => continue,
+            _ => return Err(fields.wrong_input("one of grant, lock, look, change, unlock, read, write")),
+        }
+        let Some((key, expected)) = input.get("key").and_then(Value::as_text).zip(input.get("expect")) else {
+            return Err(fields.wrong_input("an input with \"key\", a string, and \"expect\""));
+        };
+        let took_effect = match operation.ending {
+            Ending::Ok => {
+                let changed = operation.output.get("changed").and_then(Value::as_bool);
+                changed.ok_or_else(|| fields.wrong_output("an output with \"changed\", true or false"))?
+            }
+            Ending::Info => input.get("value").is_some_and(|value| read.contains(&(key, value))),
+            Ending::Fail => false,
+        };
+        let lock = input.get("lock").map(|_| text(input, "lock"));
+        changes.insert(
+            index,
+            Change {
+                key,
+                expected,
+                lock,
+                took_effect,
+            },
+        );
+    }
+    Ok(changes)
+}
+
+/// Returns the anomaly of guarded changes that were built on the same value.
+fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[usize]) -> Anomaly {
     let [first, second] = [&operations[same[0]], &operations[same[1]]];
-    let value = |operation: &Operation| operation.input.get("value").map_or_else(String::new, Value::to_string);
     let sentence = format!(
         "Two holders of one lock changed {key} from {expected}: to {} through {} at {}, and to {} through {} at {}, though both \
          compared the lock's key. One of these updates is lost.",
-        value(first),
+        field(&first.input, "value"),
         first.node,
         seconds(first.invoked_ns),
-        value(second),
+        field(&second.input, "value"),
         second.node,
         seconds(second.invoked_ns)
     );
-    let anomaly = Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).on(Some(key));
-    anomaly.finding(SPECIFICATION, events, operations.len(), |id| {
-        let label = format!("change {key}: {expected} → {}", value(&operations[id]));
-        labelled(&operations[id], label)
+    Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).on(Some(key))
+}
+
+/// Translates an operation to a request of the key-value API. The guard of a change is checked by `holders`.
+fn request(operation: &Operation) -> Option<Call> {
+    let key = operation.input.get("key")?.as_text()?;
+    Some(match operation.function.as_str() {
+        "look" => Call::get(
+            operation,
+            key,
+            (!operation.output.is_null()).then(|| plain(&operation.output)),
+        ),
+        "change" if !is_rejected(operation) => Call::put(operation, key, field(&operation.input, "value"), 0),
+        "change" | "read" => Call::exists(operation, key, None),
+        "write" => Call::put(operation, key, String::new(), 0),
+        _ => return None,
     })
+}
+
+fn is_rejected(change: &Operation) -> bool {
+    change.output.get("changed") == Some(&Value::Bool(false))
+}
+
+/// Describes an operation with its response in one line.
+fn describe(operation: &Operation) -> String {
+    let (input, output) = (&operation.input, &operation.output);
+    let key = text(input, "key");
+    let (request, response) = match operation.function.as_str() {
+        "change" => {
+            let rejected = if is_rejected(operation) { ", rejected" } else { "" };
+            return format!(
+                "change {key}: {} → {}{rejected}",
+                field(input, "expect"),
+                field(input, "value")
+            );
+        }
+        "grant" => ("grant".to_owned(), format!("lease {}", field(output, "lease"))),
+        "lock" => (format!("lock {}", text(input, "name")), field(output, "key")),
+        "look" => (format!("look {key}"), plain(output)),
+        function => return format!("{function} {key}"),
+    };
+    match operation.ending {
+        Ending::Ok => format!("{request} → {response}"),
+        Ending::Fail | Ending::Info => request,
+    }
+}
+
+/// Returns the text in a field; empty if there is none.
+fn text<'a>(value: &'a Value, name: &str) -> &'a str {
+    value.get(name).and_then(Value::as_text).unwrap_or_default()
+}
+
+/// Formats a field as the store holds it.
+fn field(value: &Value, name: &str) -> String {
+    value.get(name).map_or_else(String::new, plain)
+}
+
+fn plain(value: &Value) -> String {
+    value.as_text().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Measures sensitivity. A window keeps only the reads of values that were written in it.
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+    let operations = pair(events)?;
+    let clock_faults = clock_faults(events);
+    let is_violated = |window: &[Operation]| {
+        let written: BTreeSet<&Value> = window.iter().filter_map(|one| one.input.get("value")).collect();
+        let is_explained =
+            |one: &&Operation| one.function != "look" || one.output.is_null() || written.contains(&one.output);
+        let window: Vec<Operation> = window.iter().filter(is_explained).cloned().collect();
+        Ok(!check(&[], &window, &clock_faults)?.anomalies.is_empty())
+    };
+    let errors: [windows::Injection; 2] = [
+        (Mutation::StaleRead, |window| hide_change(window, 1)),
+        (Mutation::LostAcknowledgement, |window| hide_change(window, usize::MAX)),
+    ];
+    let window = |at| windows::around(&operations, at).to_vec();
+    windows::measure(operations.len(), each, &window, &errors, &is_violated)
+}
+
+/// Makes up to `reads` reads of an acknowledged change return the value before it. The next change builds on that.
+fn hide_change(window: &mut [Operation], reads: usize) -> Option<()> {
+    let is_guarded = |one: &Operation| one.input.get("lock").is_some() && !is_rejected(one);
+    let change = &window[windows::find(window, is_guarded)?].input;
+    let (old, new) = (change.get("expect")?.clone(), change.get("value")?.clone());
+    let looks = window
+        .iter_mut()
+        .filter(|one| one.function == "look" && one.output == new);
+    looks.take(reads).for_each(|look| look.output = old.clone());
+    for operation in window {
+        if let Value::Map(input) = &mut operation.input
+            && input.get("expect") == Some(&new)
+        {
+            input.insert("expect", old.clone());
+        }
+    }
+    Some(())
 }
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::Outcome;
-
     use super::*;
 
     /// Judges changes, each with its key, the value it builds on, whether it compares the lock's key, and its success.
@@ -154,6 +397,13 @@ mod tests {
             (Outcome::Fail, AnomalyClass::LostUpdate)
         );
         assert_eq!(both.findings[0].operations.len(), 2);
+    }
+
+    #[test]
+    fn a_lock_that_is_never_granted_was_not_tested() {
+        let never = judged(&[]);
+        assert_eq!(never.outcome, Outcome::Vacuous);
+        assert!(never.detail.starts_with("no lock was ever granted"), "{}", never.detail);
     }
 
     #[test]

@@ -7,10 +7,12 @@
 //! Source: `updateCompactRev` in etcd's `server/storage/mvcc/kvstore.go`. Before the first compaction even revision 0
 //! can be compacted.
 
+use std::collections::BTreeMap;
+
 use tribunal_history::{Event, FaultKind, NemesisAction};
 
-use super::History;
-use crate::running::Greatest;
+use super::{History, revision_of};
+use crate::running::{Greatest, Least};
 use crate::spec::etcd_kv::{Answer, Refusal, Request, Txn, TxnRet};
 
 /// A compaction request.
@@ -28,13 +30,11 @@ pub(super) struct Compaction {
 
 /// The compactions of a history.
 #[derive(Debug)]
-pub(super) struct Compactions {
+pub(crate) struct Compactions {
     /// By the sequence number of a response: all revisions before this one had been compacted by then.
     done: Greatest,
     /// By the sequence number of a request: all revisions before this one may have been compacted after that.
     begun: Greatest,
-    /// Sequence number at which a compaction began that was not requested by a client.
-    others: Option<u64>,
 }
 
 impl Compactions {
@@ -55,16 +55,28 @@ impl Compactions {
         {
             done.extend(refused.txn.oldest().map(|oldest| (refused.end, oldest + 1)));
         }
-        let others = history.events.iter().find_map(|event| match event {
-            Event::Nemesis(event) if event.kind == FaultKind::Compact && event.action == NemesisAction::Start => {
-                Some(event.seq.0)
+        // The revision that a fault compacts is not recorded, but it existed when the fault took effect. Without
+        // that proof, the compaction may still be in flight, and can be of any revision.
+        let shown = history
+            .entries
+            .iter()
+            .filter_map(|one| Some((one.call, revision_of(one)?)));
+        let shown = Least::new(shown.collect());
+        let mut by_step = BTreeMap::new();
+        for event in history.events {
+            let Event::Nemesis(event) = event else { continue };
+            if event.kind == FaultKind::Compact && event.action == NemesisAction::Start {
+                by_step.insert(event.step, begun.len());
+                begun.push((event.seq.0, u64::MAX));
+            } else if event.action == NemesisAction::Effective
+                && let Some(index) = by_step.remove(&event.step)
+            {
+                begun[index].1 = shown.after(event.seq.0);
             }
-            _ => None,
-        });
+        }
         Self {
             done: Greatest::new(done),
             begun: Greatest::new(begun),
-            others,
         }
     }
 
@@ -75,9 +87,6 @@ impl Compactions {
 
     /// Returns the revision before which everything may have been compacted by a sequence number.
     pub fn possible_by(&self, seq: u64) -> u64 {
-        if self.others.is_some_and(|other| other < seq) {
-            return u64::MAX;
-        }
         self.begun.before(seq).unwrap_or(0)
     }
 }

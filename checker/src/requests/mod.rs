@@ -12,25 +12,35 @@
 //! judge: its histories may lack revisions, have leases and share the store with others, so it falls back on values.
 //! Only the histories here record refusals.
 //!
-//! The history must contain everything that changed the store since it was created. Left out: existing leases, watches.
+//! The history must contain everything that changed the store since it was created.
+//!
+//! The specifications `watch`, `lock` and `lease` check their requests with this module too. Watches add their events
+//! as observations. Locks and leases also change the store through other services, so their requests are replayed
+//! with gaps (`sparse`).
 
 mod compactions;
 mod label;
+mod lost;
 pub(crate) mod parse;
+mod sparse;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome};
+use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, seconds};
-use crate::linearizability::revision_order::{self, Conflict, Refused, Verdict};
+use crate::linearizability::revision_order::{self, Conflict, Refused, Unchanged, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::running::Greatest;
+use crate::sensitivity::windows::{self, around};
+use crate::sensitivity::{Mutation, Sensitivity};
+use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
 use crate::verdict::{JudgeError, Judgement, Options, only};
-use compactions::{Compaction, Compactions};
+use compactions::Compaction;
+pub(crate) use compactions::Compactions;
 use parse::{Call, parse};
 
 /// The name of the specification.
@@ -42,9 +52,27 @@ pub const SUMMARY: &str = "whatever the key-value API of etcd allows, in the ord
 /// Default number of search steps. Nearly all searches that end take fewer; a step costs a few microseconds.
 const STEPS: u64 = 3_000_000;
 
+/// Number of write requests from which a store that never changed counts as untested.
+const WRITES_MIN: usize = 20;
+
+/// How a workload records its requests.
+#[derive(Clone, Copy)]
+pub(crate) struct Format {
+    /// Parses an operation; `None` if it is not a request of the key-value API.
+    pub parse: fn(&Operation) -> Result<Option<Call>, ParseOperation>,
+    /// Describes an operation with its response in one line.
+    pub describe: fn(&Operation) -> String,
+}
+
+/// The format of the workload `requests`.
+const REQUESTS: Format = Format {
+    parse: |operation| parse(SPECIFICATION, operation).map(Some),
+    describe: |operation| describe(operation).unwrap_or_default(),
+};
+
 /// Describes a request with its answer in one line, for people; none if it is not of this specification.
 pub fn describe(operation: &Operation) -> Option<String> {
-    let call = parse(operation).ok()?;
+    let call = parse(SPECIFICATION, operation).ok()?;
     Some(label::label(&operation.function, &call))
 }
 
@@ -56,7 +84,7 @@ pub fn describe(operation: &Operation) -> Option<String> {
 pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     only(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let history = History::new(events, &operations)?;
+    let history = History::new(events, &operations, REQUESTS)?;
 
     let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
     let (indeterminate, failed) = (counted.indeterminate, counted.failed);
@@ -69,16 +97,85 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
             history.newest_by(u64::MAX)
         ),
     };
-    let decided = history.decide(options);
+    let decision = history.decide(&|_, _| false, options);
     let draw = |id| labelled(&operations[id], history.label(id));
     let finding = |anomaly: Anomaly| anomaly.finding(Consistency::Linearizable.name(), events, operations.len(), draw);
-    let findings = decided.iter().flatten().cloned().map(finding).collect();
+    let findings = decision.violation().cloned().map(finding).into_iter().collect();
     let mut judgement = counted.found("revisions", reads, findings, passed);
     judgement.findings.truncate(options.findings_max);
-    if let Err(why) = decided {
-        (judgement.outcome, judgement.detail) = (Outcome::Unknown, why);
+    let writes = history.refused.iter().filter(|one| !one.txn.only_reads()).count() + history.changes.len();
+    match decision {
+        Decision::Unknown(why) => (judgement.outcome, judgement.detail) = (Outcome::Unknown, why),
+        Decision::Valid(_) if writes >= WRITES_MIN && history.newest_by(u64::MAX) == 1 => {
+            let why = format!("none of {writes} write requests changed the store, so only an empty store was tested");
+            (judgement.outcome, judgement.detail) = (Outcome::Vacuous, why);
+        }
+        Decision::Valid(_) | Decision::Violation(_) => {}
     }
     Ok(judgement)
+}
+
+/// Measures sensitivity. A window cannot be replayed without the history before it, so only the order of its revisions
+/// is checked. The full check detects at least as much.
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+    let operations = pair(events)?;
+    let is_violated = |window: &[Operation]| {
+        let history = History::new(&[], window, REQUESTS)?;
+        let entries = Partition::new(None, &history.entries).entries;
+        Ok(matches!(revision_order::forced(&entries), Some(Err(_))))
+    };
+    let errors: [windows::Injection; 2] = [
+        (Mutation::StaleRead, inject_stale_read),
+        (Mutation::LostAcknowledgement, inject_lost_write),
+    ];
+    let window = |at| around(&operations, at).to_vec();
+    windows::measure(operations.len(), each, &window, &errors, &is_violated)
+}
+
+/// Returns the first acknowledged put.
+fn first_put(window: &[Operation]) -> Option<(usize, Revision)> {
+    let put = windows::find(window, |one| one.function == "put")?;
+    Some((put, window[put].revision?))
+}
+
+/// Makes a linearizable read respond from the revision before a put that had completed.
+fn inject_stale_read(window: &mut [Operation]) -> Option<()> {
+    let (put, revision) = first_put(window)?;
+    let end = window[put].completed?;
+    let is_read = |one: &&mut Operation| one.function == "range" && one.input.get("serializable").is_none();
+    let mut reads = window.iter_mut().filter(is_read);
+    let read = reads.find(|one| one.ending == Ending::Ok && one.invoked > end)?;
+    read.revision = Some(Revision(revision.0 - 1));
+    Some(())
+}
+
+/// Drops the effect of an acknowledged put, so that every later revision is one lower.
+fn inject_lost_write(window: &mut [Operation]) -> Option<()> {
+    let (put, lost) = first_put(window)?;
+    for (_, one) in window.iter_mut().enumerate().filter(|(index, _)| *index != put) {
+        one.revision = one.revision.map(|now| Revision(now.0 - i64::from(now >= lost)));
+    }
+    Some(())
+}
+
+/// The result of checking requests against the model.
+pub(crate) enum Decision {
+    /// The entries with these indexes, in this order, explain every response.
+    Valid(Vec<usize>),
+    /// The first violation.
+    Violation(Anomaly),
+    /// The search gave up, for this reason.
+    Unknown(String),
+}
+
+impl Decision {
+    /// Returns the violation, if there is one.
+    pub fn violation(&self) -> Option<&Anomaly> {
+        match self {
+            Self::Violation(anomaly) => Some(anomaly),
+            Self::Valid(_) | Self::Unknown(_) => None,
+        }
+    }
 }
 
 /// A refused request on keys.
@@ -92,11 +189,14 @@ struct RefusedTxn {
 }
 
 /// A parsed history.
-struct History<'a> {
+pub(crate) struct History<'a> {
+    format: Format,
     events: &'a [Event],
     operations: &'a [Operation],
     /// The requests that may have taken effect.
-    entries: Vec<Entry<EtcdKv>>,
+    pub entries: Vec<Entry<EtcdKv>>,
+    /// The calls of those that may have changed the store, sorted.
+    changes: Vec<u64>,
     refused: Vec<RefusedTxn>,
     compactions: Vec<Compaction>,
     /// By the sequence number of a response: the newest revision in any answer so far.
@@ -104,8 +204,11 @@ struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    fn new(events: &'a [Event], operations: &'a [Operation]) -> Result<Self, JudgeError> {
+    /// Parses the requests of a history.
+    pub fn new(events: &'a [Event], operations: &'a [Operation], format: Format) -> Result<Self, JudgeError> {
         let mut history = Self {
+            format,
+            changes: Vec::new(),
             events,
             operations,
             entries: Vec::with_capacity(operations.len()),
@@ -122,7 +225,10 @@ impl<'a> History<'a> {
                 .map(|seq| seq.0);
             let refusal = operation.cause.as_ref().and_then(Refusal::of);
             let is_refused = operation.ending == Ending::Fail;
-            match parse(operation)? {
+            let Some(request) = (format.parse)(operation)? else {
+                continue;
+            };
+            match request {
                 Call::Keys(txn, _) if is_refused => history.refused.push(RefusedTxn {
                     id,
                     txn,
@@ -154,6 +260,9 @@ impl<'a> History<'a> {
             }
         }
         history.newest = Greatest::new(newest);
+        let changes = history.entries.iter().filter(|entry| !entry.class().is_read());
+        history.changes = changes.map(|entry| entry.call).collect();
+        history.changes.sort_unstable();
         Ok(history)
     }
 
@@ -165,13 +274,12 @@ impl<'a> History<'a> {
     /// Returns the newest revision that can have existed by a sequence number: each change sent so far creates at most
     /// one.
     fn possible_by(&self, seq: u64) -> u64 {
-        let changes = |entry: &&Entry<EtcdKv>| entry.call < seq && !entry.class().is_read();
-        1 + self.entries.iter().filter(changes).count() as u64
+        1 + self.changes.partition_point(|call| *call < seq) as u64
     }
 
-    /// Returns the first violation, if there is one, or the reason why the verdict is unknown.
-    fn decide(&self, options: &Options) -> Result<Option<Anomaly>, String> {
-        let wrong = |anomaly| Ok(Some(anomaly));
+    /// Checks the requests against the model. They must be all that changed the store.
+    pub fn decide(&self, unchanged: &Unchanged<'_>, options: &Options) -> Decision {
+        let wrong = Decision::Violation;
         if let Some(broken) = self.effect_of_refused() {
             return wrong(broken);
         }
@@ -212,27 +320,37 @@ impl<'a> History<'a> {
                 last: 0,
             });
         }
-        let Partition { mut entries, .. } = Partition::new(None, &self.entries);
         // A request that changes a key twice is never executed.
-        entries.retain(|entry| !changes_twice(entry));
+        let mut indexes: Vec<usize> = (0..self.entries.len()).collect();
+        indexes.retain(|index| !changes_twice(&&self.entries[*index]));
+        indexes.sort_by_key(|index| self.entries[*index].call);
+        let entries: Vec<&Entry<EtcdKv>> = indexes.iter().map(|index| &self.entries[*index]).collect();
         let is_said = options.steps != Options::default().steps;
         let steps = if is_said { options.steps } else { STEPS };
-        let (verdict, why) = revision_order::decide_with(&entries, &mut refused, true, steps);
+        let (verdict, why) = revision_order::decide_with(&entries, &mut refused, unchanged, true, steps);
         match verdict {
-            Verdict::Linearizable(_) => Ok(None),
-            Verdict::Conflict(conflict) => {
-                let id = |entry: u32| entries[entry as usize].id;
-                let twice = self.executed_twice();
-                wrong(twice.unwrap_or_else(|| self.broken(conflict, &id, &refused, why)))
-            }
-            Verdict::TooHard { steps, revision } => Err(format!(
+            Verdict::Linearizable(order) => Decision::Valid(order.iter().map(|at| indexes[*at as usize]).collect()),
+            Verdict::Conflict(conflict) => wrong(self.name(conflict, &entries, &refused, why)),
+            Verdict::TooHard { steps, revision } => Decision::Unknown(format!(
                 "after {steps} steps it is not known which indeterminate request made revision {revision}; raise \
                  --check-steps"
             )),
             Verdict::Unexplained { .. } | Verdict::NotApplicable => {
-                Err("not every answer has its revision, so the order of requests is not known".to_owned())
+                Decision::Unknown("not every answer has its revision, so the order of requests is not known".to_owned())
             }
         }
+    }
+
+    /// Returns the most specific anomaly that explains a conflict among `entries`.
+    fn name(
+        &self,
+        conflict: Conflict,
+        entries: &[&Entry<EtcdKv>],
+        refused: &[Refused<'_>],
+        why: Option<String>,
+    ) -> Anomaly {
+        let named = self.lost_write().or_else(|| self.executed_twice());
+        named.unwrap_or_else(|| self.broken(conflict, entries, refused, why))
     }
 
     /// Returns the request that put each value; none if several did.
@@ -330,19 +448,20 @@ impl<'a> History<'a> {
     fn request(&self, id: usize) -> String {
         let mut operation = self.operations[id].clone();
         operation.ending = Ending::Info;
-        describe(&operation).unwrap_or_default()
+        (self.format.describe)(&operation)
     }
 
-    /// Explains a contradiction to the order of revisions. `id` returns the operation of an entry.
+    /// Explains a contradiction to the order of revisions.
     fn broken(
         &self,
         conflict: Conflict,
-        id: &dyn Fn(u32) -> usize,
+        entries: &[&Entry<EtcdKv>],
         refused: &[Refused<'_>],
         why: Option<String>,
     ) -> Anomaly {
+        let id = |entry: u32| entries[entry as usize].id;
         let operation = |entry| &self.operations[id(entry)];
-        let revision = |entry| operation(entry).revision.unwrap_or_default();
+        let revision = |entry: u32| revision_of(entries[entry as usize]).unwrap_or_default();
         let at = |entry| seconds(operation(entry).completed_ns.unwrap_or_default());
         match conflict {
             Conflict::SameRevision { one, other } => {
@@ -415,8 +534,13 @@ impl<'a> History<'a> {
     }
 
     fn label(&self, id: usize) -> String {
-        describe(&self.operations[id]).unwrap_or_default()
+        (self.format.describe)(&self.operations[id])
     }
+}
+
+/// Returns the revision in the response to a request.
+pub(crate) fn revision_of(entry: &Entry<EtcdKv>) -> Option<u64> {
+    entry.ret.as_ref()?.revision
 }
 
 /// Calls `see` with each key in an answer.

@@ -3,7 +3,6 @@
 
 use tribunal_history::{Ending, Operation, Value};
 
-use super::SPECIFICATION;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Few, Key, Keys, Kv, Order, Range, Request, Ret, Select};
 use crate::spec::etcd_kv::{Target, Txn, TxnRet, shown};
 use crate::spec::fields::{list, text};
@@ -27,9 +26,9 @@ pub(crate) enum Call {
     Defragment,
 }
 
-/// Parses an operation.
-pub(super) fn parse(operation: &Operation) -> Result<Call, ParseOperation> {
-    let fields = Fields::named(SPECIFICATION, operation);
+/// Parses an operation. Errors name `specification`.
+pub(crate) fn parse(specification: &'static str, operation: &Operation) -> Result<Call, ParseOperation> {
+    let fields = Fields::named(specification, operation);
     let call = read(&operation.function, &operation.input)
         .ok_or_else(|| fields.wrong_input("a request as the workload `requests` records it"))?;
     let Call::Keys(txn, _) = call else {
@@ -46,6 +45,49 @@ pub(super) fn parse(operation: &Operation) -> Result<Call, ParseOperation> {
     let revision = operation.revision.and_then(|revision| u64::try_from(revision.0).ok());
     let txn_ret = Some(answered);
     Ok(Call::Keys(txn, Some(Ret { revision, txn: txn_ret })))
+}
+
+impl Call {
+    /// Creates a put of one key, for workloads with a format of their own.
+    pub(crate) fn put(operation: &Operation, key: &str, value: String, lease: i64) -> Self {
+        let (key, value) = (key.into(), value.into());
+        Self::of(
+            operation,
+            Request::Put { key, value, lease },
+            Answer::Put { prev: None },
+        )
+    }
+
+    /// Creates a read of one key that returned this value; `None` if the key was absent.
+    pub(crate) fn get(operation: &Operation, key: &str, value: Option<String>) -> Self {
+        let kvs = value
+            .map(|value| Kv::plain(&key.into(), &value.into()))
+            .into_iter()
+            .collect();
+        Self::of(
+            operation,
+            Request::Range(Range::one(key)),
+            Answer::Range { kvs, count: None },
+        )
+    }
+
+    /// Creates a read of one key that shows only its revision and, if known, whether the key existed.
+    pub(crate) fn exists(operation: &Operation, key: &str, exists: Option<bool>) -> Self {
+        let range = Range {
+            count_only: true,
+            ..Range::one(key)
+        };
+        let (kvs, count) = (Few::default(), exists.map(u64::from));
+        Self::of(operation, Request::Range(range), Answer::Range { kvs, count })
+    }
+
+    fn of(operation: &Operation, request: Request, answer: Answer) -> Self {
+        let ret = (operation.ending == Ending::Ok).then(|| Ret {
+            revision: operation.revision.and_then(|revision| u64::try_from(revision.0).ok()),
+            txn: Some(TxnRet::one(true, answer)),
+        });
+        Self::Keys(Txn::one(request), ret)
+    }
 }
 
 /// Parses a request without its answer.

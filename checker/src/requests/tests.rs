@@ -270,3 +270,35 @@ fn a_value_that_was_kept_says_nothing_of_when_it_was_put() {
     );
     assert_eq!(judged(&[PUT, lost, kept, read]).outcome, Outcome::Pass);
 }
+
+#[test]
+fn a_write_that_leaves_no_trace_is_a_lost_write() {
+    let empty = |end| ("n2", "range", r#"{"key":"k1"}"#, end);
+    let reused = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":2"#);
+    let (class, sentence) = found(&[PUT, reused, empty(r#""ok","revision":2,"output":{"kvs":[],"count":0}"#)]);
+    assert_eq!(class, AnomalyClass::LostWrite, "{sentence}");
+
+    let absent = empty(r#""ok","revision":1,"output":{"kvs":[],"count":0}"#);
+    let present = empty(r#""ok","revision":2,"output":{"kvs":[["k1","1",2,2,1,0]],"count":1}"#);
+    let at_the_end = |reads: [(&str, &str, &str, &str); 2]| {
+        let mut events = history(&[PUT, ("n1", "defragment", "{}", r#""ok""#), reads[0], reads[1]]);
+        let phase = r#"{"type":"phase","seq":2,"time_ns":2000000,"phase":"final-reads"}"#;
+        events.splice(2..4, [serde_json::from_str(phase).expect("an event")]);
+        judge(&events, &Options::default()).expect("a history").findings[0].class
+    };
+    assert_eq!(at_the_end([absent, absent]), AnomalyClass::LostWrite);
+    assert_eq!(at_the_end([absent, present]), AnomalyClass::StaleRead);
+}
+
+#[test]
+fn a_store_that_accepts_no_write_was_not_tested() {
+    let refused = r#""fail","cause":{"code":"not-connected","text":"connection refused"}"#;
+    let mut steps = vec![("n1", "put", r#"{"key":"k1","value":"1"}"#, refused); WRITES_MIN];
+    steps.push((
+        "n2",
+        "range",
+        r#"{"key":"k1"}"#,
+        r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
+    ));
+    assert_eq!(judged(&steps).outcome, Outcome::Vacuous);
+}

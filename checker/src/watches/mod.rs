@@ -1,15 +1,19 @@
 //! Judges watches by etcd's guarantees, each of which has its own file.
 //!
-//! The changes are known from the answers to the requests that made them, from reads, and from other watches. So every
-//! event is checked against all that is known about its change.
+//! First, each event is compared with the changes that responses, reads and other watches show. This names the
+//! guarantee that was violated, and needs no search. Then requests and events are checked together against the model
+//! of the key-value API (`model`). Reports of etcd's robustness tests only get the first step, since their events lack
+//! versions and leases, and the specification `etcd-kv` checks their requests.
 //!
 //! Source: etcd's documentation, <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>.
 //!
-//! Left out: the latency of events. A late event is no violation, and one that had not arrived when its client stopped
-//! listening may have been on its way.
+//! Left out: the latency of events. An event that had not arrived when its client stopped listening may have been on
+//! its way, unless the watch was silent for a long time without a fault (`timing`).
 
 mod atomic;
 mod complete;
+mod inject;
+mod model;
 mod ordered;
 mod previous;
 mod progress;
@@ -18,6 +22,7 @@ mod resumable;
 mod start;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod truthful;
 mod unique;
 mod view;
@@ -25,10 +30,13 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Event, Finding, Operation, Value};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
+use crate::requests::{Compactions, Decision};
+use crate::sensitivity::Sensitivity;
+use crate::sensitivity::windows::{self, around};
 use crate::verdict::{JudgeError, Judgement, Options, only};
 use read::{Changes, Fact, Response, Watch};
 
@@ -45,7 +53,7 @@ pub const TITLE: &str = "Watches hear of every change, once, in order, and whole
 type Check = fn(&Watch, &Changes) -> Option<Broken>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
-const GUARANTEES: [(AnomalyClass, Check); 9] = [
+const GUARANTEES: [(AnomalyClass, Check); 10] = [
     (AnomalyClass::WatchBeforeStart, start::check),
     (AnomalyClass::WatchRepeatedEvent, unique::check),
     (AnomalyClass::WatchOutOfOrder, ordered::check),
@@ -55,6 +63,7 @@ const GUARANTEES: [(AnomalyClass, Check); 9] = [
     (AnomalyClass::WatchProgressAhead, progress::check),
     (AnomalyClass::WatchWrongPrevious, previous::check),
     (AnomalyClass::WrongAnswer, truthful::check),
+    (AnomalyClass::WatchWrongPrevious, previous::check_present),
 ];
 
 /// A violation of a guarantee by a watch.
@@ -85,40 +94,111 @@ impl Broken {
 pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     only(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let (known, watches) = read::read(&operations)?;
+    let (mut known, mut watches) = read::read(&operations)?;
+    let mut history = model::history(events, &operations)?;
+    if let Some(history) = &history {
+        let compactions = Compactions::of(history);
+        for watch in &mut watches {
+            let end = operations[watch.operation].completed.map_or(u64::MAX, |seq| seq.0);
+            watch.compacted_max = i64::try_from(compactions.possible_by(end)).unwrap_or(i64::MAX);
+        }
+    }
+    let (mut found, compared) = violations(&watches, &known);
+    let mut decision = None;
+    if let Some(history) = &mut history {
+        if found.is_empty() {
+            found = timing::violations(events, &operations, &watches, &known);
+        }
+        // Events that violate a guarantee would only hide whether the requests are right.
+        let observed = if found.is_empty() { &watches[..] } else { &[] };
+        let (decided, is_extended) = model::decide(history, &operations, observed, &mut known, options);
+        if is_extended {
+            found = violations(&watches, &known).0;
+        }
+        decision = Some(decided);
+    }
+    let final_watches = timing::final_watches(&operations);
+    let of_watches = found
+        .iter()
+        .map(|(class, broken)| anomaly(&operations, &watches, *class, broken));
+    let draw = |id| labelled(&operations[id], label(id, &operations[id], &watches));
+    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    let mut findings: Vec<Finding> = of_watches.chain(final_watches.stuck).map(finding).collect();
+    findings.sort_by_key(|finding| finding.time_ns);
+    // A store that loses or reorders writes confuses its watches too, so the cause comes first.
+    findings.splice(
+        ..0,
+        decision.as_ref().and_then(Decision::violation).cloned().map(finding),
+    );
+
     let received: usize = watches.iter().map(|watch| watch.events().count()).sum();
-    // The violations by class: the first one is shown, the others are counted.
-    let mut found: BTreeMap<AnomalyClass, Vec<(usize, Broken)>> = BTreeMap::new();
+    let covering = |watch: &Watch| watch.progress().filter(|revision| *revision >= watch.first).count();
+    let checked = received + watches.iter().map(covering).sum::<usize>();
+    let mut passed = format!(
+        "{} watches received {received} events, each once, in order and whole",
+        watches.len()
+    );
+    passed += match history {
+        Some(_) => "; all events and responses equal those of a sequential model of the API",
+        None => ", and missed none that anybody else saw",
+    };
+    passed += &if_any(compared, |n| {
+        format!("; {n} lists equal an earlier list plus the events since then")
+    });
+    passed += &if_any(final_watches.arrived, |n| {
+        format!("; final watches through {n} nodes reached the last revision")
+    });
+    let untested = match checked {
+        0 if watches.is_empty() => Some("no watch was created, so watches were not tested".to_owned()),
+        0 => Some(format!(
+            "none of {} watches received an event, so watches were not tested",
+            watches.len()
+        )),
+        _ => final_watches.unfinished,
+    };
+    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut judgement = counted.found("revisions", checked, findings, passed);
+    match (decision, untested) {
+        _ if judgement.outcome == Outcome::Fail => {}
+        (Some(Decision::Unknown(why)), _) => (judgement.outcome, judgement.detail) = (Outcome::Unknown, why),
+        (_, Some(why)) => (judgement.outcome, judgement.detail) = (Outcome::Vacuous, why),
+        _ => {}
+    }
+    judgement.partitions = watches.len();
+    judgement.findings.truncate(options.findings_max);
+    Ok(judgement)
+}
+
+/// Measures sensitivity: the event of an acknowledged put is altered, dropped or repeated in every watch that got it.
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+    let operations = pair(events)?;
+    let is_violated = |window: &[Operation]| {
+        let (known, watches) = read::read(window)?;
+        Ok(!violations(&watches, &known).0.is_empty())
+    };
+    let window = |at| around(&operations, at).to_vec();
+    windows::measure(operations.len(), each, &window, &inject::ALL, &is_violated)
+}
+
+/// Violations by class, each with the index of its watch. The first one of a class is shown, the others are counted.
+type Violations = BTreeMap<AnomalyClass, Vec<(usize, Broken)>>;
+
+/// Checks every guarantee of every watch. Also returns the number of lists that were compared with views.
+fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
+    let mut found = Violations::new();
     for (index, watch) in watches.iter().enumerate() {
         let broken = GUARANTEES
             .iter()
-            .find_map(|(class, check)| Some((*class, check(watch, &known)?)));
+            .find_map(|(class, check)| Some((*class, check(watch, known)?)));
         if let Some((class, broken)) = broken {
             found.entry(class).or_default().push((index, broken));
         }
     }
-    let (views, compared) = view::check(&watches, &known);
+    let (views, compared) = view::check(watches, known);
     if found.is_empty() && !views.is_empty() {
         found.insert(AnomalyClass::WatchMissedEvent, views);
     }
-    let mut findings: Vec<Finding> = found
-        .into_iter()
-        .map(|(class, broken)| finding(events, &operations, &watches, class, &broken))
-        .collect();
-    findings.sort_by_key(|finding| finding.time_ns);
-    let views = if_any(compared, |n| {
-        format!("; {n} lists are what an earlier list and the events since then make")
-    });
-    let passed = format!(
-        "{} watches received {received} events: each once, in order, whole, and none was missed that anybody \
-         else saw{views}",
-        watches.len()
-    );
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut judgement = counted.found("revisions", received, findings, passed);
-    judgement.partitions = watches.len();
-    judgement.findings.truncate(options.findings_max);
-    Ok(judgement)
+    (found, compared)
 }
 
 /// Returns the changes that a watch requested and did not receive, up to the last revision that it received.
@@ -154,13 +234,7 @@ fn name(watch: &Watch) -> String {
     }
 }
 
-fn finding(
-    events: &[Event],
-    operations: &[Operation],
-    watches: &[Watch],
-    class: AnomalyClass,
-    found: &[(usize, Broken)],
-) -> Finding {
+fn anomaly(operations: &[Operation], watches: &[Watch], class: AnomalyClass, found: &[(usize, Broken)]) -> Anomaly {
     let (index, broken) = &found[0];
     let watch = &watches[*index];
     let opened = &operations[watch.operation];
@@ -178,8 +252,7 @@ fn finding(
         broken.what
     );
     let shown = broken.shown.iter().copied().chain([watch.operation]);
-    let draw = |id| labelled(&operations[id], label(id, &operations[id], watches));
-    Anomaly::new(class, shown, sentence).finding(SPECIFICATION, events, operations.len(), draw)
+    Anomaly::new(class, shown, sentence)
 }
 
 /// Maximum number of watches that a label names.

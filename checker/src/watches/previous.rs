@@ -1,12 +1,12 @@
 //! The previous key in an event is the last state of the key before that event.
 //!
-//! It may only be absent if that state is compacted. Whether it was is not known, so a missing previous key is no
-//! violation.
+//! If the watch requested it, it may only be absent if the event created the key or the revision before it was
+//! compacted.
 //!
-//! Source: `Event.prev_kv` in etcd's `api/mvccpb/kv.proto`. Evidence: any write, read or other watch that shows a
-//! change of the key.
+//! Source: `Event.prev_kv` in etcd's `api/mvccpb/kv.proto`, `WatchCreateRequest.prev_kv` in `rpc.proto`.
+//! Evidence: any write, read or other watch that shows a change of the key.
 
-use super::read::{Changes, Watch};
+use super::read::{Changes, Watch, WatchEvent};
 use super::{Broken, change};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
@@ -15,7 +15,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let (key, revision) = (event.key.as_str(), event.revision);
         let previous = change(&before.key, before.value.as_ref());
         let shown = format!("received {event} with the previous state {previous}");
-        if before.key != key || event.creates {
+        if before.key != key || event.creates() {
             return Some(Broken::new(format!("{shown}, though there was no such key")));
         }
         if before.modified >= revision {
@@ -44,4 +44,23 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         }
     }
     None
+}
+
+/// Finds an event that lacks the previous value that its watch requested.
+pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<Broken> {
+    let lacks =
+        |event: &&WatchEvent| event.before.is_none() && !event.creates() && event.revision > watch.compacted_max;
+    let event = watch.events().find(lacks).filter(|_| watch.wants_previous)?;
+    let resumed = watch
+        .events()
+        .find(|later| later.revision > event.revision && later.before.is_some());
+    // etcd forgets the options of a watch when its client cancels it, and may still send events that were queued.
+    if watch.is_canceled_by_client && resumed.is_none() {
+        return None;
+    }
+    let later = resumed.map_or_else(String::new, |later| format!("; revision {} had one", later.revision));
+    Some(Broken::new(format!(
+        "requested previous values and received {event} without one, although revision {} was not compacted{later}",
+        event.revision - 1
+    )))
 }

@@ -122,7 +122,8 @@ impl Changes {
             .map(|(revision, _)| *revision)
     }
 
-    fn add(&mut self, key: &str, revision: i64, value: Option<Value>, shown_by: usize) {
+    /// Records a change, unless it is known already.
+    pub fn add(&mut self, key: &str, revision: i64, value: Option<Value>, shown_by: usize) {
         if revision <= 0 {
             return;
         }
@@ -148,8 +149,12 @@ pub struct Kv {
     pub value: Option<Value>,
     /// The mod revision.
     pub modified: i64,
+    /// The create revision.
+    pub created: i64,
     /// The number of changes since the key was created.
     pub version: i64,
+    /// The lease.
+    pub lease: i64,
 }
 
 /// An event that a watch received.
@@ -161,10 +166,19 @@ pub struct WatchEvent {
     pub key: String,
     /// The new value; none for a delete.
     pub value: Option<Value>,
-    /// True if the event created the key.
-    pub creates: bool,
+    /// The create revision, the version and the lease of the key after a put.
+    pub created: i64,
+    pub version: i64,
+    pub lease: i64,
     /// The previous state of the key, if the event has it.
     pub before: Option<Kv>,
+}
+
+impl WatchEvent {
+    /// Returns true if the event created the key.
+    pub fn creates(&self) -> bool {
+        self.version == 1
+    }
 }
 
 impl fmt::Display for WatchEvent {
@@ -194,6 +208,16 @@ pub struct Watch {
     pub range: Range,
     /// The revision at which the watch starts.
     pub first: i64,
+    /// True if the request named no start revision.
+    pub is_from_now: bool,
+    /// The revision of the member when it confirmed the watch.
+    pub created: i64,
+    /// True if the request asked for previous values.
+    pub wants_previous: bool,
+    /// True if the client canceled the watch itself.
+    pub is_canceled_by_client: bool,
+    /// The highest revision that can have been compacted before the stream ended; `i64::MAX` if that is unknown.
+    pub compacted_max: i64,
     /// True if puts are filtered out, and true if deletes are.
     pub without: [bool; 2],
     /// The responses.
@@ -210,6 +234,23 @@ impl Watch {
         self.responses.iter().flat_map(|response| match response {
             Response::Events(events) => events.as_slice(),
             _ => &[],
+        })
+    }
+
+    /// Returns the revision up to which the watch claims to have delivered every event.
+    pub fn reached(&self) -> i64 {
+        let last = self
+            .events()
+            .next_back()
+            .map(|event| event.revision.saturating_sub(i64::from(self.is_cut)));
+        self.progress().chain(last).max().unwrap_or(0)
+    }
+
+    /// Returns the revisions of its progress notifications.
+    pub fn progress(&self) -> impl Iterator<Item = i64> {
+        self.responses.iter().filter_map(|response| match response {
+            Response::Progress(revision) => Some(*revision),
+            _ => None,
         })
     }
 
@@ -353,7 +394,7 @@ fn answer(
 }
 
 /// Returns the watches of a stream with their responses. Watches that were never created are left out.
-fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
+pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
     let requested = list(operation.input.get("watches")?)?;
     let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
     for response in list(operation.output.get("responses")?)? {
@@ -370,7 +411,10 @@ fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
         let compacted = number(response, "compacted");
         let Some(watch) = &mut watches[number_of] else {
             if response.get("created").is_some() && response.get("canceled").is_none() {
-                watches[number_of] = Some(created(input, index, revision)?);
+                watches[number_of] = Some(Watch {
+                    is_canceled_by_client: operation.input.get("cancel").is_some(),
+                    ..created(input, index, revision)?
+                });
             }
             continue;
         };
@@ -405,9 +449,14 @@ fn created(input: &Value, operation: usize, revision: i64) -> Option<Watch> {
         range: range(input)?,
         // Without a start revision, a watch starts after the revision in the answer at the latest.
         first: match number(input, "revision") {
-            0 => revision + 1,
+            0 => revision.saturating_add(1),
             first => first,
         },
+        is_from_now: number(input, "revision") == 0,
+        created: revision,
+        wants_previous: input.get("prev").and_then(Value::as_bool) == Some(true),
+        is_canceled_by_client: false,
+        compacted_max: i64::MAX,
         without: [is_without("put"), is_without("delete")],
         responses: Vec::new(),
         is_cut: false,
@@ -421,7 +470,9 @@ fn event(event: &Value) -> Option<WatchEvent> {
         let kv = kv(put)?;
         return Some(WatchEvent {
             revision: kv.modified,
-            creates: kv.version == 1,
+            created: kv.created,
+            version: kv.version,
+            lease: kv.lease,
             key: kv.key,
             value: kv.value,
             before,
@@ -434,7 +485,9 @@ fn event(event: &Value) -> Option<WatchEvent> {
         revision: revision.as_int()?,
         key: key.as_text()?.to_owned(),
         value: None,
-        creates: false,
+        created: 0,
+        version: 0,
+        lease: 0,
         before,
     })
 }
@@ -445,17 +498,21 @@ fn kv(value: &Value) -> Option<Kv> {
             key: text(value, "key")?.to_owned(),
             value: fields.get("value").cloned(),
             modified: number(value, "mod"),
+            created: number(value, "create"),
             version: number(value, "version"),
+            lease: number(value, "lease"),
         });
     }
-    let [key, value, Value::Int(_), modified, version, _] = list(value)? else {
+    let [key, value, Value::Int(created), modified, version, lease] = list(value)? else {
         return None;
     };
     Some(Kv {
         key: key.as_text()?.to_owned(),
         value: Some(value.clone()),
         modified: modified.as_int()?,
+        created: *created,
         version: version.as_int()?,
+        lease: lease.as_int().unwrap_or(0),
     })
 }
 
@@ -472,6 +529,6 @@ fn range(input: &Value) -> Option<Range> {
 }
 
 /// Returns the number in a field; 0 if it is absent.
-fn number(value: &Value, name: &str) -> i64 {
+pub fn number(value: &Value, name: &str) -> i64 {
     value.get(name).and_then(Value::as_int).unwrap_or(0)
 }

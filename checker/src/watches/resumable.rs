@@ -19,6 +19,12 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
             "was cancelled because revision {compacted} is compacted, which it does not need"
         )));
     }
+    let invented = |response: &&Response| matches!(response, Response::Compacted(at) if *at > watch.compacted_max);
+    if let Some(Response::Compacted(compacted)) = watch.responses.iter().find(invented) {
+        return Some(Broken::new(format!(
+            "was canceled because revision {compacted} is compacted, but nobody had requested that compaction"
+        )));
+    }
     let first = watch.events().next()?.revision;
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first)?;
     let what = change(key, fact.value.as_ref());

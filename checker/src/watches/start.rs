@@ -4,7 +4,7 @@
 //! revision, its client would resume there and receive changes that it did not ask for.
 //!
 //! Source: `WatchCreateRequest.start_revision` in etcd's `api/etcdserverpb/rpc.proto`. Evidence: the responses of one
-//! watch. Blind spot: a watch without a start revision that begins too early.
+//! watch. For a watch without a start revision, see `timing`.
 
 use super::Broken;
 use super::read::{Changes, Response, Watch};

@@ -35,6 +35,8 @@ fn judged(more: &[String]) -> Judgement {
         text.push(format!(
             r#"{{"type":"invoke","seq":{seq},"time_ns":{time},"process":0,"node":"n1","function":"{function}","input":{input}}}"#
         ));
+        // A final watch lasts a second.
+        let time = time + if input.contains("until") { 1_000_000_000 } else { 0 };
         text.push(format!(
             r#"{{"type":"ok","seq":{},"time_ns":{time},"process":0,"output":{output},"revision":{revision}}}"#,
             seq + 1
@@ -210,7 +212,10 @@ fn an_event_is_true_and_requested() {
 #[test]
 fn a_list_and_the_events_since_make_the_next_list() {
     let list = |revision: i64, kvs: &str| {
-        format!(r#"range | {{"key":"k0","end":"l"}} | {{"kvs":[{kvs}],"count":1}} | {revision}"#)
+        format!(
+            r#"range | {{"key":"k0","end":"l","revision":{revision}}} | {{"kvs":[{kvs}],"count":{}}} | 6"#,
+            kvs.matches('[').count()
+        )
     };
     let watched = |events: String| watch(r#"{"key":"k0","end":"l","revision":4}"#, &[events]);
     let first = list(3, r#"["k1","1",2,2,1,0],["k2","2",3,3,1,0]"#);
@@ -221,7 +226,50 @@ fn a_list_and_the_events_since_make_the_next_list() {
     // No known request changed this key, so it only appears in the list.
     let other = list(6, r#"["k3","6",6,6,1,0],["k5","",0,0,0,0]"#);
     let judgement = judged(&[first, other, watched(events(&[E4, E5, E6]))]);
-    assert!(judgement.detail.contains("k5 is absent"), "{}", judgement.detail);
+    let sentences: Vec<&str> = judgement.findings.iter().map(|finding| &*finding.sentence).collect();
+    assert!(
+        sentences.iter().any(|one| one.contains("k5 is absent")),
+        "{sentences:?}"
+    );
+}
+
+#[test]
+fn a_requested_previous_value_is_only_missing_if_it_is_compacted() {
+    let bare = events(&[r#"{"delete":["k1",5]}"#]);
+    let (class, sentence) = found(5, std::slice::from_ref(&bare)).expect("revision 4 can be read");
+    assert_eq!(class, AnomalyClass::WatchWrongPrevious, "{sentence}");
+    let input = r#"{"key":"k0","end":"l","revision":5,"prev":true}"#;
+    let compaction = r#"compact | {"revision":5} | null | 6"#.to_owned();
+    assert_eq!(
+        judged(&[compaction, watch(input, std::slice::from_ref(&bare))]).outcome,
+        Outcome::Pass
+    );
+    let canceled = watch(input, &[bare]).replace(r#""ms""#, r#""cancel":true,"ms""#);
+    assert_eq!(judged(&[canceled]).outcome, Outcome::Pass);
+}
+
+#[test]
+fn watches_that_deliver_nothing_never_pass() {
+    let input = r#"{"key":"k0","end":"l","revision":6}"#;
+    let silent = judged(&[watch(input, &[])]);
+    assert_eq!(silent.outcome, Outcome::Vacuous, "{}", silent.detail);
+    let last = |responses: &[String]| watch(input, responses).replace(r#""ms":100"#, r#""ms":1000,"until":6"#);
+    let after_silence = |streams: usize, then: &[String]| {
+        let mut all = vec![watch(input, &[events(&[E6])])];
+        all.extend(std::iter::repeat_n(last(&[]), streams).chain(then.iter().cloned()));
+        judged(&all).outcome
+    };
+    assert_eq!(
+        after_silence(2, &[]),
+        Outcome::Vacuous,
+        "the run may have been interrupted"
+    );
+    assert_eq!(after_silence(6, &[]), Outcome::Fail);
+    assert_eq!(
+        after_silence(6, &[last(&[events(&[E6])])]),
+        Outcome::Pass,
+        "it was only late"
+    );
 }
 
 #[test]

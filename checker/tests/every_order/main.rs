@@ -13,3 +13,5 @@ mod online;
 mod online_all;
 mod online_order;
 mod requests;
+mod services;
+mod watches;

@@ -11,7 +11,7 @@ use tribunal_history::Value;
 mod makers;
 mod needed;
 
-use super::Frame;
+use super::{Frame, Unchanged};
 use crate::linearizability::QuickMap;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
 
@@ -91,6 +91,8 @@ pub struct Facts<'a> {
     pub pins: Vec<Vec<(u32, Fact<'a>)>>,
     /// For each key, the first and the last of revisions in which it was not changed.
     kept: Vec<Vec<(u64, u64)>>,
+    /// For each gap, the keys that it left unchanged according to the caller, sorted. They need not exist.
+    unchanged: Vec<Vec<u32>>,
     /// For each gap with such keys, the operations that can have created it, in order of call.
     pub makers: Vec<Option<Vec<u32>>>,
     /// For each of those gaps, the keys that may have been changed in it.
@@ -121,7 +123,7 @@ struct Change {
 pub const FEW_KEYS: usize = 64;
 
 impl<'a> Facts<'a> {
-    pub fn new(frame: &Frame<'a>) -> Self {
+    pub fn new(frame: &Frame<'a>, unchanged: &Unchanged<'_>) -> Self {
         let mut facts = Self {
             gaps: frame.gaps.iter().map(|gap| gap.revision).collect(),
             ..Self::default()
@@ -168,6 +170,11 @@ impl<'a> Facts<'a> {
                 }
             }
         }
+        let unchanged_in = |revision: &u64| {
+            let keys = (0..).zip(&facts.keys).filter(|(_, key)| unchanged(key, *revision));
+            keys.map(|(number, _)| number).collect()
+        };
+        facts.unchanged = facts.gaps.iter().map(unchanged_in).collect();
         facts.reach = vec![[Reach::ANY; 2]; frame.entries.len()];
         if facts.keys.len() <= FEW_KEYS {
             for &filler in &frame.fillers {

@@ -19,7 +19,7 @@
 use crate::linearizability::{Entry, Linearization, QuickMap};
 use crate::running::{Greatest, Least};
 use crate::spec::Spec;
-use crate::spec::etcd_kv::{EtcdKv, Op, Refusal, Request, Txn};
+use crate::spec::etcd_kv::{EtcdKv, Key, Op, Refusal, Request, Txn};
 
 mod facts;
 mod plan;
@@ -230,26 +230,44 @@ impl<'a> Frame<'a> {
 /// Decides these entries by their revisions, in at most `steps_max` steps of search. `is_exclusive` means that nobody
 /// else changed the store, so that it began at revision 1 and every revision was created by an entry.
 pub fn decide(entries: &[&Entry<EtcdKv>], is_exclusive: bool, steps_max: u64) -> Verdict {
-    decide_with(entries, &mut [], is_exclusive, steps_max).0
+    decide_with(entries, &mut [], &|_, _| false, is_exclusive, steps_max).0
+}
+
+/// Returns true if an unacknowledged revision is known to have left a key unchanged, for example because a watch of
+/// the key received no event for it.
+pub(crate) type Unchanged<'a> = dyn Fn(&Key, u64) -> bool + 'a;
+
+/// Returns the completed entries in the order of their revisions, after checking that order against real time. Gaps
+/// and contents are not checked. `None` if an entry lacks its revision.
+pub(crate) fn forced(entries: &[&Entry<EtcdKv>]) -> Option<Result<Vec<u32>, Conflict>> {
+    match frame(entries) {
+        Ok(frame) => Some(Ok(frame.forced)),
+        Err(Verdict::Conflict(conflict)) => Some(Err(conflict)),
+        Err(_) => None,
+    }
 }
 
 /// Does the same with the refused requests. If something does not fit, also returns the reason, for people.
 pub(crate) fn decide_with(
     entries: &[&Entry<EtcdKv>],
     refused: &mut [Refused<'_>],
+    unchanged: &Unchanged<'_>,
     is_exclusive: bool,
     steps_max: u64,
 ) -> (Verdict, Option<String>) {
-    let mut frame = match frame(entries, is_exclusive) {
+    let mut frame = match frame(entries) {
         Ok(frame) => frame,
         Err(verdict) => return (verdict, None),
     };
+    if let Err(verdict) = frame.find_gaps(is_exclusive) {
+        return (verdict, None);
+    }
     frame.bound_refusals(refused);
-    frame.explain(refused, is_exclusive, steps_max)
+    frame.explain(refused, unchanged, is_exclusive, steps_max)
 }
 
-/// Returns the forced order with its gaps, or the verdict if that decides it.
-fn frame<'a>(entries: &'a [&'a Entry<EtcdKv>], is_exclusive: bool) -> Result<Frame<'a>, Verdict> {
+/// Returns the forced order, or the verdict if that decides it.
+fn frame<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<Frame<'a>, Verdict> {
     let mut frame = Frame {
         entries,
         timings: Vec::with_capacity(entries.len()),
@@ -293,7 +311,6 @@ fn frame<'a>(entries: &'a [&'a Entry<EtcdKv>], is_exclusive: bool) -> Result<Fra
     if let Some(conflict) = frame.real_time() {
         return Err(Verdict::Conflict(conflict));
     }
-    frame.find_gaps(is_exclusive)?;
     Ok(frame)
 }
 
@@ -438,7 +455,13 @@ impl Frame<'_> {
     }
 
     /// Explains the gaps, and replays the whole order.
-    fn explain(&mut self, refused: &[Refused<'_>], is_exclusive: bool, steps_max: u64) -> (Verdict, Option<String>) {
+    fn explain(
+        &mut self,
+        refused: &[Refused<'_>],
+        unchanged: &Unchanged<'_>,
+        is_exclusive: bool,
+        steps_max: u64,
+    ) -> (Verdict, Option<String>) {
         if self.gaps.is_empty()
             && refused.is_empty()
             && let Ok(order) = Linearization::new(self.entries, self.order(&[]))
@@ -446,7 +469,7 @@ impl Frame<'_> {
             return (Verdict::Linearizable(order), None);
         }
         self.find_acts();
-        let facts = Facts::new(self);
+        let facts = Facts::new(self, unchanged);
         let planned = plan::plan(self, &facts);
         let verdict = match Search::new(self, &facts, planned, refused, steps_max).run() {
             search::Outcome::Found(fills) => match Linearization::new(self.entries, self.order(&fills)) {

@@ -81,6 +81,19 @@ impl EtcdKv {
             .is_ok()
     }
 
+    /// Advances to a revision without changing a key. The revisions in between belong to keys that are not modeled.
+    pub(crate) fn skip_to(&mut self, revision: u64) {
+        self.revision = self.revision.max(revision);
+    }
+
+    /// Returns every change, by key and then by revision, with the new value; `None` for a delete.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (&Key, u64, Option<&Value>)> {
+        self.keys.iter().flat_map(|(key, versions)| {
+            let all = versions.iter();
+            all.map(move |one| (key, one.modified, (one.version > 0).then_some(&one.value)))
+        })
+    }
+
     /// Reverts every change after a revision.
     pub(crate) fn revert(&mut self, revision: u64) {
         self.revision = self.revision.min(revision);

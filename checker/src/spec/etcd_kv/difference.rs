@@ -150,6 +150,10 @@ impl fmt::Display for Shown<'_> {
                 self.0.created.filter(|created| Some(*created) != self.0.modified),
             ),
             ("version", self.0.version),
+            (
+                "lease",
+                self.0.lease.filter(|lease| *lease != 0).map(i64::cast_unsigned),
+            ),
         ];
         let mut before = " (";
         for (name, number) in numbers {

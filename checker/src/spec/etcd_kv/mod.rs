@@ -283,7 +283,7 @@ fn fits<T: PartialEq>(now: &Option<T>, seen: &Option<T>) -> bool {
 
 impl Kv {
     /// Creates a key of which only the value is known.
-    fn plain(key: &Key, value: &Value) -> Self {
+    pub(crate) fn plain(key: &Key, value: &Value) -> Self {
         Self {
             key: key.clone(),
             value: Some(value.clone()),

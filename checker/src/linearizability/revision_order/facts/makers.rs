@@ -180,6 +180,7 @@ impl<'a> Facts<'a> {
     /// Returns true if a key can have been changed in a gap.
     pub fn may_change(&self, key: u32, gap: usize) -> bool {
         !self.is_untouched(key, self.gaps[gap])
+            && self.unchanged[gap].binary_search(&key).is_err()
             && self
                 .changeable
                 .get(gap)

@@ -1,0 +1,225 @@
+//! Mutual exclusion and fencing: the periods in which two clients certainly hold one lock never overlap.
+//!
+//! A client certainly holds a lock from the response that grants it until it sends an unlock request or its lease may
+//! have expired. A guarded change that takes effect proves that it still held the lock when it sent the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
+
+use super::{Change, text};
+use crate::explain::{Anomaly, seconds};
+use crate::faults::Periods;
+
+/// A lease cannot expire within its time to live divided by this. The margin covers members whose clocks run fast.
+const CLOCK_MARGIN: u64 = 2;
+
+/// One grant of a lock. Numbers are indexes of operations.
+struct Holder<'a> {
+    name: &'a str,
+    key: &'a str,
+    lock: usize,
+    /// The grant of its lease, with the time before which the lease cannot expire.
+    lease: Option<(usize, u64)>,
+    /// The first unlock request that may have taken effect.
+    unlock: Option<usize>,
+    /// The last guarded change that took effect.
+    changed: Option<usize>,
+}
+
+/// The holders of all locks in a history.
+pub(super) struct Holders<'a> {
+    operations: &'a [Operation],
+    clock_faults: &'a Periods,
+    all: Vec<Holder<'a>>,
+    /// Changes that took effect after their holder had released the lock.
+    pub after_unlock: Vec<Anomaly>,
+    /// Changes that the store rejected while their client held the lock.
+    pub rejected_early: Vec<Anomaly>,
+}
+
+impl<'a> Holders<'a> {
+    /// Follows the holders through a history. `changes` are its changes by the index of their operation.
+    pub fn new(operations: &'a [Operation], changes: &BTreeMap<usize, Change<'a>>, clock_faults: &'a Periods) -> Self {
+        let mut holders = Self {
+            operations,
+            clock_faults,
+            all: Vec::new(),
+            after_unlock: Vec::new(),
+            rejected_early: Vec::new(),
+        };
+        let mut leases: BTreeMap<i64, (usize, u64)> = BTreeMap::new();
+        // By the key of a lock: its newest holder, and an indeterminate unlock that may still arrive.
+        let mut newest: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut pending: BTreeMap<&str, usize> = BTreeMap::new();
+        for (index, operation) in operations.iter().enumerate() {
+            let number = |value: &Value, name| value.get(name).and_then(Value::as_int);
+            let (input, output) = (&operation.input, &operation.output);
+            match operation.function.as_str() {
+                "grant" => {
+                    let ttl = number(output, "ttl")
+                        .and_then(|ttl| u64::try_from(ttl).ok())
+                        .unwrap_or(0);
+                    let until = operation
+                        .invoked_ns
+                        .saturating_add(ttl.saturating_mul(1_000_000_000 / CLOCK_MARGIN));
+                    leases.extend(number(output, "lease").map(|lease| (lease, (index, until))));
+                }
+                "lock" if operation.ending == Ending::Ok => {
+                    let key = text(output, "key");
+                    newest.insert(key, holders.all.len());
+                    holders.all.push(Holder {
+                        name: text(input, "name"),
+                        key,
+                        lock: index,
+                        lease: number(input, "lease").and_then(|lease| leases.get(&lease).copied()),
+                        unlock: pending.get(key).copied(),
+                        changed: None,
+                    });
+                }
+                // An indeterminate request may have acquired the lock again under the same key.
+                "lock" if operation.ending == Ending::Info => {
+                    let key = format!("{}/{:x}", text(input, "name"), number(input, "lease").unwrap_or(0));
+                    newest.remove(key.as_str());
+                }
+                "unlock" if operation.ending != Ending::Fail => {
+                    if let Some(holder) = newest.get(text(input, "key")) {
+                        holders.all[*holder].unlock.get_or_insert(index);
+                    }
+                    if operation.ending == Ending::Info {
+                        pending.insert(text(input, "key"), index);
+                    }
+                }
+                _ => {
+                    if let Some(change) = changes.get(&index)
+                        && let Some(holder) = change.lock.and_then(|key| newest.get(key))
+                    {
+                        holders.add_change(*holder, index, change);
+                    }
+                }
+            }
+        }
+        holders
+    }
+
+    /// Returns the number of times that a lock was granted, and how many of those grants followed another one.
+    pub fn counts(&self) -> (usize, usize) {
+        let names: BTreeSet<&str> = self.all.iter().map(|holder| holder.name).collect();
+        (self.all.len(), self.all.len() - names.len())
+    }
+
+    fn add_change(&mut self, holder: usize, index: usize, change: &Change<'_>) {
+        let (operation, held) = (&self.operations[index], &self.all[holder]);
+        if change.took_effect {
+            let is_before = |unlock: &usize| {
+                let unlock = &self.operations[*unlock];
+                unlock.ending == Ending::Ok && unlock.completed < Some(operation.invoked)
+            };
+            if let Some(unlock) = held.unlock.filter(is_before) {
+                let sentence = format!(
+                    "{} was released at {}, and a change of {} that required it was sent at {} and took effect.",
+                    held.key,
+                    self.end(unlock),
+                    change.key,
+                    seconds(operation.invoked_ns)
+                );
+                let anomaly = Anomaly::new(AnomalyClass::WrongAnswer, [held.lock, unlock, index], sentence);
+                self.after_unlock.push(anomaly.on(Some(change.key)));
+            }
+            self.all[holder].changed = Some(index);
+        } else if operation.ending == Ending::Ok
+            && self.operations[held.lock].completed < Some(operation.invoked)
+            && self.is_neither_released_nor_expired(held, operation)
+        {
+            let sentence = format!(
+                "{} was granted at {}, and {} rejected a change of {} that required it at {}, before it was released or \
+                 its lease could expire.",
+                held.key,
+                self.end(held.lock),
+                operation.node,
+                change.key,
+                self.end(index)
+            );
+            let shown = held.lease.map(|(grant, _)| grant).into_iter().chain([held.lock, index]);
+            let anomaly = Anomaly::new(AnomalyClass::LeaseEndedEarly, shown, sentence);
+            self.rejected_early.push(anomaly.on(Some(change.key)));
+        }
+    }
+
+    /// Returns an anomaly for each holder that was granted a lock while another one held it.
+    pub fn overlaps(&self) -> Vec<Anomaly> {
+        let mut by_grant: Vec<&Holder> = self.all.iter().collect();
+        by_grant.sort_by_key(|holder| self.operations[holder.lock].completed);
+        // By name: the earlier holders that cannot have lost the lock yet.
+        let mut holding: BTreeMap<&str, Vec<&Holder>> = BTreeMap::new();
+        let mut found = Vec::new();
+        for holder in by_grant {
+            let earlier = holding.entry(holder.name).or_default();
+            earlier.retain(|earlier| self.outlasts(earlier, holder));
+            let overlaps = |earlier: &&&Holder| earlier.key != holder.key && self.outlasts(holder, earlier);
+            found.extend(
+                earlier
+                    .iter()
+                    .find(overlaps)
+                    .map(|earlier| self.overlap(earlier, holder)),
+            );
+            earlier.push(holder);
+        }
+        found
+    }
+
+    /// Returns true if `holder` cannot have acquired and lost its lock before `other` got the response that granted it.
+    fn outlasts(&self, holder: &Holder<'_>, other: &Holder<'_>) -> bool {
+        let granted = &self.operations[other.lock];
+        let last = holder.changed.unwrap_or(holder.lock);
+        Some(self.operations[last].invoked) > granted.completed || self.is_neither_released_nor_expired(holder, granted)
+    }
+
+    /// Returns true if nothing can have ended a holder's claim by the time at which an operation completed.
+    fn is_neither_released_nor_expired(&self, holder: &Holder<'_>, operation: &Operation) -> bool {
+        let end = operation.completed.unwrap_or(Seq(u64::MAX));
+        let is_alive = |(grant, until): (usize, u64)| {
+            operation.completed_ns.is_some_and(|time| time < until)
+                && !self.clock_faults.overlap(self.operations[grant].invoked.0, end.0)
+        };
+        holder.unlock.is_none_or(|unlock| self.operations[unlock].invoked > end) && holder.lease.is_some_and(is_alive)
+    }
+
+    fn overlap(&self, earlier: &Holder<'_>, later: &Holder<'_>) -> Anomaly {
+        let granted = &self.operations[later.lock];
+        let is_late = |change: &usize| Some(self.operations[*change].invoked) > granted.completed;
+        let (proof, why) = match earlier.changed.filter(is_late) {
+            Some(change) => {
+                let sent = seconds(self.operations[change].invoked_ns);
+                (
+                    Some(change),
+                    format!("a change that required it was sent at {sent} and took effect"),
+                )
+            }
+            None => (
+                earlier.lease.map(|(grant, _)| grant),
+                "it was not released, and its lease cannot have expired".to_owned(),
+            ),
+        };
+        let sentence = format!(
+            "Two clients held {} at once: {} granted it to {} at {}, while {} had held it since {} ({why}).",
+            later.name,
+            granted.node,
+            later.key,
+            self.end(later.lock),
+            earlier.key,
+            self.end(earlier.lock)
+        );
+        Anomaly::new(
+            AnomalyClass::WrongAnswer,
+            proof.into_iter().chain([earlier.lock, later.lock]),
+            sentence,
+        )
+        .on(Some(later.name))
+    }
+
+    /// Formats the time at which an operation completed.
+    fn end(&self, index: usize) -> String {
+        seconds(self.operations[index].completed_ns.unwrap_or_default())
+    }
+}

@@ -1,0 +1,245 @@
+//! Checks requests and events together against the model of the key-value API.
+//!
+//! An event is an observation of the store, like a serializable read: a put shows every field of its key at its
+//! revision, a delete shows that the key existed just before and not afterward, and a previous value shows the key one
+//! revision earlier. The absence of an event is an observation too: that revision left the watched keys unchanged. The
+//! search for the indeterminate requests that created unacknowledged revisions must satisfy all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_history::{Ending, Event, Operation};
+
+use super::SPECIFICATION;
+use super::read::{self, Changes, Watch, WatchEvent};
+use crate::linearizability::{Entry, QuickMap};
+use crate::requests::parse::parse;
+use crate::requests::{Decision, Format, History, describe, revision_of};
+use crate::spec::etcd_kv::{Answer, EtcdKv, Few, Key, Kv, Op, Ret, Txn, TxnRet};
+use crate::verdict::{JudgeError, Options};
+
+/// The format of the workloads `watch` and `kubernetes`.
+const FORMAT: Format = Format {
+    parse: |operation| match operation.function.as_str() {
+        "watch" => Ok(None),
+        _ => parse(SPECIFICATION, operation).map(Some),
+    },
+    describe: |operation| describe(operation).unwrap_or_else(|| "a watch".to_owned()),
+};
+
+/// Parses the requests of a history; `None` for a report of etcd's robustness tests. The watches of such a report do
+/// not say how long their client listened, and it may not begin with an empty store.
+pub(super) fn history<'a>(events: &'a [Event], operations: &'a [Operation]) -> Result<Option<History<'a>>, JudgeError> {
+    let mut streams = operations.iter().filter(|operation| operation.function == "watch");
+    match streams.next().map(|stream| stream.input.get("ms").is_some()) {
+        Some(true) => History::new(events, operations, FORMAT).map(Some),
+        Some(false) => Ok(None),
+        // Only a run records its phases.
+        None if events.iter().any(|event| matches!(event, Event::Phase(_))) => {
+            History::new(events, operations, FORMAT).map(Some)
+        }
+        None => Ok(None),
+    }
+}
+
+/// Checks the requests together with the events of `watches`. Changes that only the model knows are added to `known`,
+/// and then the second result is true: the caller must check the guarantees again, to find the watch that missed one.
+pub(super) fn decide(
+    history: &mut History<'_>,
+    operations: &[Operation],
+    watches: &[Watch],
+    known: &mut Changes,
+    options: &Options,
+) -> (Decision, bool) {
+    let requests = history.entries.len();
+    let gaps = gaps(&history.entries);
+    history.entries.extend(observations(operations, watches));
+    let silence = Silence::new(watches, &gaps);
+    let mut decision = history.decide(&|key, revision| silence.covers(key, revision), options);
+    // Changes before the first gap are the same in every order.
+    let mut certain_before = gaps.first().copied().unwrap_or(u64::MAX);
+    if decision.violation().is_some() && !silence.watches.is_empty() {
+        // If an order fits all events, then every such order has a change that some watch missed.
+        match history.decide(&|_, _| false, options) {
+            Decision::Unknown(_) => {}
+            relaxed => (decision, certain_before) = (relaxed, u64::MAX),
+        }
+    }
+    match decision {
+        Decision::Valid(order) => {
+            let is_extended = !watches.is_empty() && learn(&history.entries, &order, certain_before, known);
+            (Decision::Valid(order), is_extended)
+        }
+        Decision::Violation(mut anomaly) if !watches.is_empty() => {
+            history.entries.truncate(requests);
+            match history.decide(&|_, _| false, options) {
+                Decision::Violation(of_requests) => anomaly = of_requests,
+                Decision::Valid(_) => anomaly.sentence += " Without the watches, the history is valid.",
+                Decision::Unknown(_) => {}
+            }
+            (Decision::Violation(anomaly), false)
+        }
+        other => (other, false),
+    }
+}
+
+/// Adds the model's changes before a revision to `known`. Returns true if one of them is new.
+fn learn(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut Changes) -> bool {
+    let mut state = EtcdKv::default();
+    // By revision: the operation that created it.
+    let mut makers = vec![0; 2];
+    for entry in order
+        .iter()
+        .map(|index| &entries[*index])
+        .filter(|entry| !entry.class().is_read())
+    {
+        entry.step(&mut state);
+        makers.resize(state.revision() as usize + 1, entry.id);
+    }
+    let mut is_extended = false;
+    for (key, revision, value) in state.changes().filter(|(_, revision, _)| *revision < before) {
+        if known.at(key, revision.cast_signed()).is_none() {
+            known.add(key, revision.cast_signed(), value.cloned(), makers[revision as usize]);
+            is_extended = true;
+        }
+    }
+    is_extended
+}
+
+/// Returns the revisions that indeterminate requests may have created, sorted.
+fn gaps(entries: &[Entry<EtcdKv>]) -> Vec<u64> {
+    let changes = entries.iter().filter(|entry| !entry.class().is_read());
+    let acknowledged: BTreeSet<u64> = changes.clone().filter_map(revision_of).collect();
+    let indeterminate = changes.filter(|entry| !entry.is_required()).count();
+    (2..)
+        .filter(|revision| !acknowledged.contains(revision))
+        .take(indeterminate)
+        .collect()
+}
+
+/// The keys that unacknowledged revisions left unchanged, according to watches without filters.
+struct Silence<'a> {
+    /// By revision: the watches that received all their events of it.
+    watches: BTreeMap<u64, Vec<&'a Watch>>,
+    /// The changes that any watch received for these revisions.
+    received: BTreeSet<(u64, &'a str)>,
+}
+
+impl<'a> Silence<'a> {
+    fn new(all: &'a [Watch], gaps: &[u64]) -> Self {
+        let mut watches: BTreeMap<u64, Vec<&Watch>> = BTreeMap::new();
+        for watch in all.iter().filter(|watch| watch.without == [false; 2]) {
+            let (from, reached) = (
+                gaps.partition_point(|gap| *gap < unsigned(watch.first)),
+                unsigned(watch.reached()),
+            );
+            for gap in gaps[from..].iter().take_while(|gap| **gap <= reached) {
+                watches.entry(*gap).or_default().push(watch);
+            }
+        }
+        let events = all.iter().flat_map(Watch::events);
+        let received = events.map(|event| (unsigned(event.revision), event.key.as_str()));
+        Self {
+            received: received
+                .filter(|(revision, _)| watches.contains_key(revision))
+                .collect(),
+            watches,
+        }
+    }
+
+    /// Returns true if a watch of the key went past the revision without an event for it.
+    fn covers(&self, key: &Key, revision: u64) -> bool {
+        let mut watches = self.watches.get(&revision).into_iter().flatten();
+        watches.any(|watch| watch.range.contains(key)) && !self.received.contains(&(revision, key.as_str()))
+    }
+}
+
+/// Returns what the watches observed, as reads that may be stale. Equal observations are merged into the one that
+/// completed first.
+fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv>> {
+    let mut by_end: Vec<&Watch> = watches.iter().collect();
+    by_end.sort_by_key(|watch| operations[watch.operation].completed);
+    let mut seen: QuickMap<(u64, &str), Vec<Option<Kv>>> = QuickMap::default();
+    let mut entries = Vec::new();
+    for watch in by_end {
+        let stream = &operations[watch.operation];
+        let end = stream
+            .completed
+            .filter(|_| stream.ending == Ending::Ok)
+            .map(|seq| seq.0);
+        let mut observe = |revision: u64, txn: Txn, answers: Few<Answer>| {
+            let ret = Ret {
+                revision: Some(revision),
+                txn: Some(TxnRet {
+                    succeeded: true,
+                    answers,
+                }),
+            };
+            entries.push(Entry {
+                id: watch.operation,
+                op: Op::Txn(txn),
+                ret: Some(ret),
+                call: 0,
+                end,
+            });
+        };
+        for event in watch.events() {
+            for (revision, kv) in states(event) {
+                let earlier = seen.entry((revision, event.key.as_str())).or_default();
+                if !earlier.contains(&kv) {
+                    earlier.push(kv.clone());
+                    let kvs = kv.into_iter().collect();
+                    observe(
+                        revision,
+                        Txn::get(&event.key),
+                        Few::One(Answer::Range { kvs, count: None }),
+                    );
+                }
+            }
+        }
+        // A progress notification shows that its revision exists.
+        if let Some(revision) = watch.progress().max().filter(|revision| *revision > 1) {
+            observe(unsigned(revision), Txn::default(), Few::default());
+        }
+    }
+    entries
+}
+
+/// Returns the states of its key that an event shows, each with its revision; `None` where the key is absent.
+fn states(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<Kv>)> {
+    let revision = unsigned(event.revision);
+    let unknown = Kv {
+        key: event.key.as_str().into(),
+        value: None,
+        modified: None,
+        created: None,
+        version: None,
+        lease: None,
+    };
+    let after = event.value.as_ref().map(|value| Kv {
+        value: Some(value.clone()),
+        modified: Some(revision),
+        created: Some(unsigned(event.created)),
+        version: Some(unsigned(event.version)),
+        lease: Some(event.lease),
+        ..unknown.clone()
+    });
+    let previous = |kv: &read::Kv| Kv {
+        value: kv.value.clone(),
+        modified: Some(unsigned(kv.modified)),
+        created: Some(unsigned(kv.created)),
+        version: Some(unsigned(kv.version)),
+        lease: Some(kv.lease),
+        ..unknown.clone()
+    };
+    let before = event
+        .before
+        .as_ref()
+        .map(previous)
+        .or(after.is_none().then_some(unknown));
+    let before = before.map(|kv| (revision.saturating_sub(1), Some(kv)));
+    before.into_iter().chain([(revision, after)])
+}
+
+fn unsigned(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}

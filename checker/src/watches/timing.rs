@@ -1,0 +1,168 @@
+//! The checks that depend on when a watch was open: it starts at the present, and it eventually delivers.
+//!
+//! etcd promises no bound on the delay of events, so these checks only apply while no fault is active, and their
+//! margins are far longer than any delay of a working member.
+
+use std::collections::BTreeMap;
+
+use itertools::Itertools;
+use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation};
+
+use super::read::{Changes, Watch, number};
+use super::{Broken, Violations, change};
+use crate::explain::{Anomaly, seconds};
+use crate::faults::{self, Periods};
+
+/// The time after which a member has applied a write that it acknowledged. A member that forwards a write to the leader
+/// may respond before it applies the write itself.
+const APPLIED_WITHIN_NS: u64 = 4_000_000_000;
+
+/// The time that one watch may stay behind a revision that its member had when the watch was created.
+const SILENT_MAX_NS: u64 = 10_000_000_000;
+
+/// The total time that consecutive final watches may deliver nothing.
+const FINAL_SILENT_MAX_NS: u64 = 5_000_000_000;
+
+/// The shortest final watch that counts toward that time. etcd catches up with a watch every 100 ms.
+const FINAL_LISTENS_MIN_NS: u64 = 500_000_000;
+
+/// Finds watches that replay the past although they start at the present, and watches that stop delivering.
+pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[Watch], known: &Changes) -> Violations {
+    let mut disturbed = faults::spans(events, |_| true);
+    disturbed.extend(events.iter().filter_map(|event| match event {
+        Event::Node(event) => Some((event.seq.0, event.seq.0)),
+        _ => None,
+    }));
+    let disturbed = Periods::new(disturbed);
+    // By node: its responses that have a revision, in order of completion.
+    let mut responses: BTreeMap<NodeId, Vec<(usize, &Operation)>> = BTreeMap::new();
+    let has_revision = |(_, one): &(usize, &Operation)| {
+        one.revision.is_some() && ["put", "delete", "txn", "range"].contains(&one.function.as_str())
+    };
+    let all = operations.iter().enumerate().filter(has_revision);
+    for (index, operation) in all.sorted_by_key(|(_, one)| one.completed_ns) {
+        responses.entry(operation.node).or_default().push((index, operation));
+    }
+    let mut found = Violations::new();
+    for (index, watch) in watches.iter().enumerate() {
+        let stream = &operations[watch.operation];
+        let end = stream.completed.map_or(u64::MAX, |seq| seq.0);
+        let is_calm_since = |since: &Operation| !disturbed.overlap(since.invoked.0, end);
+        let of_node = responses.get(&stream.node).map_or(&[][..], Vec::as_slice);
+        let applied_by = stream.invoked_ns.checked_sub(APPLIED_WITHIN_NS);
+        let applied = of_node[..of_node.partition_point(|(_, one)| one.completed_ns <= applied_by)].last();
+        if let Some(broken) = applied
+            .filter(|(_, one)| is_calm_since(one))
+            .and_then(|one| replayed(watch, *one))
+        {
+            found
+                .entry(AnomalyClass::WatchBeforeStart)
+                .or_default()
+                .push((index, broken));
+        } else if let Some(broken) = stalled(watch, stream, known).filter(|_| is_calm_since(stream)) {
+            found
+                .entry(AnomalyClass::WatchMissedEvent)
+                .or_default()
+                .push((index, broken));
+        }
+    }
+    found
+}
+
+/// Finds an event of a watch from the present that is no newer than a response that its member gave long before.
+fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Broken> {
+    let applied = response.revision?.0.min(watch.created);
+    let old = watch
+        .events()
+        .next()
+        .filter(|event| watch.is_from_now && event.revision <= applied)?;
+    let what = format!(
+        "named no start revision and received {old}, although the same member had responded with revision {applied} at {}",
+        seconds(response.completed_ns?)
+    );
+    Some(Broken::shown_by(index, what))
+}
+
+/// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
+fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<Broken> {
+    let listened = listened_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
+    let pending = known.changes(
+        &watch.range,
+        watch.first.max(watch.reached().saturating_add(1)),
+        watch.created,
+    );
+    let wanted = pending.filter(|(.., fact)| watch.wants(fact.value.as_ref()));
+    let (revision, key, fact) = wanted.min_by_key(|(revision, ..)| *revision)?;
+    let what = format!(
+        "stayed open for {} without a fault and never received revision {revision} ({})",
+        seconds(listened),
+        change(key, fact.value.as_ref())
+    );
+    Some(Broken::shown_by(fact.shown_by, what))
+}
+
+/// Returns how long the client of a stream listened; `None` if the stream broke or the client stopped early.
+fn listened_ns(stream: &Operation) -> Option<u64> {
+    let is_intact = stream.ending == Ending::Ok && stream.output.get("broken").is_none();
+    let planned = u64::try_from(number(&stream.input, "ms"))
+        .ok()?
+        .saturating_mul(1_000_000);
+    is_intact.then_some(stream.completed_ns?.saturating_sub(stream.invoked_ns).min(planned))
+}
+
+/// The result of the watches at the end of a run, each of which must reach the revision in its `until`.
+#[derive(Default)]
+pub(super) struct FinalWatches {
+    /// Number of nodes through which a watch reached it.
+    pub arrived: usize,
+    /// The first node whose watches stayed silent for too long.
+    pub stuck: Option<Anomaly>,
+    /// A description of a node whose watches were given up before that.
+    pub unfinished: Option<String>,
+}
+
+/// Checks the final watches of each node.
+pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
+    let mut streams: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    for (index, operation) in operations.iter().enumerate() {
+        if operation.function == "watch" && operation.input.get("until").is_some() {
+            streams.entry(operation.node).or_default().push(index);
+        }
+    }
+    let mut result = FinalWatches::default();
+    for (node, streams) in streams {
+        let (mut until, mut reached, mut silent) = (0, 0, Vec::new());
+        for index in streams {
+            let stream = &operations[index];
+            until = number(&stream.input, "until");
+            let watches = super::read::stream(stream, index).unwrap_or_default();
+            let now = watches.iter().map(Watch::reached).max().unwrap_or(0);
+            if now > reached {
+                (reached, silent) = (now, Vec::new());
+            } else if let Some(listened) = listened_ns(stream).filter(|listened| *listened >= FINAL_LISTENS_MIN_NS) {
+                silent.push((index, listened));
+            }
+        }
+        let waited = silent
+            .iter()
+            .fold(0u64, |sum, (_, listened)| sum.saturating_add(*listened));
+        if reached >= until {
+            result.arrived += 1;
+        } else if waited >= FINAL_SILENT_MAX_NS {
+            let sentence = format!(
+                "After all faults were healed, {node} listed the keys at revision {until}, but watches through it did \
+                 not reach that revision: the last {} delivered nothing in {}.",
+                silent.len(),
+                seconds(waited)
+            );
+            let shown = [silent[0].0, silent[silent.len() - 1].0];
+            result
+                .stuck
+                .get_or_insert(Anomaly::new(AnomalyClass::WatchMissedEvent, shown, sentence));
+        } else {
+            let why = format!("the run ended before the final watch through {node} reached revision {until}");
+            result.unfinished.get_or_insert(why);
+        }
+    }
+    result
+}
