@@ -75,6 +75,8 @@ pub enum Service {
     Lock(v3lockpb::LockRequest),
     /// Releases a lock.
     Unlock(v3lockpb::UnlockRequest),
+    /// Revokes a lease.
+    LeaseRevoke(pb::LeaseRevokeRequest),
 }
 
 /// The response to a [`Service`], of the same kind.
@@ -99,6 +101,8 @@ pub enum Served {
     Lock(v3lockpb::LockResponse),
     /// The response to an unlock request.
     Unlock(v3lockpb::UnlockResponse),
+    /// The response to a lease revocation.
+    LeaseRevoke(pb::LeaseRevokeResponse),
 }
 
 impl Served {
@@ -114,6 +118,7 @@ impl Served {
             Self::HashKv(response) => response.header.as_ref(),
             Self::LeaseGrant(response) => response.header.as_ref(),
             Self::LeaseKeepAlive(response) => response.header.as_ref(),
+            Self::LeaseRevoke(response) => response.header.as_ref(),
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function};
 use crate::requests::{END, list, op};
+use crate::watch::final_watch::{FINAL_WATCH, FinalWatch};
 use crate::watch::recorded::{Plan, WATCH};
 use crate::watch::{self, delete, last_revision, responses};
 
@@ -45,6 +46,7 @@ pub struct Kubernetes {
     revision: Option<i64>,
     /// The mod revision of each existing key, as far as the client knows.
     view: BTreeMap<String, i64>,
+    final_watch: FinalWatch,
 }
 
 impl Kubernetes {
@@ -55,6 +57,7 @@ impl Kubernetes {
             values: UniqueValues::new(lane),
             revision: None,
             view: BTreeMap::new(),
+            final_watch: FinalWatch::new(),
         }
     }
 
@@ -147,6 +150,9 @@ impl Generator for Kubernetes {
     }
 
     fn read(&self, key: &str) -> Op {
+        if key == FINAL_WATCH {
+            return self.final_watch.op();
+        }
         op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
@@ -167,12 +173,17 @@ impl Generator for Kubernetes {
         watch::served(op, answer)
     }
 
-    /// Every list covers all keys.
+    fn is_read_out(&self, key: &str) -> bool {
+        key != FINAL_WATCH || self.final_watch.is_done()
+    }
+
+    /// Every list covers all keys. The final reads also include a watch.
     fn touched(&self, _: &Op) -> Vec<String> {
-        self.keys()
+        self.keys().into_iter().chain([FINAL_WATCH.to_owned()]).collect()
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
+        self.final_watch.observe(op, completion);
         let Completion::Ok(reply) = completion else { return };
         match &op.call {
             _ if op.function == WATCH => self.heard(responses(&reply.output)),

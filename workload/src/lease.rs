@@ -1,10 +1,11 @@
-//! The workload `lease`: leases that are renewed, and leases that are left to expire.
+//! The workload `lease`: leases that are renewed, and then revoked or left to expire.
 //!
 //! | function | input | output | request |
 //! |---|---|---|---|
 //! | `grant` | `{"ttl":2}` | `{"lease":5,"ttl":2}` | a lease is granted |
 //! | `attach` | `{"lease":5,"key":"lease-5"}` | null | a key is put that expires with the lease |
 //! | `renew` | `{"lease":5}` | `{"ttl":2}`, 0 if there is no such lease | the lease is renewed once |
+//! | `revoke` | `{"lease":5}` | null | the lease is revoked |
 //! | `look` | `{"lease":5,"key":"lease-5"}` | whether the key exists | linearizable range of one key |
 //! | `write`, `read` | `{"key":"k0"}` | null | a key without a lease, to see whether a node serves |
 //!
@@ -12,7 +13,8 @@
 //! as the client's member answers. After some renewals a lease is abandoned, and its key must be gone some time later.
 //! No other client touches a key, so a missing key means that its lease expired.
 //!
-//! Not covered: leases that are revoked explicitly.
+//! Every third lease is revoked instead of abandoned. Its client then tries to renew it and reads its key: both must
+//! show that it is gone.
 
 use std::collections::VecDeque;
 
@@ -38,6 +40,9 @@ const HELD: usize = 4;
 /// Maximum number of renewals before a lease is abandoned.
 const RENEWALS_MAX: u32 = 60;
 
+/// One in this many leases is revoked.
+const REVOKED_EVERY: u32 = 3;
+
 /// Prefix of a lease's key, before the lease id in etcdctl's format.
 const OF_LEASE: &str = "lease-";
 
@@ -62,6 +67,10 @@ pub struct Leases {
     left: VecDeque<GrantedLease>,
     /// Number of renewals planned for the lease that was requested last.
     renewals: u32,
+    /// Number of leases that are no longer renewed.
+    retired: u32,
+    /// The remaining operations on a lease that is being revoked.
+    revoking: VecDeque<Op>,
 }
 
 impl Leases {
@@ -81,11 +90,15 @@ impl Leases {
             renew(held.lease)
         };
         held.looks = held.is_attached && !held.looks;
-        if held.left == 0 {
-            self.left.push_back(held);
-        } else {
+        if held.left > 0 {
             self.held.push_back(held);
+            return Some(op);
         }
+        self.retired += 1;
+        if self.retired % REVOKED_EVERY == 2 {
+            self.revoking = [revoke(held.lease), renew(held.lease), look(held.lease, &held.key)].into();
+        }
+        self.left.push_back(held);
         Some(op)
     }
 
@@ -99,6 +112,9 @@ impl Generator for Leases {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         // Always drawn, so that no answer of a member shifts later random numbers.
         let (renewals, looks_back) = (rng.random_range(RENEWALS_MAX / 4..=RENEWALS_MAX), rng.random_bool(0.05));
+        if let Some(op) = self.revoking.pop_front() {
+            return op;
+        }
         if self.held.len() < HELD {
             self.renewals = renewals;
             return grant();
@@ -139,6 +155,10 @@ impl Generator for Leases {
                 let id = op.input.get("lease").and_then(Value::as_int)?;
                 Some(Service::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id }))
             }
+            "revoke" => {
+                let id = op.input.get("lease").and_then(Value::as_int)?;
+                Some(Service::LeaseRevoke(pb::LeaseRevokeRequest { id }))
+            }
             _ => None,
         }
     }
@@ -147,6 +167,7 @@ impl Generator for Leases {
         match (op.function, answer) {
             ("grant", Served::LeaseGrant(response)) => granted(response),
             ("renew", Served::LeaseKeepAlive(renewed)) => Ok(Value::map([("ttl", renewed.ttl.max(0).into())])),
+            ("revoke", Served::LeaseRevoke(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
         }
     }
@@ -227,6 +248,10 @@ fn renew(lease: i64) -> Op {
     Op::of_service("renew", Value::map([("lease", lease.into())]), Access::Write)
 }
 
+fn revoke(lease: i64) -> Op {
+    Op::of_service("revoke", Value::map([("lease", lease.into())]), Access::Write)
+}
+
 fn look(lease: i64, key: &str) -> Op {
     Op::new("look", key, about(lease, key), Call::Range(etcd::get(key.to_owned())))
 }
@@ -283,12 +308,13 @@ mod tests {
             let completion = answered(&op, &mut leases);
             generator.observe(&op, &completion);
         }
-        assert!(longest <= HELD * 4, "a lease waited for {longest} operations");
+        assert!(longest <= HELD * 5, "a lease waited for {longest} operations");
         assert!(
             leases > 20 && counts["renew"] > 500 && counts["look"] > 500,
             "{leases} {counts:?}"
         );
         assert_eq!(counts["attach"], leases, "each has a key");
+        assert!(counts["revoke"] > leases / 5, "{counts:?}");
         assert!(!generator.left.is_empty(), "some are left to end");
     }
 

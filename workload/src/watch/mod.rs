@@ -10,6 +10,7 @@
 //!
 //! Key-value requests are recorded in the format of the workload `requests`; [`recorded`] has the format of watches.
 
+pub(crate) mod final_watch;
 pub mod recorded;
 pub mod stream;
 
@@ -30,6 +31,7 @@ use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function, number};
 use crate::requests::{END, list, op};
+use final_watch::{FINAL_WATCH, FinalWatch};
 use recorded::{Plan, WATCH};
 pub use stream::{WatchStream, Watched, Watching, listen};
 
@@ -62,6 +64,7 @@ pub struct Watches {
     deleted: i64,
     /// A watch that ended and can be resumed with this request.
     ended: Option<pb::WatchCreateRequest>,
+    final_watch: FinalWatch,
 }
 
 impl Watches {
@@ -74,6 +77,7 @@ impl Watches {
             compacted: 0,
             deleted: 0,
             ended: None,
+            final_watch: FinalWatch::new(),
         }
     }
 
@@ -259,6 +263,9 @@ impl Generator for Watches {
     }
 
     fn read(&self, key: &str) -> Op {
+        if key == FINAL_WATCH {
+            return self.final_watch.op();
+        }
         op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
@@ -279,12 +286,17 @@ impl Generator for Watches {
         served(op, answer)
     }
 
-    /// Every request may access every key.
+    fn is_read_out(&self, key: &str) -> bool {
+        key != FINAL_WATCH || self.final_watch.is_done()
+    }
+
+    /// Every request may access every key. The final reads also include a watch.
     fn touched(&self, _: &Op) -> Vec<String> {
-        self.keys()
+        self.keys().into_iter().chain([FINAL_WATCH.to_owned()]).collect()
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
+        self.final_watch.observe(op, completion);
         let Completion::Ok(reply) = completion else { return };
         if let Some(revision) = reply.revision {
             self.newest = self.newest.max(revision.0);

@@ -12,6 +12,8 @@
 //!  "broken":"connection lost"}
 //! ```
 //!
+//! A watch at the end of a run also has `until` in its input: the revision that it must reach.
+//!
 //! Fields with default values are omitted. Watches are numbered from 1 in the order of the input. A response without
 //! `created`, `events` and `canceled` is a progress notification; the watch id -1 means all watches of the stream. An
 //! event is `{"put":KV}` or `{"delete":[KEY,REVISION]}`, with `prev` if the node sent it;

@@ -220,6 +220,10 @@ impl TonicClient {
                 let answer = lease.lease_grant(self.request(message, within)).await?;
                 Ok(Served::LeaseGrant(answer.into_inner()))
             }
+            Service::LeaseRevoke(message) => {
+                let answer = lease.lease_revoke(self.request(message, within)).await?;
+                Ok(Served::LeaseRevoke(answer.into_inner()))
+            }
             Service::LeaseKeepAlive(message) => {
                 // One request on a stream of its own; there are no further renewals on it.
                 let request = futures_util::stream::iter([message]);

@@ -209,6 +209,10 @@ impl Client for SimClient {
                 .write(method::LEASE_GRANT, request, within)
                 .await
                 .map(Served::LeaseGrant),
+            Service::LeaseRevoke(request) => self
+                .write(method::LEASE_REVOKE, request, within)
+                .await
+                .map(Served::LeaseRevoke),
             Service::LeaseKeepAlive(request) => self
                 .ask(self.number(), method::LEASE_KEEP_ALIVE, request, within)
                 .await
