@@ -318,7 +318,7 @@ impl Written {
         };
         let mut guarantees = BTreeMap::new();
         // A test that is written in Rust may bring its own client.
-        let client = self.client.map(WrittenClient::check).transpose()?;
+        let client = self.client.map(|client| client.check(&nodes)).transpose()?;
         let client = client.unwrap_or(ClientKind::Etcd(Functions::new()));
         for (workload, model) in self.guarantees {
             guarantees.insert(workload_of(&workload)?, model.into_inner());
@@ -396,11 +396,30 @@ impl WrittenNode {
 }
 
 impl WrittenClient {
-    fn check(self) -> Result<ClientKind, Wrong> {
+    fn check(self, nodes: &Nodes) -> Result<ClientKind, Wrong> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
+        // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
+        // their checks need every change since the store was created, so they do not run on existing nodes.
+        let needs_new_store =
+            |workload: &Workload| is_etcd && workload.is_for_etcd() && workload.functions().is_empty();
+        if let Nodes::Started(_) = nodes {
+            let all = Workload::ALL.into_iter().filter(needs_new_store);
+            functions.extend(all.map(|workload| (workload, BTreeSet::new())));
+        }
         for (name, named) in self.functions {
             let workload = workload_of(&name)?;
+            if needs_new_store(&workload) {
+                let message = match nodes {
+                    Nodes::Started(_) => {
+                        format!("{workload} has no functions to list; remove this line and run with `-w {workload}`")
+                    }
+                    Nodes::Running(_) => {
+                        format!("{workload} needs an empty store; use a [node] instead of `endpoints`")
+                    }
+                };
+                return Err((name.span(), message));
+            }
             functions.insert(workload, functions_of(workload, &name, named, is_etcd)?);
         }
         match (self.command, self.api) {
@@ -512,6 +531,19 @@ functions.register = ["read", "write"]
             .command
             .render(&template::Values::of_endpoint(NodeId(2), &file.folder, "h:1"));
         assert_eq!(words, ["python3", "server.py", "--name", "n2", "a b"]);
+    }
+
+    #[test]
+    fn the_workloads_of_etcd_need_its_api_and_a_new_store() {
+        let client = "[client]\napi = \"etcd\"\nfunctions.register = [\"read\", \"write\"]\n";
+        let started = parse(&format!("[node]\ncommand = \"etcd\"\n{client}")).expect("a system");
+        let names: Vec<&str> = started.functions().keys().map(|workload| workload.name()).collect();
+        assert_eq!(names, ["register", "requests", "lease", "watch", "lock", "kubernetes"]);
+        let running = format!("endpoints = [\"127.0.0.1:2379\"]\n{client}");
+        assert_eq!(parse(&running).expect("a system").functions().len(), 1);
+        let error = parse(&format!("{running}functions.watch = []")).expect_err("it has keys of its own");
+        assert!(error.contains("watch needs an empty store"), "{error}");
+        assert_eq!(parse(TOY).expect("a system").functions().len(), 1);
     }
 
     #[test]
