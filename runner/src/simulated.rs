@@ -263,7 +263,8 @@ fn simulate(
         seen
     };
     let mut running = pin!(running);
-    let limit = plan.time_limit + plan.liveness_bound * 2 + SLACK;
+    let limit =
+        plan.time_limit + plan.liveness_bound * 2 + tribunal_world::operator::settled_within(plan.election) + SLACK;
     let mut seen = loop {
         let slice = match reseed {
             Some((at, seed)) if simulator.now() >= at => {

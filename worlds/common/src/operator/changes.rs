@@ -25,9 +25,17 @@ use tribunal_proto::{error::ApiError, method};
 use super::requests::{Answer, Refusal};
 use super::{AdminApi, Departure, PAUSE, names};
 
-/// Maximum time after the heal until pending changes are complete. Removals, catching up and promotions take a few
-/// elections each, and the phase after the heal waits for them.
-const SETTLED_WITHIN: Duration = Duration::from_secs(18);
+/// Maximum number of election timeouts after the heal until pending changes are complete. Removals, catching up and
+/// promotions take a few elections each, and the phase after the heal waits for them.
+const SETTLED_WITHIN_ELECTIONS: u32 = 18;
+
+/// Returns the time that pending changes may take after the heal. Shorter election timeouts than a second do not
+/// shorten it, since starting a process and sending a snapshot do not get faster with them.
+pub fn settled_within(election: Duration) -> Duration {
+    election
+        .max(Duration::from_secs(1))
+        .saturating_mul(SETTLED_WITHIN_ELECTIONS)
+}
 
 /// A membership change on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,11 +137,12 @@ impl<H: AdminApi> Operator<H> {
     /// # Errors
     /// Returns an error if that takes too long, with the condition that is waited for.
     pub async fn settle(&self) -> Result<(), FaultError> {
-        let limit = self.admin.now() + SETTLED_WITHIN;
+        let within = settled_within(self.admin.election_timeout());
+        let limit = self.admin.now().saturating_add(within);
         while !self.is_idle() {
             if self.admin.now() >= limit {
                 let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                let within = SETTLED_WITHIN.as_secs();
+                let within = within.as_secs();
                 return Err(FaultError(format!(
                     "a change of members had not ended {within} s after everything else was undone: {why}"
                 )));

@@ -15,7 +15,7 @@ use prost::Message;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{MemberId, NodeId};
 
-pub use changes::{Change, Operator, Order};
+pub use changes::{Change, Operator, Order, settled_within};
 pub use membership::Membership;
 pub use requests::{Answer, Refusal};
 
@@ -36,6 +36,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub trait AdminApi: Send + Sync + 'static {
     /// Returns the membership state.
     fn membership(&self) -> &Membership;
+
+    /// Returns the election timeout of the members, which bounds how quickly they can change the membership.
+    fn election_timeout(&self) -> Duration {
+        Duration::from_secs(1)
+    }
 
     /// Returns the leader, if it is known.
     fn leader(&self) -> impl Future<Output = Option<NodeId>> + Send;

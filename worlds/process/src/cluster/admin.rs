@@ -54,6 +54,10 @@ impl AdminApi for ProcessAdmin {
         &self.shared.membership
     }
 
+    fn election_timeout(&self) -> Duration {
+        self.shared.config.election
+    }
+
     async fn leader(&self) -> Option<NodeId> {
         self.shared.leader().await
     }

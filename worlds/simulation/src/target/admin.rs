@@ -43,6 +43,10 @@ impl AdminApi for SimAdmin {
         &self.membership
     }
 
+    fn election_timeout(&self) -> Duration {
+        self.cluster.election
+    }
+
     async fn leader(&self) -> Option<NodeId> {
         self.lifecycles.leader()
     }
