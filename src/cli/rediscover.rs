@@ -206,7 +206,11 @@ fn later_bugs(bug: &Bug, release: &str, outcome: RunOutcome, classes: &[AnomalyC
         other.issue != bug.issue && other.flags == bug.flags && numbers(other.mended).is_some_and(|fix| release < fix)
     };
     let cause = |class| BUGS.iter().filter(is_later).find(|other| other.shows.contains(class));
-    classes.iter().map(|class| Some(cause(class)?.issue)).collect()
+    // etcd can omit the previous value from the first events of a watch, and no release fixes that; see docs/bugs-found.md.
+    let published = classes
+        .iter()
+        .filter(|class| **class != AnomalyClass::WatchWrongPrevious);
+    published.map(|class| Some(cause(class)?.issue)).collect()
 }
 
 /// Returns true if a finding is of the kind that a bug causes.
@@ -269,6 +273,11 @@ mod tests {
         assert_eq!(later("3.5.16", Violation, &both[..1]), Some(vec![20221]));
         assert_eq!(later("3.5.16", Violation, &both), None, "it has the fix of 18089");
         assert_eq!(later("3.5.7", Violation, &[WatchProgressAhead]), None, "the bug itself");
+        assert_eq!(
+            later("3.5.23", Violation, &[AnomalyClass::WatchWrongPrevious]),
+            Some(vec![]),
+            "no release has a fix"
+        );
         assert_eq!(later("3.5.8", Violation, &[StaleRead]), None, "no bug of watches");
         for outcome in [Violation, HarnessError, Inconclusive, InsufficientCoverage] {
             assert_eq!(later("3.5.8", outcome, &[]), None, "{outcome:?}");
