@@ -71,7 +71,6 @@ pub use builder::{TestBuilder, TestResult};
 pub use check::{Check, CheckResult, History};
 pub use client::{BoxClient, ClientContext, ClientFactory, Node};
 pub use fault::Fault;
-pub use maelstrom::MaelstromSettings;
 pub use plan::{Plan, SystemUnderTest};
 pub use registry::{Entries, Registry};
 pub use settings::Settings;

@@ -1,19 +1,18 @@
 //! Tests of nodes that were written for Maelstrom: their settings, their cluster, and the properties that Maelstrom
 //! reports for every workload.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Schedule};
 use tribunal_reports::{function_counts, plural};
-use tribunal_workload::maelstrom::{self, Kind, MaelstromWorkload};
-use tribunal_world_maelstrom::{Cluster, Config, Faults, Statistics, Topology, schedule};
+use tribunal_workload::maelstrom::MaelstromWorkload;
+use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, schedule};
 use tribunal_world_process::{Snapshots, ToolEnv};
 
 use crate::client::SystemClient;
@@ -25,6 +24,8 @@ use crate::program::program;
 use crate::recorder::Recorder;
 use crate::run::unless;
 use crate::run_dir::{RunDir, STAMP};
+use crate::settings::draw_seed;
+use crate::settings::maelstrom::MaelstromSettings;
 use crate::{Backend, Check, CheckResult, History, Plan, Progress, Protocol, Registry, Stage, Test};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
@@ -33,127 +34,58 @@ const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for the final reads of the other workloads.
 const FINAL_READS_WITHIN: Duration = Duration::from_secs(5);
 
-/// The settings of a test, with Maelstrom's defaults. Start with [`MaelstromSettings::new`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct MaelstromSettings {
-    /// The nodes and their network.
-    pub cluster: Config,
-    /// The workload.
-    pub workload: Kind,
-    /// The settings of the workload.
-    pub shape: maelstrom::Settings,
-    /// The topology that the nodes of a `broadcast` test receive.
-    pub topology: Topology,
-    /// The models that transactions must satisfy.
-    pub models: Vec<Consistency>,
-    /// Number of clients.
-    pub clients: u32,
-    /// Operations per second of all clients together; 0 for none.
-    pub rate: f64,
-    /// Length of the phase under faults.
-    pub time_limit: Duration,
-    /// The faults to inject: any of `partition`, `kill` and `pause`.
-    pub faults: Vec<String>,
-    /// The approximate duration of a fault, and the time until the next one.
-    pub fault_interval: Duration,
-    /// The fraction of operations that must succeed.
-    pub availability: Option<f64>,
-    /// The seed of operations, latencies and faults.
-    pub seed: u64,
-    /// The directory in which run directories are created.
-    pub runs_dir: PathBuf,
-    /// The arguments of the `tribunal` command that repeats the test.
-    pub argv: Vec<String>,
-}
-
 impl MaelstromSettings {
-    /// Creates the default settings for a workload.
-    pub fn new(cluster: Config, workload: Kind) -> Self {
-        Self {
-            clients: u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX),
-            cluster,
-            workload,
-            shape: maelstrom::Settings::default(),
-            topology: Topology::Grid,
-            models: vec![Consistency::StrictSerializable],
-            rate: 5.0,
-            time_limit: Duration::from_secs(60),
-            faults: Vec::new(),
-            fault_interval: Duration::from_secs(10),
-            availability: None,
-            seed: 0,
-            runs_dir: "runs".into(),
-            argv: Vec::new(),
-        }
-    }
-
-    /// Returns a test for one run.
+    /// Returns a test for one run. `print` receives the logs and messages that the settings ask for.
     ///
     /// # Errors
-    /// Returns an error if a setting is invalid.
-    pub fn test(mut self) -> anyhow::Result<Test> {
-        let (kind, nodes) = (self.workload, &self.cluster.nodes);
-        ensure!(!nodes.is_empty(), "a test needs at least one node");
-        ensure!(nodes.iter().all_unique(), "--nodes names a node twice");
-        for model in &self.models {
+    /// Returns an error if the program does not exist, or if a setting is invalid.
+    pub fn test(&self, print: Printer) -> anyhow::Result<Test> {
+        let (kind, cluster) = (self.workload, self.cluster(print)?);
+        ensure!(cluster.nodes.iter().all_unique(), "--nodes names a node twice");
+        let nodes = u16::try_from(cluster.nodes.len()).context("--nodes names too many nodes")?;
+        let mut models = self.consistency_models.iter().copied().unique().collect_vec();
+        if let Some(model) = models.iter().find(|model| !model.is_of_transactions()) {
             let hint = format!("see `{} list models`", program());
-            ensure!(
-                model.is_of_transactions(),
-                "--consistency-models: {model} is no model of transactions; {hint}"
-            );
+            bail!("--consistency-models: {model} is no model of transactions; {hint}");
         }
-        let mut kinds = BTreeSet::new();
-        for name in &self.faults {
-            kinds.extend(tribunal_nemesis::parse_kinds(name, &Faults::kinds())?);
-        }
-        let faults = schedule(self.seed, nodes, &kinds, self.time_limit, self.fault_interval);
-        let nodes = u16::try_from(nodes.len()).context("there are too many nodes")?;
-        self.cluster.topology = (kind == Kind::Broadcast).then_some(self.topology);
-        self.models.retain(|_| kind.is_transactional());
-        let may_be_stale = self
-            .models
-            .iter()
-            .any(|model| *model != Consistency::StrictSerializable);
-        if !kind.is_eventually_consistent() && !may_be_stale {
-            self.shape.recovery_time = Duration::ZERO;
-        }
+        models.retain(|_| kind.is_transactional());
+        let mut kinds = Faults::kinds();
+        kinds.retain(|kind| self.nemesis.iter().any(|name| name == kind.group()));
+        let seed = self.seed.map_or_else(draw_seed, Ok)?;
+        let faults = schedule(seed, &cluster.nodes, &kinds, self.time_limit, self.nemesis_interval);
 
+        let mut workload = MaelstromWorkload::new(kind, self.key_count, self.max_writes_per_key, self.max_txn_length);
+        if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {
+            workload.set_recovery_time(self.recovery_time);
+        }
         let specification = kind.specification();
         let mut checks = vec![Registry::default().checks().get(specification)?];
-        let others = self.models.iter().unique_by(|model| model.name()).skip(1);
-        checks.extend(others.map(|model| Arc::new(ModelCheck(specification, *model)) as Arc<dyn Check>));
+        for model in models.iter().skip(1) {
+            checks.push(Arc::new(ModelCheck(specification, *model)));
+        }
         checks.push(Arc::new(FunctionsSucceed));
-        checks.extend(
-            self.availability
-                .map(|wanted| Arc::new(Availability(wanted)) as Arc<dyn Check>),
-        );
+        checks.extend(self.availability.map(|wanted| Arc::new(Availability(wanted)) as _));
         let mut config = BTreeMap::from([
             ("workload".to_owned(), specification.to_owned()),
-            ("system".to_owned(), self.cluster.program.display().to_string()),
+            ("system".to_owned(), cluster.program.display().to_string()),
         ]);
-        if !self.models.is_empty() {
-            config.insert("consistency".to_owned(), self.models.iter().join(","));
-        }
-        let command = format!(
-            "{} {}",
-            program(),
-            self.argv.iter().map(|word| shell_word(word)).join(" ")
-        );
+        config.extend((!models.is_empty()).then(|| ("consistency".to_owned(), models.iter().join(","))));
+        let argv = self.argv(seed);
+        let command = format!("{} {}", program(), argv.iter().map(|word| shell_word(word)).join(" "));
         let plan = Plan {
-            runs_dir: self.runs_dir,
+            runs_dir: self.runs_dir.clone(),
             name: format!("maelstrom-{kind}"),
-            seed: self.seed,
+            seed,
             defendant: (),
             nodes,
             workload: (),
-            keys: self.shape.keys.unwrap_or(1),
+            keys: self.key_count.unwrap_or(1),
             value_bytes: 0,
-            clients: self.clients,
+            clients: self.concurrency.resolve(nodes),
             // For clients, a rate of 0 means no limit. At this one, the first operation is centuries away.
             rate: self.rate.max(1e-10),
             time_limit: self.time_limit,
-            op_timeout: kind.timeout(self.cluster.latency),
+            op_timeout: kind.timeout(cluster.latency),
             kinds,
             faults: Some(faults),
             interval: None,
@@ -166,7 +98,7 @@ impl MaelstromSettings {
             },
             ok_min: 1,
             check: Options {
-                consistency: self.models.first().copied(),
+                consistency: models.first().copied(),
                 ..Options::default()
             },
             sensitivity: true,
@@ -175,15 +107,15 @@ impl MaelstromSettings {
             keep_data: false,
             fail_fast: false,
             lie: None,
-            argv: self.argv,
+            argv,
             config,
             given: BTreeMap::new(),
             started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         };
         Ok(Test {
             plan,
-            backend: Backend::Maelstrom(Box::new(self.cluster)),
-            workload: Arc::new(MaelstromWorkload::new(kind, &self.shape)),
+            backend: Backend::Maelstrom(Box::new(cluster)),
+            workload: Arc::new(workload),
             checks,
             client: Arc::new(SystemClient(Protocol::Messages)),
             faults: Vec::new(),
@@ -257,9 +189,9 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
         plural(statistics.servers, "message"),
         grouped(statistics.clients),
     );
-    let ignored = match statistics.protocol_errors.is_empty() {
-        true => "nothing".to_owned(),
-        false => troubles(&statistics.protocol_errors),
+    let ignored = match statistics.protocol_errors.all() {
+        errors if errors.is_empty() => "nothing".to_owned(),
+        errors => troubles(&errors),
     };
     let mut properties = vec![
         coverage("network", "Messages", Outcome::Pass, traffic),

@@ -1,6 +1,7 @@
 //! The settings of a run. They have the same names everywhere: as flags of `tribunal run`, in campaign files, in
 //! `run.json`, and in [`TestBuilder::set`](crate::TestBuilder::set).
 
+pub mod maelstrom;
 mod resolve;
 pub mod values;
 

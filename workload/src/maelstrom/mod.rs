@@ -90,31 +90,6 @@ impl Kind {
     }
 }
 
-/// The settings of a workload. Start with `Settings::default()` and set the fields that differ.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// Number of keys in use at a time, or `None` for the workload's default.
-    pub keys: Option<u32>,
-    /// Most steps in a transaction.
-    pub txn_length_max: u32,
-    /// Number of writes to a key before a new key replaces it.
-    pub writes_per_key: u32,
-    /// Time from the end of the faults to the final reads.
-    pub recovery_time: Duration,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            keys: None,
-            txn_length_max: 4,
-            writes_per_key: 16,
-            recovery_time: Duration::from_secs(10),
-        }
-    }
-}
-
 /// One of Maelstrom's workloads, for one run.
 pub struct MaelstromWorkload {
     kind: Kind,
@@ -123,16 +98,17 @@ pub struct MaelstromWorkload {
 }
 
 impl MaelstromWorkload {
-    /// Creates the workload.
-    pub fn new(kind: Kind, settings: &Settings) -> Self {
+    /// Creates the workload. `keys` are in use at a time (`None` for the default), and a new one replaces each after
+    /// `writes_per_key` writes. A transaction has up to `txn_length_max` steps.
+    pub fn new(kind: Kind, keys: Option<u32>, writes_per_key: u32, txn_length_max: u32) -> Self {
         fn shared(traffic: impl Traffic) -> Arc<Mutex<dyn Traffic>> {
             Arc::new(Mutex::new(traffic))
         }
-        let keys = |default| Keys::new(settings.keys.unwrap_or(default), settings.writes_per_key);
-        let transactions = |write| keyed::Transactions::new(write, keys(10), settings.txn_length_max);
+        let keys = |default| Keys::new(keys.unwrap_or(default), writes_per_key);
+        let transactions = |write| keyed::Transactions::new(write, keys(10), txn_length_max);
         Self {
             kind,
-            recovery_time: settings.recovery_time,
+            recovery_time: Duration::ZERO,
             traffic: match kind {
                 Kind::Echo => shared(keyless::Echo),
                 Kind::UniqueIds => shared(keyless::UniqueIds),
@@ -146,6 +122,11 @@ impl MaelstromWorkload {
                 Kind::Kafka => shared(kafka::Logs::new(keys(4))),
             },
         }
+    }
+
+    /// Sets the time from the end of the faults to the final reads.
+    pub fn set_recovery_time(&mut self, time: Duration) {
+        self.recovery_time = time;
     }
 }
 

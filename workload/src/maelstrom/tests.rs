@@ -8,7 +8,7 @@ use crate::{Lane, RegisterSettings, Reply};
 
 /// Returns the generators of two clients of one run.
 fn clients(kind: Kind) -> [Box<dyn Generator>; 2] {
-    let workload = MaelstromWorkload::new(kind, &Settings::default());
+    let workload = MaelstromWorkload::new(kind, None, 16, 4);
     [0, 1].map(|index| {
         let lane = Lane { index, count: 2 };
         workload.generator(&GeneratorContext::new(

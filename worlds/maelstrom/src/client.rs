@@ -7,26 +7,13 @@ use tribunal_history::NodeId;
 use tribunal_workload::classify::of_message;
 use tribunal_workload::{Call, Client, Failure, Response};
 
-use crate::network::Network;
 use crate::nodes::Nodes;
 
 /// A client that sends requests to one node through the cluster's network.
 pub struct NodeClient {
-    number: u32,
-    node: NodeId,
-    nodes: Arc<Nodes>,
-    network: Network,
-}
-
-impl NodeClient {
-    pub(crate) fn new(number: u32, node: NodeId, nodes: Arc<Nodes>, network: Network) -> Self {
-        Self {
-            number,
-            node,
-            nodes,
-            network,
-        }
-    }
+    pub(crate) number: u32,
+    pub(crate) node: NodeId,
+    pub(crate) nodes: Arc<Nodes>,
 }
 
 impl Client for NodeClient {
@@ -45,7 +32,7 @@ impl Client for NodeClient {
         let Call::Message(body) = call else {
             return Err(Failure::NotSent("Maelstrom's nodes only accept messages".to_owned()));
         };
-        let request = self.network.request(self.number, self.node, body);
+        let request = self.nodes.network.request(self.number, self.node, body);
         match tokio::time::timeout(within, request.response()).await {
             Ok(Some(body)) => of_message(body),
             Ok(None) => Err(Failure::Broken(format!("{} is down", self.node))),

@@ -9,20 +9,14 @@ use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select};
 use tribunal_nemesis::links::pairs;
 use tribunal_nemesis::{Effect, FaultError, Plan, Target};
 
-use crate::network::Network;
 use crate::nodes::Nodes;
 
 /// The nemesis' handle on a cluster.
 pub struct Faults {
-    nodes: Arc<Nodes>,
-    network: Network,
+    pub(crate) nodes: Arc<Nodes>,
 }
 
 impl Faults {
-    pub(crate) fn new(nodes: Arc<Nodes>, network: Network) -> Self {
-        Self { nodes, network }
-    }
-
     /// Returns the kinds of faults that a cluster supports.
     pub fn kinds() -> BTreeSet<FaultKind> {
         use FaultKind::{Isolate, Kill, Pause, Ring, Split};
@@ -48,7 +42,9 @@ impl Target for Faults {
         match fault {
             Fault::Kill { .. } => self.nodes.kill(nodes),
             Fault::Pause { .. } => self.nodes.set_paused(nodes, true),
-            _ if Self::kinds().contains(&fault.kind()) => self.network.partition(pairs(fault, nodes, &self.nodes())),
+            _ if Self::kinds().contains(&fault.kind()) => {
+                self.nodes.network.partition(pairs(fault, nodes, &self.nodes()))
+            }
             _ => return Err(FaultError(format!("Maelstrom's nodes do not support {}", fault.kind()))),
         }
         Ok(())
@@ -76,13 +72,13 @@ impl Target for Faults {
         match fault {
             Fault::Kill { .. } => return self.nodes.restart(nodes).map_err(|error| FaultError(error.to_string())),
             Fault::Pause { .. } => self.nodes.set_paused(nodes, false),
-            _ => self.network.partition(BTreeSet::new()),
+            _ => self.nodes.network.partition(BTreeSet::new()),
         }
         Ok(())
     }
 
     async fn heal(&mut self) -> Result<(), FaultError> {
-        self.network.partition(BTreeSet::new());
+        self.nodes.network.partition(BTreeSet::new());
         self.nodes.set_paused(self.nodes.names(), false);
         let restarted = self.nodes.restart(self.nodes.names());
         restarted.map_err(|error| FaultError(error.to_string()))

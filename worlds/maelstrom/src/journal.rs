@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tribunal_history::{DrawnOperation, file, jsonl};
@@ -83,51 +83,37 @@ pub(crate) fn clipped(text: &str, chars_max: usize) -> String {
 /// The journal while it is being written.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    path: PathBuf,
-    to: Option<BufWriter<File>>,
+    to: BufWriter<File>,
     written: u64,
-    failed: Option<io::Error>,
+    /// The first error, after which nothing more is written.
+    error: Option<io::Error>,
 }
 
 impl Journal {
     /// Creates the file in a run directory.
     pub fn create(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(FILE);
-        let to = Some(BufWriter::new(file::create(&path)?));
+        let to = BufWriter::new(file::create(&dir.join(FILE))?);
         Ok(Self {
-            path,
             to,
             written: 0,
-            failed: None,
+            error: None,
         })
     }
 
-    /// Writes the entry of a message, unless the file is full.
+    /// Writes the entry of a message, unless the file is full or closed.
     pub fn note(&mut self, entry: &Entry) {
-        let Some(to) = self.to.as_mut().filter(|_| self.written < BYTES_MAX) else {
-            return;
-        };
-        let Ok(mut line) = serde_json::to_vec(entry) else {
-            return;
-        };
-        line.push(b'\n');
-        self.written += line.len() as u64;
-        if let Err(error) = to.write_all(&line) {
-            self.failed = Some(error);
-            self.to = None;
+        if self.error.is_none() && self.written < BYTES_MAX {
+            let line = serde_json::to_string(entry).unwrap_or_default() + "\n";
+            self.written += line.len() as u64;
+            self.error = self.to.write_all(line.as_bytes()).err();
         }
     }
 
-    /// Closes the file.
-    ///
-    /// # Errors
-    /// If anything could not be written.
+    /// Closes the file. Returns an error if anything could not be written.
     pub fn close(&mut self) -> io::Result<()> {
-        if let Some(error) = self.failed.take() {
-            let text = format!("{} cannot be written: {error}", self.path.display());
-            return Err(io::Error::new(error.kind(), text));
-        }
-        self.to.take().map_or(Ok(()), |mut to| to.flush())
+        self.written = BYTES_MAX;
+        let written = self.error.take().map_or_else(|| self.to.flush(), Err);
+        written.map_err(|error| io::Error::new(error.kind(), format!("{FILE} cannot be written: {error}")))
     }
 }
 

@@ -40,8 +40,8 @@ pub use self::topology::Topology;
 /// A function that prints a line for the user.
 pub type Printer = fn(&str);
 
-/// The settings of a cluster. Start with [`Config::new`] and set the fields that differ.
-#[derive(Clone, Debug)]
+/// The settings of a cluster. Start with `Config::default()` and set the program, the nodes and what else differs.
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Config {
     /// The program of a node.
@@ -66,28 +66,9 @@ pub struct Config {
     pub log_received: Option<Printer>,
 }
 
-impl Config {
-    /// Creates the settings of a cluster whose network neither delays nor loses messages.
-    pub fn new(program: PathBuf, nodes: Vec<NodeId>) -> Self {
-        Self {
-            program,
-            arguments: Vec::new(),
-            nodes,
-            topology: None,
-            latency: Duration::ZERO,
-            distribution: Distribution::Constant,
-            loss: 0.0,
-            log_stderr: None,
-            log_sent: None,
-            log_received: None,
-        }
-    }
-}
-
 /// Running nodes and their network. The nodes are killed when it is dropped.
 pub struct Cluster {
     env: ToolEnv,
-    network: Network,
     nodes: Arc<Nodes>,
     delivery: AbortHandle,
 }
@@ -105,9 +86,8 @@ impl Cluster {
         let network = Network::new(config, &env, Journal::create(dir)?);
         let cluster = Self {
             nodes: Nodes::new(config, dir, clients, network.clone(), recorder)?,
-            delivery: tokio::spawn(network.clone().deliver()).abort_handle(),
+            delivery: tokio::spawn(network.deliver()).abort_handle(),
             env,
-            network,
         };
         cluster.nodes.start(&config.nodes)?;
         Ok(cluster)
@@ -131,7 +111,7 @@ impl Cluster {
     /// Kills the nodes, closes the journal, and returns the network's counts.
     pub fn shutdown(self) -> io::Result<Statistics> {
         self.nodes.shutdown();
-        self.network.close()
+        self.nodes.network.close()
     }
 }
 
@@ -156,12 +136,13 @@ impl World for Cluster {
     }
 
     fn target(&self) -> Faults {
-        Faults::new(Arc::clone(&self.nodes), self.network.clone())
+        let nodes = Arc::clone(&self.nodes);
+        Faults { nodes }
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, NodeClient) {
-        let client = NodeClient::new(number, node, Arc::clone(&self.nodes), self.network.clone());
-        (self.env.clone(), client)
+        let nodes = Arc::clone(&self.nodes);
+        (self.env.clone(), NodeClient { number, node, nodes })
     }
 
     fn spawn<T>(&self, _: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>

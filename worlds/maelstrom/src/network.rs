@@ -17,7 +17,7 @@ use tribunal_env::{Clock as _, Env as _, Purpose, Stream};
 use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::{Body, Message, Value, excerpt};
 use tribunal_nemesis::links::Pair;
-use tribunal_world_process::{ToolClock, ToolEnv};
+use tribunal_world_process::{ToolClock, ToolEnv, Troubles};
 
 use crate::journal::{Entry, Journal, clipped};
 use crate::services::{Service, Services};
@@ -25,9 +25,6 @@ use crate::{Config, lock, numbers};
 
 /// Most bytes that wait for one node to read them, and most bytes in transit.
 const HELD_BYTES_MAX: usize = 128 << 20;
-
-/// Most protocol errors that are listed separately.
-const ERRORS_MAX: usize = 20;
 
 /// Most abandoned requests that a client remembers, to recognize late responses.
 const ABANDONED_MAX: usize = 1_000;
@@ -40,10 +37,11 @@ const LINES_AT_ONCE: usize = 256;
 
 named_enum! {
     /// The distribution of latencies.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub enum Distribution {
         /// The mean for every message.
+        #[default]
         Constant = "constant",
         /// From zero to twice the mean.
         Uniform = "uniform",
@@ -78,7 +76,7 @@ pub struct Statistics {
     /// Number of messages that partitions dropped.
     pub dropped: u64,
     /// The nodes' violations of the protocol, and how often each occurred.
-    pub protocol_errors: BTreeMap<String, u64>,
+    pub protocol_errors: Troubles,
 }
 
 /// A sender or receiver of messages.
@@ -216,7 +214,10 @@ impl Network {
             Some(to) => state.send(Address::Node(node), to, message, Some(text)),
             None => {
                 let name = excerpt(message.dest.as_bytes());
-                state.protocol_error(format!("{node} sent a message to {name:?}, which does not exist"));
+                state
+                    .statistics
+                    .protocol_errors
+                    .note(format!("{node} sent a message to {name:?}, which does not exist"));
             }
         }
     }
@@ -229,7 +230,7 @@ impl Network {
     }
 
     pub fn protocol_error(&self, what: String) {
-        lock(&self.0).protocol_error(what);
+        lock(&self.0).statistics.protocol_errors.note(what);
     }
 
     /// Closes the journal and returns the counts.
@@ -306,7 +307,9 @@ impl State {
         }
         if self.in_transit_bytes + packet.text.len() > HELD_BYTES_MAX {
             return self
-                .protocol_error("more messages were in transit than the network holds, so some were lost".to_owned());
+                .statistics
+                .protocol_errors
+                .note("more messages were in transit than the network holds, so some were lost".to_owned());
         }
         let arrives_ns = packet.sent_ns.saturating_add(delay_ns);
         if self
@@ -367,20 +370,15 @@ impl State {
         }
     }
 
-    fn protocol_error(&mut self, what: String) {
-        let errors = &mut self.statistics.protocol_errors;
-        let is_listed = errors.len() < ERRORS_MAX || errors.contains_key(&what);
-        *errors
-            .entry(if is_listed { what } else { "something else".to_owned() })
-            .or_default() += 1;
-    }
-
     fn deliver_to_node(&mut self, node: NodeId, text: String) {
         let Some((inbox, bytes)) = self.inboxes.get(&node) else {
             return;
         };
         if bytes.load(Ordering::Relaxed) + text.len() > HELD_BYTES_MAX {
-            return self.protocol_error(format!("{node} does not read its input, so messages to it were lost"));
+            return self
+                .statistics
+                .protocol_errors
+                .note(format!("{node} does not read its input, so messages to it were lost"));
         }
         bytes.fetch_add(text.len(), Ordering::Relaxed);
         let _ = inbox.send(text);
@@ -409,6 +407,6 @@ impl State {
             Some(_) => format!("{from} responded with {kind} to a request that no client had sent"),
             None => format!("{from} sent {kind} to a client without `in_reply_to`"),
         };
-        self.protocol_error(error);
+        self.statistics.protocol_errors.note(error);
     }
 }

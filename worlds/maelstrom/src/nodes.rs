@@ -44,7 +44,7 @@ pub struct Nodes {
     logs: PathBuf,
     /// The number of the client that initializes the first node. Each node has such a client.
     first_client: u32,
-    network: Network,
+    pub network: Network,
     recorder: Arc<dyn ClusterRecorder>,
     spawner: Spawner,
     processes: Mutex<BTreeMap<NodeId, Process>>,

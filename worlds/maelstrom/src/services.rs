@@ -7,33 +7,21 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use tribunal_history::named_enum;
 use tribunal_maelstrom::{Body, ErrorCode, Value};
 
-/// One of the services.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Service {
-    /// A linearizable key-value store.
-    LinKv,
-    /// A sequentially consistent key-value store: reads may be old, but never go back for one node.
-    SeqKv,
-    /// A key-value store of independent replicas in which the last write wins.
-    LwwKv,
-    /// A source of increasing timestamps.
-    LinTso,
-}
-
-impl Service {
-    /// All services.
-    pub const ALL: [Self; 4] = [Self::LinKv, Self::SeqKv, Self::LwwKv, Self::LinTso];
-
-    /// Returns the name on the network.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::LinKv => "lin-kv",
-            Self::SeqKv => "seq-kv",
-            Self::LwwKv => "lww-kv",
-            Self::LinTso => "lin-tso",
-        }
+named_enum! {
+    /// One of the services.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Service {
+        /// A linearizable key-value store.
+        LinKv = "lin-kv",
+        /// A sequentially consistent key-value store: reads may be stale, but never go back for one node.
+        SeqKv = "seq-kv",
+        /// A key-value store of independent replicas in which the last write wins.
+        LwwKv = "lww-kv",
+        /// A source of increasing timestamps.
+        LinTso = "lin-tso",
     }
 }
 
@@ -76,9 +64,11 @@ impl Services {
 }
 
 fn not_supported(service: Service, request: &Body) -> Body {
-    let kind: String = request.kind().unwrap_or("without a type").chars().take(40).collect();
-    let text = format!("{} knows no request {kind}", service.name());
-    Body::error(ErrorCode::NOT_SUPPORTED, text)
+    let kind = request.kind().unwrap_or("messages without a type");
+    Body::error(
+        ErrorCode::NOT_SUPPORTED,
+        format!("{service} does not support {kind:.40}"),
+    )
 }
 
 /// A request to a key-value store.

@@ -39,7 +39,8 @@ const TROUBLES_MAX: usize = 20;
 pub struct Troubles(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl Troubles {
-    fn note(&self, what: String) {
+    /// Counts an error.
+    pub fn note(&self, what: String) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let what = if known.len() < TROUBLES_MAX || known.contains_key(&what) {
             what

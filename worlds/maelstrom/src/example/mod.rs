@@ -1,77 +1,115 @@
 //! An example node for each workload, to try a test before you write a node. Each has a variant with a typical bug.
 //!
-//! A node handles one message at a time. While it waits for a service, other messages wait, too.
+//! A node handles one message at a time. While it waits for a service, other messages wait too.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::io::{BufRead as _, Write as _};
+use std::collections::VecDeque;
+use std::io::Write as _;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use tribunal_maelstrom::{Body, ErrorCode, Lines, Message, Value};
+use tribunal_maelstrom::{Body, ErrorCode, Lines, Message, Value, from_value};
 use tribunal_workload::maelstrom::Kind;
 
+use self::gossip::Gossip;
+
 mod gossip;
-mod simple;
 mod stored;
 
-/// Time limit for the answer of a service.
+/// Time limit for the response of a service.
 const SERVICE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Interval at which a node repeats to others what they may not know.
+/// Interval at which a node sends the others what they may lack.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The behavior of a node in a workload.
 trait Program {
-    /// Answers the request of a client.
-    fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body>;
+    /// Returns the fields of the response to a client's request, or an error message.
+    fn answer(&mut self, node: &mut Node, request: &Body) -> Result<Body, Body>;
 
     /// Handles a message from another node.
-    fn receive(&mut self, _node: &mut Node, _message: &Message) {}
+    fn receive(&mut self, _node: &Node, _message: &Message) {}
 
-    /// Does regular work, called every [`TICK`].
-    fn tick(&mut self, _node: &mut Node) {}
+    /// Does periodic work, every [`TICK`].
+    fn tick(&mut self, _node: &Node) {}
+}
+
+/// A program without state. Its last argument is true for the buggy variant.
+struct Stateless(fn(&mut Node, &Body, bool) -> Result<Body, Body>, bool);
+
+impl Program for Stateless {
+    fn answer(&mut self, node: &mut Node, request: &Body) -> Result<Body, Body> {
+        self.0(node, request, self.1)
+    }
+}
+
+/// Returns the text of the request. The buggy variant returns it in capitals.
+fn echo(_: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+    let text = request.get("echo").and_then(Value::as_str).ok_or_else(not_supported)?;
+    Ok(Body::default().with("echo", if is_wrong { text.to_uppercase() } else { text.to_owned() }))
+}
+
+/// Returns the node's name and a number as an id. The buggy variant returns only the number, counted from 1.
+fn generate(node: &mut Node, _: &Body, is_wrong: bool) -> Result<Body, Body> {
+    let number = node.next_number();
+    Ok(match is_wrong {
+        true => Body::default().with("id", node.numbers_used),
+        false => Body::default().with("id", format!("{}-{number}", node.name)),
+    })
 }
 
 /// Runs the node of a workload on standard input and output, until the input ends. With `is_wrong`, it has a bug.
 pub fn run(workload: Kind, is_wrong: bool) {
     let mut program: Box<dyn Program> = match workload {
-        Kind::UniqueIds => Box::new(simple::Ids::new(is_wrong)),
-        Kind::Broadcast => Box::new(gossip::Growing::new("message", "messages", is_wrong)),
-        Kind::GSet => Box::new(gossip::Growing::new("element", "value", is_wrong)),
-        Kind::GCounter | Kind::PnCounter => Box::new(gossip::Counter::new(is_wrong)),
-        Kind::LinKv => Box::new(stored::Proxy { is_wrong }),
-        Kind::TxnListAppend | Kind::TxnRwRegister => Box::new(stored::Transactions { is_wrong }),
-        Kind::Kafka => Box::new(stored::Logs { is_wrong }),
-        _ => Box::new(simple::Echo { is_wrong }),
+        Kind::Broadcast => Box::new(Gossip::new("message", "messages", is_wrong)),
+        Kind::GSet => Box::new(Gossip::new("element", "value", is_wrong)),
+        Kind::GCounter | Kind::PnCounter => Box::new(Gossip::new("delta", "value", is_wrong)),
+        Kind::LinKv => Box::new(Stateless(stored::register, is_wrong)),
+        Kind::TxnListAppend | Kind::TxnRwRegister => Box::new(Stateless(stored::transaction, is_wrong)),
+        Kind::Kafka => Box::new(Stateless(stored::log, is_wrong)),
+        Kind::UniqueIds => Box::new(Stateless(generate, is_wrong)),
+        _ => Box::new(Stateless(echo, is_wrong)),
     };
     let mut node = Node {
         name: String::new(),
-        names: Vec::new(),
+        others: Vec::new(),
         inbox: incoming(),
         waiting: VecDeque::new(),
-        // A restarted node must not reuse a number, so it starts at the current time.
-        sent: UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64),
+        started_us: UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64),
+        numbers_used: 0,
     };
     let mut next_tick = Instant::now() + TICK;
     loop {
         if Instant::now() >= next_tick {
-            program.tick(&mut node);
+            program.tick(&node);
             next_tick = Instant::now() + TICK;
         }
-        let message = match node.next(next_tick) {
+        let left = next_tick.saturating_duration_since(Instant::now());
+        let message = match node
+            .waiting
+            .pop_front()
+            .map_or_else(|| node.inbox.recv_timeout(left), Ok)
+        {
             Ok(message) => message,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        if message.body.kind() == Some("init") {
-            node.initialize(&message.body);
-            node.reply(&message, Body::of_type("init_ok"));
-        } else if message.src.starts_with('c') {
-            let answer = program.answer(&mut node, &message);
-            node.reply(&message, answer.unwrap_or_else(|error| error));
-        } else {
-            program.receive(&mut node, &message);
-        }
+        let result = match message.body.kind() {
+            Some("init") => {
+                let names = message.body.get("node_ids").cloned().unwrap_or_default();
+                node.name.clone_from(&message.dest);
+                node.others = from_value(names).unwrap_or_default();
+                node.others.retain(|other| *other != message.dest);
+                Ok(Body::default())
+            }
+            _ if message.src.starts_with('c') => program.answer(&mut node, &message.body),
+            _ => {
+                program.receive(&node, &message);
+                continue;
+            }
+        };
+        let kind = format!("{}_ok", message.body.kind().unwrap_or_default());
+        let response = result.map_or_else(|error| error, |fields| fields.with("type", kind));
+        node.send(&message.src, response.with("in_reply_to", message.body.msg_id()));
     }
 }
 
@@ -80,16 +118,12 @@ fn incoming() -> Receiver<Message> {
     let (messages, inbox) = channel();
     std::thread::spawn(move || {
         let mut lines = Lines::default();
-        let mut input = std::io::stdin().lock();
-        while let Ok(bytes @ [_, ..]) = input.fill_buf() {
-            lines.push(bytes);
-            let length = bytes.len();
-            input.consume(length);
-            for message in lines.by_ref().flatten() {
-                if messages.send(message).is_err() {
-                    return;
-                }
-            }
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            lines.push((line + "\n").as_bytes());
+            lines
+                .by_ref()
+                .flatten()
+                .for_each(|message| drop(messages.send(message)));
         }
     });
     inbox
@@ -98,72 +132,46 @@ fn incoming() -> Receiver<Message> {
 /// The connection of a node to the network.
 struct Node {
     name: String,
-    /// The names of all nodes, including this one.
-    names: Vec<String>,
+    others: Vec<String>,
     inbox: Receiver<Message>,
     /// Messages that arrived while it waited for another one.
     waiting: VecDeque<Message>,
-    /// The number of the last request or id.
-    sent: i64,
+    started_us: i64,
+    numbers_used: i64,
 }
 
 impl Node {
-    fn initialize(&mut self, init: &Body) {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        self.name = init.get("node_id").map(text).unwrap_or_default();
-        let names = init.get("node_ids").and_then(Value::as_array);
-        self.names = names.map(|names| names.iter().map(text).collect()).unwrap_or_default();
-    }
-
-    fn others(&self) -> BTreeSet<String> {
-        self.names.iter().filter(|name| **name != self.name).cloned().collect()
-    }
-
-    fn next(&mut self, until: Instant) -> Result<Message, RecvTimeoutError> {
-        match self.waiting.pop_front() {
-            Some(message) => Ok(message),
-            None => self.inbox.recv_timeout(until.saturating_duration_since(Instant::now())),
-        }
+    /// Returns a number that this node has not used, even before a restart.
+    fn next_number(&mut self) -> i64 {
+        self.numbers_used += 1;
+        self.started_us + self.numbers_used
     }
 
     fn send(&self, to: &str, body: Body) {
-        let line = Message::new(self.name.as_str(), to, body).to_line();
         // Standard output is flushed at each newline, and closed only when the test is over.
-        let _ = std::io::stdout().write_all(line.as_bytes());
+        let _ = std::io::stdout().write_all(Message::new(self.name.as_str(), to, body).to_line().as_bytes());
     }
 
-    fn reply(&self, request: &Message, body: Body) {
-        if let Some(number) = request.body.msg_id() {
-            self.send(&request.src, body.with("in_reply_to", number));
-        }
-    }
-
-    /// Sends a request to a service. An error can be passed on to the client: it
-    /// is that of the service, or a timeout, after which the result is unknown.
+    /// Sends a request to a service. An error can be passed on to the client: it is that of the service, or a timeout.
     fn ask(&mut self, service: &str, request: Body) -> Result<Body, Body> {
-        self.sent += 1;
-        let number = self.sent;
+        let number = self.next_number();
         self.send(service, request.with("msg_id", number));
         let deadline = Instant::now() + SERVICE_WITHIN;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let Ok(message) = self.inbox.recv_timeout(left) else {
-                return Err(Body::error(ErrorCode::TIMEOUT, format!("{service} did not answer")));
-            };
-            if message.src != service {
-                self.waiting.push_back(message);
-            } else if message.body.in_reply_to() == Some(number) {
-                let Message { mut body, .. } = message;
-                body.0.shift_remove("in_reply_to");
-                return match body.as_error() {
-                    Some(_) => Err(body),
-                    None => Ok(body),
-                };
+        while let Ok(message) = self
+            .inbox
+            .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+        {
+            match message.body.as_error() {
+                _ if message.src != service => self.waiting.push_back(message),
+                _ if message.body.in_reply_to() != Some(number) => {}
+                Some(_) => return Err(message.body),
+                None => return Ok(message.body),
             }
         }
+        Err(Body::error(ErrorCode::TIMEOUT, format!("{service} did not respond")))
     }
 }
 
 fn not_supported() -> Body {
-    Body::error(ErrorCode::NOT_SUPPORTED, "no such request")
+    Body::error(ErrorCode::NOT_SUPPORTED, "unknown request")
 }

@@ -1,8 +1,8 @@
 //! Nodes without state: everything is in the service `lin-kv`, which compares and sets one key at a time.
 
-use tribunal_maelstrom::{Body, ErrorCode, Map, Message, Value, json};
+use tribunal_maelstrom::{Body, ErrorCode, Map, Value, from_value, json};
 
-use super::{Node, Program, not_supported};
+use super::{Node, not_supported};
 
 /// Largest number of attempts to change a value that other nodes change too.
 const ATTEMPTS: usize = 20;
@@ -52,127 +52,79 @@ fn update<T>(
     Err(Body::error(ErrorCode::TXN_CONFLICT, "others were faster"))
 }
 
-/// Passes requests on to a key-value store; the wrong variant to a store that may return old values.
-pub struct Proxy {
-    pub is_wrong: bool,
+/// Passes a request on to a key-value store. The buggy variant uses a store that may return old values.
+pub fn register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+    node.ask(if is_wrong { "seq-kv" } else { "lin-kv" }, request.clone())
 }
 
-impl Program for Proxy {
-    fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body> {
-        let service = if self.is_wrong { "seq-kv" } else { "lin-kv" };
-        node.ask(service, request.body.clone())
-    }
-}
-
-/// Transactions over lists and registers, all of which are stored as one value.
-pub struct Transactions {
-    pub is_wrong: bool,
-}
-
-impl Program for Transactions {
-    fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body> {
-        let steps = request
-            .body
-            .get("txn")
-            .and_then(Value::as_array)
-            .ok_or_else(not_supported)?;
-        let done = update(node, "database", self.is_wrong, |database| {
-            if database.is_null() {
-                *database = Value::Object(Map::new());
-            }
-            steps
-                .iter()
-                .map(|step| apply(database, step).ok_or_else(not_supported))
-                .collect()
-        });
-        let done: Vec<Value> = done?;
-        Ok(Body::of_type("txn_ok").with("txn", done))
-    }
+/// Runs a transaction over lists and registers, all of which are stored as one value.
+pub fn transaction(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+    let steps = request.get("txn").and_then(Value::as_array).ok_or_else(not_supported)?;
+    let done = update(node, "database", is_wrong, |database| {
+        let done: Option<Vec<Value>> = steps.iter().map(|step| apply(database, step)).collect();
+        done.ok_or_else(not_supported)
+    })?;
+    Ok(Body::default().with("txn", done))
 }
 
 /// Applies one step, and returns it with the value that was read.
 fn apply(database: &mut Value, step: &Value) -> Option<Value> {
-    let [function, key, value] = step.as_array()?.as_slice() else {
-        return None;
-    };
-    let database = database.as_object_mut()?;
-    let name = key.to_string();
-    let value = match function.as_str()? {
-        "r" => database.get(&name).cloned().unwrap_or_default(),
-        "w" => {
-            database.insert(name, value.clone());
-            value.clone()
-        }
-        "append" => {
-            let list = database.entry(name).or_insert_with(|| json!([]));
-            list.as_array_mut()?.push(value.clone());
-            value.clone()
-        }
+    let [function, key, value] = step.as_array()?.as_array()?;
+    match function.as_str()? {
+        "r" => return Some(json!([function, key, database.get(key.to_string())])),
+        "w" => database[key.to_string()] = value.clone(),
+        "append" => _ = push(&mut database[key.to_string()], value),
         _ => return None,
-    };
-    Some(json!([function, key, value]))
+    }
+    Some(step.clone())
 }
 
-/// Logs, each a list in which the index of a message is its offset.
-pub struct Logs {
-    pub is_wrong: bool,
+/// Appends to a list, which may be null, and returns the index of the new element.
+fn push(list: &mut Value, element: &Value) -> usize {
+    let mut elements: Vec<Value> = from_value(list.take()).unwrap_or_default();
+    let index = elements.len();
+    elements.push(element.clone());
+    *list = elements.into();
+    index
 }
 
-impl Program for Logs {
-    fn answer(&mut self, node: &mut Node, request: &Message) -> Result<Body, Body> {
-        let body = &request.body;
-        let offsets = body.get("offsets").and_then(Value::as_object).into_iter().flatten();
-        let offsets = offsets.filter_map(|(key, offset)| Some((key.clone(), offset.as_i64()?)));
-        match body.kind() {
-            Some("send") => {
-                let key = body.get("key").and_then(Value::as_str).ok_or_else(not_supported)?;
-                let message = body.get("msg").ok_or_else(not_supported)?;
-                let offset = update(node, &format!("log {key}"), self.is_wrong, |log| {
-                    if log.is_null() {
-                        *log = json!([]);
-                    }
-                    let log = log.as_array_mut().ok_or_else(not_supported)?;
-                    log.push(message.clone());
-                    Ok(log.len() - 1)
-                })?;
-                Ok(Body::of_type("send_ok").with("offset", offset))
-            }
-            Some("poll") => {
-                let mut found = Map::new();
-                for (key, from) in offsets {
-                    let log = read(node, &format!("log {key}"))?;
-                    let messages = log.as_array().into_iter().flatten().enumerate();
-                    let messages = messages.skip(usize::try_from(from).unwrap_or(0));
-                    found.insert(
-                        key,
-                        messages.map(|(offset, message)| json!([offset, message])).collect(),
-                    );
-                }
-                Ok(Body::of_type("poll_ok").with("msgs", found))
-            }
-            Some("commit_offsets") => {
-                for (key, offset) in offsets {
-                    update(node, &format!("committed {key}"), false, |committed| {
-                        if committed.as_i64().is_none_or(|committed| committed < offset) {
-                            *committed = offset.into();
-                        }
-                        Ok(())
-                    })?;
-                }
-                Ok(Body::of_type("commit_offsets_ok"))
-            }
-            Some("list_committed_offsets") => {
-                let keys = body.get("keys").and_then(Value::as_array).into_iter().flatten();
-                let mut found = Map::new();
-                for key in keys.filter_map(Value::as_str) {
-                    let committed = read(node, &format!("committed {key}"))?;
-                    if !committed.is_null() {
-                        found.insert(key.to_owned(), committed);
-                    }
-                }
-                Ok(Body::of_type("list_committed_offsets_ok").with("offsets", found))
-            }
-            _ => Err(not_supported()),
+/// Serves logs. Each is a list in which the index of a message is its offset.
+pub fn log(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+    let offsets = request.get("offsets").and_then(Value::as_object).into_iter().flatten();
+    let mut found = Map::new();
+    match request.kind() {
+        Some("send") => {
+            let key = request.get("key").and_then(Value::as_str);
+            let (key, message) = key.zip(request.get("msg")).ok_or_else(not_supported)?;
+            let offset = update(node, &format!("log {key}"), is_wrong, |log| Ok(push(log, message)))?;
+            Ok(Body::default().with("offset", offset))
         }
+        Some("poll") => {
+            for (key, from) in offsets {
+                let log = read(node, &format!("log {key}"))?;
+                let messages = log.as_array().into_iter().flatten().enumerate();
+                let messages = messages.skip(from.as_u64().unwrap_or(0) as usize);
+                found.insert(key.clone(), messages.map(|pair| json!(pair)).collect());
+            }
+            Ok(Body::default().with("msgs", found))
+        }
+        Some("commit_offsets") => {
+            for (key, offset) in offsets {
+                update(node, &format!("committed {key}"), false, |committed| {
+                    *committed = committed.as_i64().max(offset.as_i64()).into();
+                    Ok(())
+                })?;
+            }
+            Ok(Body::default())
+        }
+        Some("list_committed_offsets") => {
+            let keys = request.get("keys").and_then(Value::as_array).into_iter().flatten();
+            for key in keys.filter_map(Value::as_str) {
+                found.insert(key.to_owned(), read(node, &format!("committed {key}"))?);
+            }
+            found.retain(|_, committed| !committed.is_null());
+            Ok(Body::default().with("offsets", found))
+        }
+        _ => Err(not_supported()),
     }
 }

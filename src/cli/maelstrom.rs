@@ -3,15 +3,13 @@
 use clap::{Args, Subcommand};
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::settings::maelstrom::{MaelstromSettings, workload};
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{example, journal};
 
-use self::args::{TestArgs, workload};
 use super::exit::{Exit, usage};
 use super::run::with_progress;
 use super::{output, terminal};
-
-mod args;
 
 /// Flags of `tribunal maelstrom`.
 #[derive(Clone, Debug, Args)]
@@ -35,6 +33,18 @@ enum Verb {
     },
 }
 
+#[derive(Clone, Debug, Args)]
+struct TestArgs {
+    /// Number of tests; stops at the first that does not pass
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
+    test_count: u32,
+    /// Print the report as one JSON object instead of text
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    settings: MaelstromSettings,
+}
+
 /// Runs `tribunal maelstrom`.
 pub fn run(args: &MaelstromArgs) -> Exit {
     let args = match &args.verb {
@@ -45,7 +55,7 @@ pub fn run(args: &MaelstromArgs) -> Exit {
         }
     };
     for round in 1..=args.test_count {
-        let test = args.test().map_err(usage)?;
+        let test = args.settings.test(|line| say!("{line}")).map_err(usage)?;
         say!("seed {}", test.seed());
         let (report, dir) = with_progress(test, &ExitPolicy::default(), None)?;
         if args.json {

@@ -1,4 +1,4 @@
-//! The flags of `tribunal maelstrom test`, which are those of Maelstrom.
+//! The settings of `tribunal maelstrom test`, which are Maelstrom's flags.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,20 +10,18 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use tribunal_checker::Consistency;
 use tribunal_history::NodeId;
-use tribunal_runner::plan::shell_word;
-use tribunal_runner::{MaelstromSettings, Test};
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{Config, Distribution, Printer, Topology};
 
-use crate::cli::run::draw_seed;
-use crate::cli::values::{PerNode, consistency, per_node};
+use super::values::{PerNode, consistency, per_node};
+use crate::plan::shell_word;
 
-/// Flags of `tribunal maelstrom test`.
+/// The settings of a test of nodes that were written for Maelstrom.
 #[derive(Clone, Debug, Args)]
-pub struct TestArgs {
+pub struct MaelstromSettings {
     /// Workload of the clients
     #[arg(short, long, default_value = "lin-kv", value_parser = workload(), value_name = "NAME")]
-    workload: Kind,
+    pub(crate) workload: Kind,
     /// Program of a node
     #[arg(long, value_name = "FILE")]
     bin: PathBuf,
@@ -35,13 +33,13 @@ pub struct TestArgs {
     nodes: Vec<NodeId>,
     /// Time for which clients work, in seconds
     #[arg(long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
-    time_limit: Duration,
+    pub(crate) time_limit: Duration,
     /// Operations per second of all clients together; 0 for none
     #[arg(long, default_value = "5", value_parser = rate, value_name = "RATE")]
-    rate: f64,
+    pub(crate) rate: f64,
     /// Number of clients; 4n for four times as many as nodes
     #[arg(long, default_value = "1n", value_parser = per_node, value_name = "COUNT")]
-    concurrency: PerNode,
+    pub(crate) concurrency: PerNode,
     /// Mean latency of messages between nodes, in milliseconds
     #[arg(long, default_value = "0", value_parser = milliseconds, value_name = "MILLIS")]
     latency: Duration,
@@ -53,28 +51,28 @@ pub struct TestArgs {
     loss: f64,
     /// Faults to inject
     #[arg(long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
-    nemesis: Vec<String>,
+    pub(crate) nemesis: Vec<String>,
     /// Approximate duration of a fault and time until the next one, in seconds; shortened to fit the time limit
     #[arg(long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
-    nemesis_interval: Duration,
+    pub(crate) nemesis_interval: Duration,
     /// Share of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
     #[arg(long, value_parser = availability, value_name = "PART")]
-    availability: Option<f64>,
+    pub(crate) availability: Option<f64>,
     /// Consistency models that transactions must satisfy; see `tribunal list models`
     #[arg(
         long, value_delimiter = ',', default_value = "strict-serializable", value_parser = consistency,
         value_name = "MODELS"
     )]
-    consistency_models: Vec<Consistency>,
+    pub(crate) consistency_models: Vec<Consistency>,
     /// Number of keys in use at a time [default: depends on the workload]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
-    key_count: Option<u32>,
+    pub(crate) key_count: Option<u32>,
     /// Largest number of operations in a transaction
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "COUNT")]
-    max_txn_length: u32,
+    pub(crate) max_txn_length: u32,
     /// Number of writes to a key before it is replaced by a new one
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
-    max_writes_per_key: u32,
+    pub(crate) max_writes_per_key: u32,
     /// Topology that a broadcast test proposes to the nodes
     #[arg(long, default_value = "grid", value_parser = one_of(&Topology::ALL, |one| one.name().into()), value_name = "TYPE")]
     topology: Topology,
@@ -87,69 +85,41 @@ pub struct TestArgs {
     /// Print each message when it arrives
     #[arg(long)]
     log_net_recv: bool,
-    /// Number of tests; stops at the first that does not pass
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
-    pub test_count: u32,
     /// Time from the end of the faults to the final reads, in seconds, for eventually consistent workloads
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
-    recovery_time: Duration,
+    pub(crate) recovery_time: Duration,
     /// Seed of everything random: operations, latencies, faults [default: random]
     #[arg(long, value_name = "NUMBER")]
-    seed: Option<u64>,
+    pub(crate) seed: Option<u64>,
     /// Directory for run directories
     #[arg(long, default_value = "runs", value_name = "DIR")]
-    runs_dir: PathBuf,
-    /// Print the report as one JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
+    pub(crate) runs_dir: PathBuf,
     /// Arguments for the program
     #[arg(last = true, value_name = "ARGUMENTS")]
     arguments: Vec<OsString>,
 }
 
-impl TestArgs {
-    /// Returns the next test.
-    ///
-    /// # Errors
-    /// Returns an error if the program does not exist, or if the flags contradict each other.
-    pub fn test(&self) -> anyhow::Result<Test> {
-        let nodes: Vec<NodeId> = match self.node_count {
+impl MaelstromSettings {
+    /// Returns the settings of the nodes and their network.
+    pub(crate) fn cluster(&self, print: Printer) -> anyhow::Result<Config> {
+        let mut cluster = Config::default();
+        cluster.nodes = match self.node_count {
             Some(count) => (0..count).map(NodeId).collect(),
             None if self.nodes.is_empty() => (1..=5).map(NodeId).collect(),
             None => self.nodes.clone(),
         };
-        let clients = self.concurrency.resolve(u16::try_from(nodes.len())?);
-        let print: Printer = |line| say!("{line}");
-        let mut cluster = Config::new(found(&self.bin)?, nodes);
-        cluster.arguments.clone_from(&self.arguments);
-        cluster.latency = self.latency;
-        cluster.distribution = self.latency_dist;
+        (cluster.program, cluster.arguments) = (found(&self.bin)?, self.arguments.clone());
+        (cluster.latency, cluster.distribution) = (self.latency, self.latency_dist);
         cluster.loss = self.loss / 100.0;
+        cluster.topology = (self.workload == Kind::Broadcast).then_some(self.topology);
         cluster.log_stderr = self.log_stderr.then_some(print);
         cluster.log_sent = self.log_net_send.then_some(print);
         cluster.log_received = self.log_net_recv.then_some(print);
-
-        let mut settings = MaelstromSettings::new(cluster, self.workload);
-        settings.shape.keys = self.key_count;
-        settings.shape.txn_length_max = self.max_txn_length;
-        settings.shape.writes_per_key = self.max_writes_per_key;
-        settings.shape.recovery_time = self.recovery_time;
-        settings.topology = self.topology;
-        settings.models.clone_from(&self.consistency_models);
-        settings.clients = clients;
-        settings.rate = self.rate;
-        settings.time_limit = self.time_limit;
-        settings.faults.clone_from(&self.nemesis);
-        settings.fault_interval = self.nemesis_interval;
-        settings.availability = self.availability;
-        settings.seed = self.seed.map_or_else(draw_seed, Ok)?;
-        settings.runs_dir.clone_from(&self.runs_dir);
-        settings.argv = self.again(settings.seed);
-        settings.test()
+        Ok(cluster)
     }
 
     /// Returns the words that were typed, with the seed.
-    fn again(&self, seed: u64) -> Vec<String> {
+    pub(crate) fn argv(&self, seed: u64) -> Vec<String> {
         let mut words: Vec<String> = std::env::args_os()
             .skip(1)
             .map(|word| word.to_string_lossy().into_owned())
@@ -179,8 +149,8 @@ fn one_of<T: Copy + Send + Sync>(all: &'static [T], named: fn(T) -> PossibleValu
 fn found(program: &Path) -> anyhow::Result<PathBuf> {
     let is_name = program.components().count() == 1 && !program.exists();
     let in_path = || {
-        let folders = std::env::var_os("PATH").filter(|_| is_name)?;
-        let mut files = std::env::split_paths(&folders).map(|folder| folder.join(program));
+        let directories = std::env::var_os("PATH").filter(|_| is_name)?;
+        let mut files = std::env::split_paths(&directories).map(|directory| directory.join(program));
         files.find(|file| file.is_file())
     };
     let file = in_path().unwrap_or_else(|| program.to_owned());
@@ -263,7 +233,7 @@ mod tests {
                 .expect_err("there is none")
                 .contains("there is no program /nosuch")
         );
-        assert!(found("/").expect_err("a folder").contains("not a file"));
+        assert!(found("/").expect_err("a directory").contains("not a file"));
         let file = tempfile::NamedTempFile::new().expect("a file");
         let error = found(&file.path().display().to_string()).expect_err("it cannot be executed");
         assert!(error.contains("chmod +x"), "{error}");
