@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
 const ARROWS: [(&str, &[&str]); 18] = [
@@ -92,15 +93,22 @@ const REAL_WORLD: &[&str] = &[
     "worlds/process/src/",
     "worlds/maelstrom/src/",
     "src/cli/",
+    "runner/src/bench.rs",
+    "runner/src/campaigns/execute.rs",
+    "runner/src/doctor/",
+    "runner/src/explore/",
+    "runner/src/files.rs",
     "runner/src/holdings.rs",
     "runner/src/extensions/",
+    "runner/src/quorum/",
+    "runner/src/shrink/processes.rs",
+    "runner/src/sweep/",
     "runner/src/threads.rs",
     "runner/src/user_program.rs",
     "checker/src/budget.rs",
     "benches/",
     "tests/",
     "examples/",
-    "simulation/src/workers/",
 ];
 
 const FILE_LINES_MAX: usize = 800;
@@ -215,21 +223,65 @@ fn no_file_is_too_long() {
 
 #[test]
 fn only_what_runs_for_real_uses_its_clock_and_threads() {
+    let is_in = |name: &str, part: &str| name.starts_with(part) || name.contains(&format!("/{part}"));
+    let mut exempt = Vec::new();
     for path in sources() {
         let text = fs::read_to_string(root().join(&path)).expect("a source file");
-        let name = path.to_string_lossy();
-        let exempts = text.lines().any(|line| {
-            let line = line.trim_start();
-            line.starts_with("#") && line.contains("clippy::disallowed_methods")
-        });
-        let is_real = REAL_WORLD
-            .iter()
-            .any(|part| name.starts_with(part) || name.contains(&format!("/{part}")));
+        // rustfmt puts the name of the lint on a line of its own if the attribute is long.
+        let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        if code.any(|line| line.contains("clippy::disallowed_methods")) {
+            exempt.push(path.to_string_lossy().into_owned());
+        }
+    }
+    for name in &exempt {
         assert!(
-            !exempts || is_real,
+            REAL_WORLD.iter().any(|part| is_in(name, part)),
             "{name} exempts itself from the ban on ambient time and threads"
         );
     }
+    for part in REAL_WORLD {
+        assert!(
+            exempt.iter().any(|name| is_in(name, part)),
+            "nothing in {part} needs an exemption: remove it from REAL_WORLD"
+        );
+    }
+}
+
+/// Returns a line with the name, version and features of each package that `cargo tree` lists with these arguments.
+fn features(arguments: &[&str]) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--prefix=none", "--format={p} {f}"])
+        .args(arguments)
+        .current_dir(root())
+        // This setting of unstable Cargo would hide every difference.
+        .env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION")
+        .output()
+        .expect("Cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout).replace(" (*)", "");
+    text.lines().map(str::to_owned).collect()
+}
+
+/// If a dev-dependency enables another feature of a crate, `cargo test` compiles it again, and everything above it.
+#[test]
+fn tests_reuse_the_dependencies_of_the_build() {
+    let build = features(&["--edges=normal,build"]);
+    let test = features(&["--edges=normal,build,dev", "--workspace"]);
+    assert!(build.len() > 100, "only {} packages were listed", build.len());
+    let rebuilt: Vec<_> = build.difference(&test).collect();
+    assert!(
+        rebuilt.is_empty(),
+        "tests enable more features of these packages; enable them in the root package too: {rebuilt:#?}"
+    );
+}
+
+/// Cargo unifies features, so such a feature would silence the logs of every program that depends on Tribunal.
+#[test]
+fn no_crate_limits_the_log_level_at_compile_time() {
+    let packages = features(&["--edges=normal,build,dev", "--workspace", "--all-features"]);
+    assert!(packages.iter().any(|package| package.starts_with("tracing v")));
+    let limited: Vec<_> = packages.iter().filter(|line| line.contains("max_level_")).collect();
+    assert!(limited.is_empty(), "{limited:#?}");
 }
 
 /// Text from elsewhere is escaped in one function, which everything printed must pass. The only exceptions are data:

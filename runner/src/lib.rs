@@ -20,12 +20,15 @@
 
 pub mod again;
 pub mod agreement;
+pub mod bench;
 mod builder;
 pub mod campaigns;
 mod check;
 mod client;
 mod compat;
+pub mod doctor;
 pub mod evidence;
+pub mod explore;
 mod extensions;
 mod fault;
 mod files;
@@ -38,8 +41,10 @@ mod pauses;
 mod phases;
 pub mod plan;
 pub mod program;
+pub mod quorum;
 pub mod record;
 pub mod recorder;
+pub mod rediscover;
 mod registry;
 pub mod report;
 pub mod reproduce;
@@ -52,6 +57,7 @@ pub mod settings;
 pub mod shrink;
 pub mod simulated;
 pub mod streamed;
+pub mod sweep;
 mod test;
 pub mod threads;
 pub mod user_program;
@@ -142,6 +148,25 @@ pub trait Progress: Send + Sync {
 pub struct Quiet;
 
 impl Progress for Quiet {}
+
+/// Runs the tests of a task that consists of several, such as [`rediscover`]. [`Quiet`] runs them without any output.
+pub trait TestRunner {
+    /// Runs a test to its end, and returns its report and its run directory.
+    ///
+    /// # Errors
+    /// Returns an error if the test could not be run or its report could not be written.
+    fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)>;
+
+    /// Receives a line that describes the progress of the task.
+    fn status(&mut self, _line: &str) {}
+}
+
+impl TestRunner for Quiet {
+    fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)> {
+        let result = test.run()?;
+        Ok((result.report().clone(), result.dir().to_owned()))
+    }
+}
 
 /// Makes a trait object of a reference whose target may be unsized.
 pub(crate) struct ProgressRef<'a, P: ?Sized>(pub &'a P);

@@ -11,8 +11,8 @@ use tribunal_history::{Manifest, Record as _, RecordError, Schedule, SimulatedPl
 use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
-use super::Plan;
 use super::plan::{Simulated, SystemUnderTest};
+use super::{Plan, Settings};
 
 /// Name of the plan's file in a run directory.
 pub const PLAN_FILE: &str = "simulation.json";
@@ -160,4 +160,16 @@ pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the plan that repeats the simulated run in `dir` exactly.
+///
+/// # Errors
+/// Returns the errors of [`load`] and [`apply`].
+pub fn load_plan(dir: &Path) -> anyhow::Result<Plan> {
+    let saved = load(dir)?;
+    let flags = ["--world=simulation".to_owned(), format!("--seed={}", saved.seed)];
+    let mut plan = Settings::parse_words(flags)?.plan()?;
+    apply(&saved, &mut plan)?;
+    Ok(plan)
 }

@@ -1,6 +1,7 @@
 //! Assembles reports. Runs, `tribunal check` and commands without a history all end here.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
@@ -8,7 +9,7 @@ use tribunal_history::{Event, FaultKind, Finding, Property, Report, Sequence};
 
 use crate::outcome::{ExitPolicy, outcome};
 use crate::run_dir::{RunDir, STAMP};
-use crate::{RunError, write_report};
+use crate::{RunError, nanos, write_report};
 
 /// A report that has no verdict yet.
 #[derive(Clone, Debug)]
@@ -77,20 +78,60 @@ impl Draft {
     }
 }
 
-/// Writes a report that has no history into a new run directory below `runs_dir/name`, and names the run after that
-/// directory. `traces` has the steps that led to each finding.
-///
-/// # Errors
-/// Returns an error if the directory cannot be written.
-pub fn write_without_history(
-    report: &mut Report,
-    (runs_dir, name): (&Path, &str),
-    started: Timestamp,
-    traces: &[Option<Sequence>],
-) -> Result<PathBuf, RunError> {
-    let dir = RunDir::create(runs_dir, name, &started.strftime(STAMP).to_string(), 0)?;
-    dir.name().clone_into(&mut report.run.name);
-    report.run.started = Some(started.to_string());
-    write_report(report, &dir, &[], traces)?;
-    Ok(dir.path().to_owned())
+/// The result of a task that records no history, such as an exploration.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ReportWithoutHistory {
+    /// Name of its directory below the directory for runs.
+    pub(crate) name: &'static str,
+    pub(crate) workload: String,
+    pub(crate) system: String,
+    /// Number of nodes of the largest cluster.
+    pub(crate) nodes: usize,
+    pub(crate) defect: Option<String>,
+    pub(crate) started: Timestamp,
+    pub(crate) took: Duration,
+    pub(crate) headline: String,
+    pub(crate) properties: Vec<Property>,
+    pub(crate) findings: Vec<Finding>,
+    /// The steps that led to each finding, as far as they are known.
+    pub(crate) traces: Vec<Option<Sequence>>,
+    pub(crate) interrupted: bool,
+}
+
+impl ReportWithoutHistory {
+    /// Returns the worst outcome of the properties.
+    pub fn outcome(&self) -> RunOutcome {
+        outcome(&self.properties, self.interrupted)
+    }
+
+    /// Writes the report into a new run directory below `runs_dir`, and returns both. `command` repeats the task.
+    ///
+    /// # Errors
+    /// Returns an error if the directory cannot be written.
+    pub fn write(self, runs_dir: &Path, command: String, policy: &ExitPolicy) -> Result<(Report, PathBuf), RunError> {
+        let dir = RunDir::create(runs_dir, self.name, &self.started.strftime(STAMP).to_string(), 0)?;
+        let run = RunSummary {
+            name: dir.name().to_owned(),
+            seed: None,
+            workload: self.workload,
+            system: self.system,
+            nodes: self.nodes,
+            clients: 0,
+            defect: self.defect,
+            started: Some(self.started.to_string()),
+            duration_ns: nanos(self.took),
+            disk: None,
+        };
+        let draft = Draft {
+            properties: self.properties,
+            findings: self.findings,
+            commands: vec![command],
+            interrupted: self.interrupted,
+            ..Draft::new(run, &[], 0)
+        };
+        let mut report = draft.finish(policy, self.headline);
+        write_report(&mut report, &dir, &[], &self.traces)?;
+        Ok((report, dir.path().to_owned()))
+    }
 }

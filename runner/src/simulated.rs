@@ -109,7 +109,17 @@ pub fn look(
     interrupted: &AtomicBool,
     keep_trace: bool,
 ) -> Looked {
-    look_until(plan, policy, Watched::new(&ProgressRef(shown), interrupted), keep_trace)
+    look_until(
+        &plan.into(),
+        policy,
+        Watched::new(&ProgressRef(shown), interrupted),
+        keep_trace,
+    )
+}
+
+/// Like [`look`], for a test, and without progress or a trace.
+pub(crate) fn run_in_memory(test: &Test, interrupted: &AtomicBool) -> Looked {
+    look_until(test, &ExitPolicy::default(), Watched::new(&Quiet, interrupted), false)
 }
 
 /// Like [`look`], but the run ends soon after the auditor has found this property violated.
@@ -121,7 +131,7 @@ pub fn look_until_found(plan: &Plan, property: &str, interrupted: &AtomicBool) -
         until: Some(property),
         ..Watched::new(&Quiet, interrupted)
     };
-    look_until(plan, &ExitPolicy::default(), watched, false)
+    look_until(&plan.into(), &ExitPolicy::default(), watched, false)
 }
 
 /// Like [`look_until_found`], but from an instant on, delays, losses and the order of tasks come from another seed.
@@ -134,7 +144,7 @@ pub fn look_reseeded(plan: &Plan, property: &str, reseed: (Duration, u64), inter
         reseed: Some(reseed),
         ..Watched::new(&Quiet, interrupted)
     };
-    look_until(plan, &ExitPolicy::default(), watched, false)
+    look_until(&plan.into(), &ExitPolicy::default(), watched, false)
 }
 
 /// Runs the plan of a simulation, and passes every event that its nodes
@@ -143,7 +153,11 @@ pub fn look_reseeded(plan: &Plan, property: &str, reseed: (Duration, u64), inter
 /// # Panics
 /// If the plan is one of a run on processes.
 pub fn hear(plan: &Plan, interrupted: &AtomicBool, heard: Heard) -> Ended {
-    let test = &Test::from(plan);
+    observe(&plan.into(), interrupted, heard)
+}
+
+/// Like [`hear`], for a test.
+pub(crate) fn observe(test: &Test, interrupted: &AtomicBool, heard: Heard) -> Ended {
     let mut simulation = simulation(test, false);
     let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.client_count());
     let watched = Watched {
@@ -175,8 +189,7 @@ impl<'a> Watched<'a> {
     }
 }
 
-fn look_until(plan: &Plan, policy: &ExitPolicy, watched: Watched<'_>, keep_trace: bool) -> Looked {
-    let test = &Test::from(plan);
+fn look_until(test: &Test, policy: &ExitPolicy, watched: Watched<'_>, keep_trace: bool) -> Looked {
     let schedule = test.schedule();
     let mut simulation = simulation(test, keep_trace);
     let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.client_count());

@@ -1,6 +1,7 @@
 //! Shares work among the threads of this machine.
 
 use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -41,6 +42,27 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work)
         .await
         .map_err(|panic| panic.to_string())
+}
+
+/// Completes soon after the flag is set.
+#[expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
+pub(crate) async fn until_set(flag: &AtomicBool) {
+    while !flag.load(Ordering::SeqCst) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Like [`block_on`], but drops the future and returns `None` once `interrupted` is set.
+pub(crate) fn block_on_until<T>(
+    interrupted: &AtomicBool,
+    future: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<Option<T>> {
+    block_on(async {
+        tokio::select! {
+            result = future => result.map(Some),
+            () = until_set(interrupted) => Ok(None),
+        }
+    })
 }
 
 /// Calls `work` on a new thread, which is outside any runtime of the caller and has enough stack for a simulation.

@@ -7,16 +7,6 @@ use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 pub use tribunal_runner::block_on;
 
-/// Like [`block_on`], but drops the future and returns none on Ctrl-C.
-pub fn until_interrupted<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<Option<T>> {
-    block_on(async {
-        tokio::select! {
-            result = future => result.map(Some),
-            () = interrupted() => Ok(None),
-        }
-    })
-}
-
 /// Completes on Ctrl-C or a request to terminate.
 pub async fn interrupted() {
     listen().await;

@@ -169,7 +169,7 @@ fn execute() -> Exit {
         Verb::Maelstrom(args) => maelstrom::run(&args),
         Verb::Rediscover(args) => rediscover::run(&args),
         Verb::Cluster(args) => cluster::run(args),
-        Verb::Bench(args) => Ok(bench::run(&args)),
+        Verb::Bench(args) => bench::run(args),
         Verb::Node(args) => node::run(*args),
         Verb::Snapshot(verb) => snapshot::run(verb),
         Verb::List(args) => Ok(list::run(args)),

@@ -10,7 +10,6 @@ use tribunal_history::{Event, Record as _, TraceSummary, jsonl};
 
 use super::check::found;
 use super::exit::{Exit, usage};
-use super::run::RunArgs;
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, interrupt, output, reseed};
 use tribunal_runner::outcome::ExitPolicy;
@@ -42,17 +41,8 @@ pub struct ReplayArgs {
 
 /// Runs `tribunal replay`.
 pub fn run(args: ReplayArgs) -> Exit {
-    let plan = plan_of(&args.dir).with_context(|| format!("{} cannot be replayed", args.dir.display()));
+    let plan = record::load_plan(&args.dir).with_context(|| format!("{} cannot be replayed", args.dir.display()));
     Ok(replay(&args, &plan.map_err(usage)?)?)
-}
-
-/// Returns the plan of the simulated run in `dir`.
-pub(super) fn plan_of(dir: &Path) -> anyhow::Result<Plan> {
-    let saved = record::load(dir)?;
-    let words = ["--world=simulation".to_owned(), format!("--seed={}", saved.seed)];
-    let mut plan = RunArgs::parse_words(words)?.plan()?;
-    record::apply(&saved, &mut plan)?;
-    Ok(plan)
 }
 
 fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {

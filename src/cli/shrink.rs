@@ -1,7 +1,4 @@
-//! `tribunal shrink`: shrinks a failing run until it is small enough
-//! to read. Runs on processes are shrunk in `shrink/processes.rs`.
-
-mod processes;
+//! `tribunal shrink`: shrinks a failing run until it is small enough to read.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -9,17 +6,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use tribunal_history::report::RunOutcome;
 use tribunal_history::{SimulatedPlan, Step};
 
 use super::exit::{Exit, usage};
-use super::replay::plan_of;
+use super::run::Terminal;
 use super::values::positive_duration;
 use super::{interrupt, say_if_slow};
 use tribunal_runner::judge::counted;
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
-use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, shrink};
+use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, processes, shrink};
 use tribunal_runner::simulated::Looked;
 use tribunal_runner::{Plan, Quiet, record, run_dir, simulated};
 
@@ -48,10 +46,29 @@ const FOLDER: &str = "shrink";
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
 pub fn run(args: ShrinkArgs) -> Exit {
     let refused = |error: anyhow::Error| usage(error.context(format!("{} cannot be shrunk", args.dir.display())));
-    if processes::is_one(&args.dir) {
-        return processes::shrink(&args, args.budget.unwrap_or(BUDGETS[1])).map_err(refused);
+    if !processes::is_process_run(&args.dir) {
+        return Ok(make_small(&args, record::load_plan(&args.dir).map_err(refused)?)?);
     }
-    Ok(make_small(&args, plan_of(&args.dir).map_err(refused)?)?)
+    let budget = args.budget.unwrap_or(BUDGETS[1]);
+    let shrunk = processes::shrink(&args.dir, args.system.clone(), &args.runs_dir, budget, &mut Terminal);
+    let Some(shrunk) = shrunk.map_err(refused)? else {
+        return Ok(exit_code(RunOutcome::Interrupted));
+    };
+    let runs = counted(shrunk.runs as usize, "run");
+    let Some((headline, dir)) = &shrunk.failure else {
+        answer!("it did not fail again in {runs}; more may: --budget");
+        return Ok(exit_code(RunOutcome::Inconclusive));
+    };
+    let [before, after] = [shrunk.faults_before, shrunk.steps.len()].map(|count| counted(count, "fault"));
+    let (failed, of) = (shrunk.confirmed, shrunk.confirmations);
+    answer!("from {before} to {after} in {runs}; with these, {failed} of {of} runs failed");
+    list(&shrunk.steps);
+    if !shrunk.steps.is_empty() {
+        let tries = processes::TRIES;
+        answer!("without any one of them, {tries} runs did not fail, unless time ran out before");
+    }
+    answer!("{headline}\nreport: {}/report.html", dir.display());
+    Ok(0)
 }
 
 fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {

@@ -12,6 +12,8 @@
 //! every operation once, under a few seeds each ([`smallest`]).
 //!
 //! Not attempted: fewer nodes, and faults at other times. The result is small, but not necessarily the smallest.
+//!
+//! Runs on real processes cannot be replayed, and are shrunk by [`processes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +30,7 @@ use tribunal_world_simulation::swarm::calm;
 
 mod cut;
 mod issued;
+pub mod processes;
 
 /// Sizes at which a run is small enough to be read; a larger one is worth many runs.
 const OPERATIONS_GOAL: usize = 10;

@@ -1,6 +1,5 @@
 //! The end of a campaign or a merge: compares the failures with those of earlier campaigns, and reports them.
 
-use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -12,9 +11,9 @@ use tribunal_reports::campaign as pages;
 
 use crate::cli::exit::{Exit, Fatal, usage};
 use crate::cli::{output, terminal};
-use tribunal_runner::campaigns::cases::Planned;
-use tribunal_runner::campaigns::folder::{self, Folder, FolderError};
-use tribunal_runner::campaigns::summary::{Against, Tally};
+use tribunal_runner::campaigns::Results;
+use tribunal_runner::campaigns::folder::FolderError;
+use tribunal_runner::campaigns::summary::Against;
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::run_dir::RunDir;
 
@@ -47,8 +46,8 @@ pub struct FinishArgs {
 }
 
 impl FinishArgs {
-    /// Opens the folder for the results of this campaign, and returns it with the runs that it has already.
-    pub fn open(&self, plan: &mut CampaignPlan) -> Result<(Folder, BTreeSet<Planned>), Fatal> {
+    /// Opens the directory for the results of this campaign.
+    pub fn open(&self, plan: CampaignPlan) -> Result<Results, Fatal> {
         let path = match &self.out {
             Some(out) => out.clone(),
             None => RunDir::create(&self.runs_dir, &plan.name, &plan.started, plan.block)?
@@ -56,15 +55,10 @@ impl FinishArgs {
                 .to_owned(),
         };
         // A folder with other contents is a usage error, one that cannot be written is not.
-        let folder = Folder::open(&path, plan).map_err(|error| match error {
+        Results::open(&path, plan).map_err(|error| match error {
             FolderError::System { .. } => error.into(),
             _ => usage(error),
-        })?;
-        let mut done = BTreeSet::new();
-        folder::visit(&path, plan, |run| {
-            done.insert((run.case, run.seed));
-        })?;
-        Ok((folder, done))
+        })
     }
 
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
@@ -89,18 +83,8 @@ impl FinishArgs {
         }
     }
 
-    /// Judges the runs in the folder at `path`, writes the reports
-    /// beside them, prints the result, and returns the exit code.
-    pub fn finish(
-        &self,
-        path: &Path,
-        plan: &CampaignPlan,
-        baseline: Option<&CampaignSummary>,
-        mut problems: Vec<String>,
-        is_interrupted: bool,
-    ) -> Exit {
-        let mut tally = Tally::new(plan);
-        problems.extend(folder::visit(path, plan, |run| tally.add(&run))?);
+    /// Writes the reports beside the results, prints the summary, and returns the exit code.
+    pub fn finish(&self, results: &Results, baseline: Option<&CampaignSummary>, is_interrupted: bool) -> Exit {
         let against = Against {
             baseline,
             only_new: self.only_new,
@@ -110,15 +94,14 @@ impl FinishArgs {
                 expect_fail: false,
             },
         };
-        let summary = tally.finish(&against, problems, is_interrupted);
-        pages::write(path, &summary).with_context(|| format!("the report in {} cannot be written", path.display()))?;
+        let summary = results.summarize(&against, is_interrupted)?;
         if self.json {
             output::record(&summary);
         } else {
-            terminal::closing(&pages::last_lines(&summary, &path.display().to_string()));
+            terminal::closing(&pages::last_lines(&summary, &results.path().display().to_string()));
         }
         // Shards leave the annotations to the merge, so that they appear once.
-        if plan.shard.of == 1 {
+        if results.plan().shard.of == 1 {
             on_github(&summary);
         }
         Ok(summary.exit_code)

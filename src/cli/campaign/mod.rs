@@ -1,29 +1,24 @@
 //! `tribunal campaign`: executes every run that a file describes, and reports which failures are new.
-//!
-//! Simulated runs come first, one on each core. Runs on processes follow, several at a time: they mostly wait, but a
-//! concurrent simulation would take the time that their elections need.
 
 mod finish;
-mod jobs;
-mod resolve;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, Shard};
-use tribunal_reports::plural;
-
-use super::exit::{Exit, usage};
-use super::values::positive_duration;
-use tribunal_runner::campaigns::cases::{cases, combinations, runs};
-use tribunal_runner::campaigns::file::CampaignFile;
-use tribunal_runner::campaigns::folder::{self};
+use tribunal_history::report::RunOutcome;
+use tribunal_reports::{plural, visible};
+use tribunal_runner::campaigns::{Campaign, folder};
 use tribunal_runner::judge::counted;
 use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
-use tribunal_runner::run_dir::STAMP;
-use tribunal_runner::threads::cores;
+
+use super::exit::{Exit, usage};
+use super::interrupt;
+use super::progress::ManyRuns;
+use super::values::positive_duration;
 
 pub(super) use finish::FinishArgs;
 
@@ -65,47 +60,48 @@ fn shard(text: &str) -> Result<Shard, String> {
 
 /// Runs `tribunal campaign`.
 pub fn run(args: CampaignArgs) -> Exit {
-    // Everything is loaded and checked before a run starts.
-    let file = CampaignFile::load(&args.file).map_err(usage)?;
-    let combinations = combinations(&file).map_err(usage)?;
-    let named = cases(&file, &combinations).map_err(usage)?;
-    let cases = resolve::resolve(&file, &combinations, &named).map_err(usage)?;
+    let mut campaign = Campaign::load(&args.file, args.block, args.shard.unwrap_or(Shard::WHOLE)).map_err(usage)?;
+    campaign.jobs = args.jobs.map_or(campaign.jobs, usize::from);
+    campaign.budget = args.budget.or(campaign.budget);
     let baseline = args.finish.baseline().map_err(usage)?;
-    let mut plan = CampaignPlan {
-        name: file.name.clone(),
-        block: args.block,
-        shard: args.shard.unwrap_or(Shard::WHOLE),
-        started: jiff::Timestamp::now().strftime(STAMP).to_string(),
-        tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
-        cases: named,
-        accepted: file.accepted.clone(),
-    };
+    let plan = &campaign.plan;
     if args.list {
-        list(&plan);
+        list(plan);
         return Ok(0);
     }
 
-    let (folder, done) = args.finish.open(&mut plan)?;
-    let path = folder.path().to_owned();
-    let planned: Vec<_> = runs(&plan).filter(|run| !done.contains(run)).collect();
-    let resumed = match done.len() {
+    let mut results = args.finish.open(plan.clone())?;
+    let (pending, path) = (results.pending().len(), results.path().display().to_string());
+    let resumed = match results.finished() {
         0 => String::new(),
         done => format!(", {done} of them done before"),
     };
     say!(
-        "{} of {}{resumed}; seeds of block {}; results in {}",
-        counted(planned.len() + done.len(), "run"),
+        "{} of {}{resumed}; seeds of block {}; results in {path}",
+        counted(pending + results.finished(), "run"),
         counted(plan.cases.len(), "case"),
         plan.block,
-        path.display()
     );
-    let jobs = args.jobs.or(file.jobs).map_or_else(cores, usize::from);
-    let is_interrupted = jobs::run(folder, &cases, &planned, jobs, args.budget.or(file.budget))?;
-    let code = args
-        .finish
-        .finish(&path, &plan, baseline.as_ref(), Vec::new(), is_interrupted)?;
+    let interrupted = interrupt::flag()?;
+    let shown = ManyRuns::new(Some(pending as u64), "runs");
+    let (began, failing) = (Instant::now(), AtomicU64::new(0));
+    let counts = campaign.run(&mut results, &interrupted, &|run, counts| {
+        if !matches!(run.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage) {
+            failing.fetch_add(1, Ordering::SeqCst);
+            let (case, headline) = (&plan.cases[run.case].name, visible(&run.headline));
+            shown.failing(&format!("{case}, seed {}: {headline}", run.seed));
+        }
+        let text = format!("{} failing", failing.load(Ordering::SeqCst));
+        shown.counts(began.elapsed(), counts.finished + counts.skipped, &text);
+    })?;
+    drop(shown);
+    if counts.skipped > 0 {
+        say!("{} of {pending} runs did not fit into the budget", counts.skipped);
+    }
+    let is_interrupted = interrupted.load(Ordering::SeqCst);
+    let code = args.finish.finish(&results, baseline.as_ref(), is_interrupted)?;
     if is_interrupted {
-        let words = in_folder(std::env::args().skip(1), &path.display().to_string());
+        let words = in_folder(std::env::args().skip(1), &path);
         say!("to go on: {} {}", program(), words.join(" "));
     }
     Ok(code)

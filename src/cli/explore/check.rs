@@ -7,15 +7,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use itertools::Itertools as _;
-use tribunal_exploration::{Explored, Layer, Progress, STATE_BYTES, Search, Settings, explore};
+use tribunal_exploration::{Layer, Progress, STATE_BYTES};
 
-use super::Bounds;
-use super::report::{Exploration, report};
+use super::{Bounds, finish};
 use crate::cli::bare::ReportArgs;
 use crate::cli::values::{positive_duration, size};
 use crate::cli::{interrupt, limits};
+use tribunal_runner::explore::{Exploration, StopReason};
 use tribunal_runner::judge::grouped;
-use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
@@ -45,38 +44,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// Layers that are explored by default: each of them includes the smallest one.
 const USUAL: [Layer; 4] = [Layer::Core, Layer::Reads, Layer::Members, Layer::Snapshots];
 
-/// Why the exploration of a layer ended early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Stopped {
-    #[error("it was interrupted")]
-    Interrupted,
-    #[error("the time was over; give more with --time-limit, or smaller bounds")]
-    Time,
-    #[error("the memory was used up; give more with --memory, or smaller bounds")]
-    Memory,
-}
-
-/// The result of exploring a layer.
-pub struct Part {
-    /// Name of the layer.
-    pub name: &'static str,
-    /// Bounds of the exploration.
-    pub settings: Settings,
-    /// The states and violations that were found.
-    pub explored: Explored,
-    /// Why the exploration ended early, if it did.
-    pub stopped: Option<Stopped>,
-    /// Number of random traces, if not every state was explored.
-    pub traces: Option<u64>,
-}
-
-impl Part {
-    /// Returns true if the exploration was completed without a violation.
-    pub fn is_done(&self) -> bool {
-        self.explored.violations.is_empty() && self.stopped.is_none()
-    }
-}
-
 /// Runs `tribunal explore check`.
 pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     let mut plan = Vec::new();
@@ -93,49 +60,31 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         None => memory_free()? / 4 * 3,
     };
     let cores = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-    let search = Search {
-        threads: args.threads.unwrap_or(cores),
-        until: args.bounds.defect.map(|defect| defect.harm()),
-    };
     say!(
         "there is room for about {} states in {} MiB",
         grouped(memory / STATE_BYTES),
         memory >> 20
     );
-    let started = jiff::Timestamp::now();
     let interrupted = interrupt::flag()?;
-    let mut parts = Vec::new();
+    let mut exploration = Exploration::new(args.bounds.defect);
     for (name, settings) in plan {
         say!("{name}: {settings}");
-        let mut stopped = None;
         let mut reported_at = Duration::ZERO;
-        let explored = explore(&settings, search, |progress| {
+        let progress = exploration.check(name, settings, args.threads.unwrap_or(cores), &mut |progress| {
             if progress.took >= reported_at + REPORT_EVERY || progress.took < reported_at {
                 reported_at = progress.took;
-                say!("{name}: {}", progress_text(&progress));
+                say!("{name}: {}", progress_text(progress));
             }
-            stopped = if interrupted.load(Ordering::SeqCst) {
-                Some(Stopped::Interrupted)
+            if interrupted.load(Ordering::SeqCst) {
+                Some(StopReason::Interrupted)
             } else if args.time_limit.is_some_and(|limit| progress.took >= limit) {
-                Some(Stopped::Time)
-            } else if progress.distinct * STATE_BYTES >= memory {
-                Some(Stopped::Memory)
+                Some(StopReason::Time)
             } else {
-                None
-            };
-            stopped.is_none()
+                (progress.distinct * STATE_BYTES >= memory).then_some(StopReason::Memory)
+            }
         })?;
-        say!("{name}: {}", progress_text(&explored.progress));
-        let stopped = stopped.filter(|_| !explored.is_complete);
-        let ends = !explored.violations.is_empty() || stopped == Some(Stopped::Interrupted);
-        parts.push(Part {
-            name,
-            settings,
-            explored,
-            stopped,
-            traces: None,
-        });
-        if ends {
+        say!("{name}: {}", progress_text(&progress));
+        if exploration.is_interrupted() || !exploration.violations().is_empty() {
             break;
         }
     }
@@ -143,13 +92,8 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         [] => String::new(),
         layers => format!(" --layer {}", layers.iter().join(",")),
     };
-    report(&Exploration {
-        command: format!("{} explore check{layers}{}", program(), args.bounds.words()),
-        started,
-        defect: args.bounds.defect,
-        parts: &parts,
-        report: &args.report,
-    })
+    let command = format!("explore check{layers}{}", args.bounds.words());
+    finish(&exploration, &args.report, &command)
 }
 
 /// Formats the progress of a search in one line.

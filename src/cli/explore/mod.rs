@@ -1,19 +1,18 @@
 //! `tribunal explore`: explores a model of the protocol, completely within bounds.
 
 mod check;
-mod conform;
 mod replay;
-mod report;
 mod serve;
 mod validate;
 mod walk;
 
 use clap::{Args, Subcommand};
-use tribunal_exploration::{Defect, Layer, Settings};
+use tribunal_exploration::{Defect, Layer, Settings, Taken};
 
 use super::bare::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
 use super::say_if_slow;
+use tribunal_runner::explore::Exploration;
 use tribunal_runner::run_dir;
 
 /// Flags of `tribunal explore`.
@@ -122,6 +121,22 @@ pub fn run(args: ExploreArgs) -> Exit {
         How::Serve(args) => serve::run(&args),
     };
     ended.map_err(usage_unless_unwritable)
+}
+
+/// Prints the trace of each violation and the report, and returns the exit code.
+fn finish(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
+    for (_, violation) in exploration.violations().into_iter().filter(|_| !report.json) {
+        answer!("{}: {}", violation.invariant, violation.invariant.title());
+        print_steps(&violation.steps);
+    }
+    report.finish(exploration.report(), command)
+}
+
+/// Prints the steps of a trace, one per line.
+fn print_steps(trace: &[Taken]) {
+    for (number, taken) in (1..).zip(trace) {
+        answer!("  {number:>2}. {}", taken.sentence);
+    }
 }
 
 #[cfg(test)]

@@ -1,22 +1,18 @@
 //! `tribunal explore replay`: replays traces of the model on the store.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use anyhow::bail;
+use anyhow::ensure;
 use clap::Args;
-use tribunal_exploration::{Cover, Layer, Settings, cover};
-use tribunal_history::{AnomalyClass, Finding, Outcome};
-use tribunal_store::defect::{Defect, Defects};
+use tribunal_exploration::{Layer, Settings};
+use tribunal_runner::explore::Replay;
+use tribunal_runner::judge::grouped;
+use tribunal_store::defect::Defect;
 
-use super::conform::{Difference, replay, shorten};
-use super::report::{in_one_line, print_steps, sequence};
-use crate::cli::bare::{Bare, ReportArgs};
+use super::print_steps;
+use crate::cli::bare::ReportArgs;
 use crate::cli::interrupt;
 use crate::cli::progress::Throttle;
-use tribunal_runner::judge::{coverage, grouped, safety};
-use tribunal_runner::program::program;
-use tribunal_runner::threads::{cores, find_first};
 
 /// Flags of `tribunal explore replay`.
 #[derive(Clone, Debug, Args)]
@@ -52,107 +48,31 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         entries: args.entries,
         ..Layer::Basic.settings()
     };
-    let Cover {
-        ways: mut traces,
-        states,
-        transitions,
-    } = cover(&settings)?;
+    let mut replay = Replay::new(settings.clone(), args.defect)?;
+    let cover = replay.cover();
+    let [states, transitions, all] = [cover.states, cover.transitions, cover.ways.len()];
+    let count = |number: usize| grouped(number as u64);
     say!(
         "{settings}: {} states, {} transitions, {} traces that take them all",
-        grouped(states as u64),
-        grouped(transitions as u64),
-        grouped(traces.len() as u64)
+        count(states),
+        count(transitions),
+        count(all)
     );
-    let all = traces.len();
-    if let Some(wanted) = args.traces.filter(|wanted| *wanted < all) {
-        if wanted == 0 {
-            bail!("--traces must be at least 1");
-        }
-        traces = (0..wanted).map(|index| traces[index * all / wanted].clone()).collect();
-    }
-    let defects: Defects = args.defect.into_iter().collect();
+    ensure!(args.traces != Some(0), "--traces must be at least 1");
+    replay.traces = args.traces.unwrap_or(all).min(all);
+    replay.threads = args.threads.map_or(replay.threads, usize::from);
     let interrupted = interrupt::flag()?;
-    let started = jiff::Timestamp::now();
-    let begun = Instant::now();
-    let replayed = AtomicUsize::new(0);
-    let lines = Throttle::default();
-    let found = find_first(&traces, args.threads.map_or_else(cores, usize::from), |trace| {
-        if interrupted.load(Ordering::SeqCst) {
-            return None;
+    let (began, lines) = (Instant::now(), Throttle::default());
+    let (report, trace) = replay.run(&interrupted, &|done| {
+        if lines.is_due(began.elapsed()) {
+            say!("{} of {} traces", count(done), count(replay.traces));
         }
-        let before = replayed.fetch_add(1, Ordering::SeqCst);
-        if lines.is_due(begun.elapsed()) {
-            say!("{} of {} traces", grouped(before as u64), grouped(traces.len() as u64));
-        }
-        replay(args.nodes, &defects, trace)
     });
-    let gone = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
-    let difference = found.map(|(_, difference)| shorten(&settings, &defects, difference));
-    let is_interrupted = interrupted.load(Ordering::SeqCst);
-    let steps: usize = traces.iter().take(gone).map(Vec::len).sum();
-
-    let is_covered = difference.is_none() && gone == all;
-    let [steps, gone, all, transitions] = [steps, gone, all, transitions].map(|count| grouped(count as u64));
-    let same = format!("{steps} steps on {gone} traces without a difference");
-    let (verdict, detail) = match &difference {
-        Some(difference) => (Outcome::Fail, difference.what.clone()),
-        None if is_interrupted => (Outcome::Unknown, same),
-        None => (Outcome::Pass, same),
-    };
-    let properties = vec![
-        safety(
-            "store-follows-model",
-            "The store does what the model does",
-            verdict,
-            detail,
-        ),
-        coverage(
-            "transitions-taken",
-            "Every transition of the model was taken",
-            if is_covered { Outcome::Pass } else { Outcome::Vacuous },
-            format!("{gone} of {all} traces, which together take all {transitions} transitions with {settings}"),
-        ),
-    ];
-    if let Some(difference) = difference.as_ref().filter(|_| !args.report.json) {
-        print_steps(&difference.trace);
+    if !args.report.json {
+        print_steps(&trace);
     }
-    let defect = args.defect.map(|defect| defect.name().to_owned());
-    let planted = defect
-        .as_ref()
-        .map_or_else(String::new, |name| format!(" --defect {name}"));
-    let headline = properties[0].detail.clone();
-    Bare {
-        report: &args.report,
-        name: "explore",
-        workload: "traces of the model".to_owned(),
-        system: "the bundled store".to_owned(),
-        nodes: usize::from(args.nodes),
-        defect,
-        started,
-        took: begun.elapsed(),
-        command: format!(
-            "{} explore replay --nodes {} --terms {} --entries {}{planted}",
-            program(),
-            args.nodes,
-            args.terms,
-            args.entries
-        ),
-        properties,
-        findings: difference.iter().map(finding).collect(),
-        traces: difference
-            .iter()
-            .map(|found| Some(sequence(&settings, &found.trace)))
-            .collect(),
-        is_interrupted: is_interrupted && difference.is_none(),
-        headline: &|_| headline.clone(),
-    }
-    .finish()
-}
-
-fn finding(difference: &Difference) -> Finding {
-    let sentence = format!("After {} steps {}", difference.trace.len(), difference.what);
-    Finding {
-        context: format!("The trace: {}.", in_one_line(&difference.trace)),
-        ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
-    }
+    let planted = args.defect.map(|defect| format!(" --defect {}", defect.name()));
+    let (nodes, terms, entries, planted) = (args.nodes, args.terms, args.entries, planted.unwrap_or_default());
+    let command = format!("explore replay --nodes {nodes} --terms {terms} --entries {entries}{planted}");
+    args.report.finish(report, &command)
 }

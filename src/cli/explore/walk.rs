@@ -1,18 +1,16 @@
 //! `tribunal explore walk`: follows random traces of the model.
 
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use tribunal_exploration::{Explored, Layer, Progress, Settings, walk};
+use tribunal_exploration::{Layer, Settings};
 
-use super::Bounds;
-use super::check::{Part, Stopped};
-use super::report::{Exploration, report};
+use super::{Bounds, finish};
 use crate::cli::bare::ReportArgs;
 use crate::cli::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
+use tribunal_runner::explore::Exploration;
 use tribunal_runner::program::program;
 
 /// Flags of `tribunal explore walk`.
@@ -48,42 +46,14 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
     let command = format!(
-        "{} explore walk{layer}{} --steps {} --seed {seed}",
-        program(),
+        "explore walk{layer}{} --steps {} --seed {seed}",
         args.bounds.words(),
         args.steps
     );
-    say!("{command}\n{settings}");
+    say!("{} {command}\n{settings}", program());
     let interrupted = interrupt::flag()?;
-    let started = jiff::Timestamp::now();
-    let begun = Instant::now();
-    let walked = walk(&settings, seed, args.steps, |_| {
-        begun.elapsed() < args.time_limit && !interrupted.load(Ordering::SeqCst)
-    })?;
-    let is_interrupted = interrupted.load(Ordering::SeqCst) && walked.violation.is_none();
-    say!("{} traces, {} steps", walked.ways, walked.steps);
-    let part = Part {
-        name: "walk",
-        settings,
-        explored: Explored {
-            progress: Progress {
-                distinct: walked.steps,
-                generated: walked.steps,
-                depth: args.steps,
-                took: begun.elapsed(),
-            },
-            is_complete: false,
-            violations: walked.violation.into_iter().collect(),
-            happened: Vec::new(),
-        },
-        stopped: is_interrupted.then_some(Stopped::Interrupted),
-        traces: Some(walked.ways),
-    };
-    report(&Exploration {
-        command,
-        started,
-        defect: args.bounds.defect,
-        parts: &[part],
-        report: &args.report,
-    })
+    let mut exploration = Exploration::new(args.bounds.defect);
+    let (traces, steps) = exploration.walk(settings, seed, args.steps, args.time_limit, &interrupted)?;
+    say!("{traces} traces, {steps} steps");
+    finish(&exploration, &args.report, &command)
 }

@@ -6,8 +6,7 @@ use clap::Args;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
-use tribunal_runner::{Backend, Plan, Progress, Registry, RunError, Settings, Test, simulated};
-use tribunal_world_process::System;
+use tribunal_runner::{Backend, Registry, RunError, Settings, Test, TestRunner, simulated};
 
 use self::tally::Tally;
 use super::exit::{Exit, usage};
@@ -128,13 +127,15 @@ pub fn with_progress(
     result
 }
 
-/// Runs a plan on processes, in a runtime of its own.
-pub(super) fn on_processes(
-    plan: &Plan,
-    system: &System,
-    policy: &ExitPolicy,
-    shown: &(impl Progress + ?Sized),
-    interrupt: impl Future<Output = ()> + Send + 'static,
-) -> anyhow::Result<(Report, PathBuf)> {
-    interrupt::block_on(tribunal_runner::run::run(plan, system, policy, shown, interrupt))
+/// Runs the tests of a longer command, and shows their progress on standard error.
+pub(super) struct Terminal;
+
+impl TestRunner for Terminal {
+    fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)> {
+        with_progress(test, &ExitPolicy::default(), None)
+    }
+
+    fn status(&mut self, line: &str) {
+        say!("{line}");
+    }
 }

@@ -1,28 +1,23 @@
 //! `tribunal simulate`: runs seed after seed in virtual time, until one fails.
-//!
-//! Each job is a process of our own binary that runs one seed after the other and keeps nothing. A seed that does not
-//! pass is run again in a process of its own, which must end in the same way and writes the run directory. Jobs share
-//! nothing, so a seed that kills its process affects no other seed.
 
-mod process;
-mod restored;
-mod seeds;
 mod summary;
-mod sweep;
 mod worker;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
 use tribunal_history::Record as _;
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::sweep::Sweep;
+use tribunal_runner::{Registry, run_dir};
 
 use super::exit::{Exit, usage_unless_unwritable};
+use super::progress::ManyRuns;
 use super::run::{RunArgs, draw_seed};
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
 use super::{interrupt, output, say_if_slow};
-use tribunal_runner::run_dir;
 pub use worker::{WorkerArgs, run as run_worker};
 
 /// Flags of `tribunal simulate`.
@@ -68,7 +63,7 @@ const FOLDER: &str = "simulate";
 /// Default simulated time under faults.
 const TIME_LIMIT: &str = "60s";
 
-/// Flag for seeds that [`restored`] runs.
+/// Flag for seeds in which older copies replace data directories.
 const OLD_COPIES: &str = "--old-copies";
 
 /// Flags that are passed to the run of each seed, like those of `tribunal run`.
@@ -157,34 +152,39 @@ pub fn run(args: SimulateArgs) -> Exit {
 
 fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
-    let run = args.passed.run()?;
-    run.with_seed(0).plan()?;
-    let seeds = match (args.seeds, args.seed, args.budget) {
-        (Some(seeds), _, _) => seeds,
-        (None, Some(seed), _) => Seeds {
-            first: seed,
-            last: seed,
-        },
-        (None, None, Some(_)) => Seeds {
-            first: draw_seed()?,
-            last: u64::MAX,
-        },
+    args.passed.run()?.with_seed(0).test(&Registry::default())?;
+    let (first, last) = match (args.seeds, args.seed, args.budget) {
+        (Some(seeds), _, _) => (seeds.first, seeds.last),
+        (None, Some(seed), _) => (seed, seed),
+        (None, None, Some(_)) => (draw_seed()?, u64::MAX),
         (None, None, None) => bail!("which seeds? Give --seeds A..B, --seed N or --budget TIME"),
     };
-    let mut words = args.passed.words();
-    if args.old_copies {
-        words.push(OLD_COPIES.to_owned());
-    }
+    let total = (last < u64::MAX).then(|| last - first + 1);
+    let mut sweep = Sweep::new(first..=last);
+    sweep.flags = args.passed.words();
+    sweep.flags.extend(args.old_copies.then(|| OLD_COPIES.to_owned()));
+    (sweep.budget, sweep.fail_fast, sweep.stop_after) = (args.budget, args.fail_fast, args.stop_after);
+    (sweep.runs_dir, sweep.policy) = (args.runs_dir.clone(), ExitPolicy::new(args.expect_fail));
+    // There are no more jobs than seeds.
+    let jobs_max = total.and_then(|total| total.try_into().ok()).unwrap_or(usize::MAX);
+    sweep.jobs = args.jobs.map_or(sweep.jobs, usize::from).min(jobs_max);
+
     let folder = run_dir::writable(&args.runs_dir, FOLDER)?;
     let interrupted = interrupt::flag()?;
     say_if_slow("simulating");
-    let (summary, took) = sweep::run(args, seeds, &words, &interrupted);
+    say!("seeds from {first} on, {} at a time", sweep.jobs);
+    let (began, shown) = (Instant::now(), ManyRuns::new(total, "seeds"));
+    let summary = sweep.run(&interrupted, &|sums, failing| match failing {
+        Some(failing) => shown.failing(&format!("seed {}: {}", failing.seed, failing.headline)),
+        None => shown.counts(began.elapsed(), sums.seeds, &summary::progress(sums, began.elapsed())),
+    });
+    drop(shown);
     let file = folder.join("summary.json");
     summary.save(&file)?;
     if args.json {
         output::record(&summary);
     } else {
-        answer!("{}", summary::text(&summary, took, &words, &file));
+        answer!("{}", summary::text(&summary, began.elapsed(), &sweep.flags, &file));
     }
     Ok(summary.exit_code)
 }

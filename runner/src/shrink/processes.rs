@@ -3,23 +3,21 @@
 //! Such a run cannot be replayed: when it is repeated, it may fail or not. So a smaller schedule counts as failing if
 //! one of a few runs fails in the same way, and the result consists of counts: how often the smaller schedule failed,
 //! and how often each run without one of its faults did not.
+#![expect(clippy::disallowed_methods, reason = "the budget is real time")]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use tribunal_checker::minimise::smallest;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Record as _, Report, Schedule, Step};
+use tribunal_history::{AnomalyClass, Manifest, Record as _, Report, Schedule, Step};
 
-use super::{ShrinkArgs, list};
-use crate::cli::run::{RunArgs, with_progress};
-use tribunal_runner::Plan;
-use tribunal_runner::judge::counted;
-use tribunal_runner::outcome::{ExitPolicy, exit_code};
+use crate::judge::counted;
+use crate::{Registry, Settings, Test, TestRunner, record};
 
 /// Number of runs without a failure after which a schedule counts as passing.
-const TRIES: u32 = 3;
+pub const TRIES: u32 = 3;
 
 /// Number of runs of the smaller schedule at the end.
 const CONFIRMATIONS: u32 = 5;
@@ -27,73 +25,82 @@ const CONFIRMATIONS: u32 = 5;
 /// Time between the last fault and the end of a run, in which its effects show.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// Shrinks the run in `args.dir`, and prints the remaining faults. Returns 0 if it still fails.
-pub(super) fn shrink(args: &ShrinkArgs, budget: Duration) -> anyhow::Result<u8> {
-    let dir = &args.dir;
+/// The result of [`shrink`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Shrunk {
+    /// Number of faults in the original run.
+    pub faults_before: usize,
+    /// The faults that are left.
+    pub steps: Vec<Step>,
+    /// Number of runs in all.
+    pub runs: u32,
+    /// Number of final runs with the faults that are left.
+    pub confirmations: u32,
+    /// Number of those runs that failed in the same way.
+    pub confirmed: u32,
+    /// The headline and the directory of a failing run with the faults that are left. `None` if the original faults
+    /// did not cause the failure again.
+    pub failure: Option<(String, PathBuf)>,
+}
+
+/// Shrinks the faults of the failing run in `dir`. `system` replaces its system, as with `tribunal run --from`.
+/// Returns `None` if it was interrupted.
+///
+/// # Errors
+/// Returns an error if the run did not fail or cannot be repeated.
+pub fn shrink(
+    dir: &Path,
+    system: Option<String>,
+    runs_dir: &Path,
+    budget: Duration,
+    runner: &mut dyn TestRunner,
+) -> anyhow::Result<Option<Shrunk>> {
     let report = Report::load_within(dir, "report.json")?;
-    let schedule = Schedule::load_within(dir, "schedule.json")?;
+    let mut steps = Schedule::load_within(dir, "schedule.json")?.steps;
     let Some(class) = report.findings.first().map(|finding| finding.class) else {
         bail!(
             "the run does not fail, so there is nothing to shrink: {}",
             report.verdict.headline
         );
     };
-    let settings = RunArgs::of_run(dir, args.system.clone(), args.runs_dir.clone())?;
-    let began = Instant::now();
+    let mut test = Settings::of_run(dir, system, runs_dir.to_owned())?.test(&Registry::default())?;
+    (test.plan.name, test.plan.fail_fast, test.plan.sensitivity) = ("shrink".to_owned(), true, false);
+    runner.status(&format!("it failed: {}", report.verdict.headline));
+    runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
+    let (began, faults_before) = (Instant::now(), steps.len());
     let mut shrinker = Shrinker {
-        plan: settings.plan()?,
+        test,
+        runner,
         class,
         deadline: began + budget * 2 / 3,
         runs: 0,
         is_interrupted: false,
     };
-    shrinker.plan.name = super::FOLDER.to_owned();
-    shrinker.plan.fail_fast = true;
-    shrinker.plan.sensitivity = false;
-    say!("it failed: {}", report.verdict.headline);
-    say!("each try is a run of up to {} s", shrinker.plan.time_limit.as_secs());
-
-    let before = schedule.steps.len();
-    let Some(mut failure) = shrinker.fails(&schedule.steps)? else {
-        if shrinker.is_interrupted {
-            return Ok(exit_code(RunOutcome::Interrupted));
-        }
-        answer!(
-            "it did not fail again in {}; more may: --budget",
-            counted(shrinker.runs as usize, "run")
-        );
-        return Ok(exit_code(RunOutcome::Inconclusive));
-    };
-    let steps = shrinker.smaller(schedule.steps, &mut failure)?;
-    // The remaining time is spent on measuring how reliably it fails.
-    shrinker.deadline = began + budget;
-    let (failed, of) = shrinker.confirm(&steps)?;
-    if shrinker.is_interrupted {
-        return Ok(exit_code(RunOutcome::Interrupted));
+    let mut failure = shrinker.fails(&steps)?;
+    let (mut confirmed, mut confirmations) = (0, 0);
+    if let Some(failure) = &mut failure {
+        steps = shrinker.smaller(steps, failure)?;
+        // The remaining time is spent on measuring how reliably it fails.
+        shrinker.deadline = began + budget;
+        (confirmed, confirmations) = shrinker.confirm(&steps)?;
     }
-    answer!(
-        "from {} to {} in {}; with these, {failed} of {of} runs failed",
-        counted(before, "fault"),
-        counted(steps.len(), "fault"),
-        counted(shrinker.runs as usize, "run")
-    );
-    list(&steps);
-    if !steps.is_empty() {
-        answer!("without any one of them, {TRIES} runs did not fail, unless time ran out before");
-    }
-    answer!("{}", failure.headline);
-    answer!("report: {}/report.html", failure.dir);
-    Ok(0)
+    Ok((!shrinker.is_interrupted).then_some(Shrunk {
+        faults_before,
+        steps,
+        runs: shrinker.runs,
+        confirmations,
+        confirmed,
+        failure,
+    }))
 }
 
-/// A run that failed in the same way.
-struct Failure {
-    headline: String,
-    dir: String,
-}
+/// The headline and the directory of a run that failed in the same way.
+type Failure = (String, PathBuf);
 
-struct Shrinker {
-    plan: Plan,
+struct Shrinker<'a> {
+    test: Test,
+    runner: &'a mut dyn TestRunner,
     /// The class of finding that counts as the same failure.
     class: AnomalyClass,
     deadline: Instant,
@@ -101,7 +108,7 @@ struct Shrinker {
     is_interrupted: bool,
 }
 
-impl Shrinker {
+impl Shrinker<'_> {
     /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
     fn smaller(&mut self, steps: Vec<Step>, failure: &mut Failure) -> anyhow::Result<Vec<Step>> {
         let mut broken = Ok(());
@@ -112,7 +119,7 @@ impl Shrinker {
             let again = self.fails(fewer).map_err(|error| broken = Err(error)).ok()?;
             Some(again.is_some_and(|again| {
                 *failure = again;
-                say!("{} left", counted(fewer.len(), "fault"));
+                self.runner.status(&format!("{} left", counted(fewer.len(), "fault")));
                 true
             }))
         });
@@ -148,7 +155,8 @@ impl Shrinker {
 
     fn run(&mut self, steps: &[Step]) -> anyhow::Result<Option<Failure>> {
         self.runs += 1;
-        let mut plan = self.plan.clone();
+        let mut test = self.test.clone();
+        let plan = &mut test.plan;
         let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
         if let Some(last) = last {
             plan.time_limit = plan.time_limit.min(Duration::from_millis(last) + AFTERMATH);
@@ -158,19 +166,16 @@ impl Shrinker {
             steps: steps.to_vec(),
             not_tried: Vec::new(),
         });
-        let (report, dir) = with_progress(&plan, &ExitPolicy::default(), None)?;
+        let (report, dir) = self.runner.run(test)?;
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
         let is_same = report.findings.iter().any(|finding| finding.class == self.class);
-        Ok(is_same.then(|| Failure {
-            headline: report.verdict.headline.clone(),
-            dir: dir.display().to_string(),
-        }))
+        Ok(is_same.then_some((report.verdict.headline, dir)))
     }
 }
 
 /// Returns true if the run directory belongs to a run on processes.
-pub(super) fn is_one(dir: &Path) -> bool {
-    let manifest = tribunal_history::Manifest::load_within(dir, "run.json").context("no run");
+pub fn is_process_run(dir: &Path) -> bool {
+    let manifest = Manifest::load_within(dir, "run.json");
     manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
-        && !dir.join(tribunal_runner::record::PLAN_FILE).exists()
+        && !dir.join(record::PLAN_FILE).exists()
 }

@@ -1,4 +1,4 @@
-//! `tribunal simulate --old-copies`: runs seeds in which older copies replace the data folders of nodes.
+//! Runs seeds in which older copies replace the data directories of nodes.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,16 @@ use anyhow::Context as _;
 use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
 use tribunal_store::defect::Defect;
-
-use tribunal_runner::nanos;
 use tribunal_world_simulation::restored::{self, Outcome};
 
-/// Runs a seed, with a planted bug if one is given.
-pub(super) fn run(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
+use crate::nanos;
+
+/// Runs a seed in which older copies replace the data directories of nodes, and checks that the nodes that still
+/// respond agree.
+///
+/// # Errors
+/// Returns an error if `defect` is not the name of a planted bug.
+pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
     let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
     let (outcome, headline, ran) = match restored::run(seed, defect.into_iter().collect()) {
         Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),

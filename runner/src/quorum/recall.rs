@@ -23,10 +23,10 @@ use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};
-
-use tribunal_runner::judge::{grouped, safety};
 use tribunal_world::World as _;
 use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
+
+use crate::judge::{grouped, safety};
 
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;
@@ -51,7 +51,7 @@ type Acknowledged = BTreeMap<String, u64>;
 
 /// Checks that each majority alone has every acknowledged write.
 /// `dir` is the cluster's directory; its nodes are down afterwards.
-pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyhow::Result<Property> {
+pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyhow::Result<Property> {
     let world = ProcessWorld::new(ToolEnv::new(0), cluster);
     let mut target = world.target();
     let nodes = cluster.nodes();
@@ -72,7 +72,7 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
     }
     let size = nodes.len() / 2 + 1;
     let mut majorities = 0_u64;
-    let mut against = None;
+    let mut failure = None;
     for majority in combinations(&nodes, size) {
         for node in &majority {
             let data = data(dir, *node);
@@ -81,16 +81,16 @@ pub async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyh
                 .context("the nodes' data cannot be put back")?;
         }
         target.stop(&all_of(&nodes), &majority).await?;
-        against = ask(&world, &majority, &written).await.err();
+        failure = verify(&world, &majority, &written).await.err();
         kill(&mut target, &majority).await?;
-        if against.is_some() {
+        if failure.is_some() {
             break;
         }
         majorities += 1;
     }
     fs::remove_dir_all(&image).context("the copies cannot be removed")?;
     let image = if loses_unsynced { "lost" } else { "kept by the system" };
-    let (verdict, detail) = match against {
+    let (verdict, detail) = match failure {
         Some(failure) => failure,
         None if written.is_empty() => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         None => (
@@ -179,7 +179,11 @@ async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()
 }
 
 /// Reads every key through each of these nodes, and returns why the majority fails the test, if it does.
-async fn ask(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowledged) -> Result<(), (Outcome, String)> {
+async fn verify(
+    world: &ProcessWorld<'_>,
+    majority: &[NodeId],
+    written: &Acknowledged,
+) -> Result<(), (Outcome, String)> {
     let names = majority.iter().join(", ");
     let begun = Instant::now();
     for node in majority {
@@ -236,7 +240,7 @@ fn data(dir: &Path, node: NodeId) -> std::path::PathBuf {
     dir.join("nodes").join(node.to_string()).join("data")
 }
 
-/// Copies a folder with its contents and permissions.
+/// Copies a directory with its contents and permissions.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;

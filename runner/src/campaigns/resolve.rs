@@ -6,12 +6,12 @@ use std::ops::Range;
 use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
-use crate::cli::run::RunArgs;
-use tribunal_runner::campaigns::cases::Combination;
-use tribunal_runner::campaigns::file::{CampaignFile, FileError};
+use super::cases::Combination;
+use super::file::{CampaignFile, FileError};
+use crate::{Registry, Settings};
 
 /// Flags of `tribunal run` that only the campaign may set.
-const OURS: [&str; 10] = [
+const RESERVED: [&str; 10] = [
     "seed",
     "name",
     "runs-dir",
@@ -25,24 +25,26 @@ const OURS: [&str; 10] = [
 ];
 
 /// A case that can be run.
-pub struct Case {
+#[derive(Debug)]
+pub(super) struct Case {
     /// Name in files.
     pub name: String,
     /// Settings, without a seed.
-    pub args: RunArgs,
+    pub settings: Settings,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
 }
 
 /// Checks every setting and every combination.
-pub fn resolve(
+pub(super) fn resolve(
     file: &CampaignFile,
     combinations: &[Combination<'_>],
     cases: &[CampaignCase],
 ) -> Result<Vec<Case>, FileError> {
     check_flags(file)?;
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
-        plan(&case.flags, &case.name).map_err(|message| file.source.error(&culprit(combination, &case.name), message))
+        case_of(&case.flags, &case.name)
+            .map_err(|message| file.source.error(&culprit(combination, &case.name), message))
     });
     resolved.collect()
 }
@@ -50,7 +52,7 @@ pub fn resolve(
 /// Checks each value by itself, like the command line does.
 fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
     for setting in file.blocks.iter().flat_map(|block| &block.settings) {
-        if OURS.contains(&setting.flag.as_str()) {
+        if RESERVED.contains(&setting.flag.as_str()) {
             let message = match setting.flag.as_str() {
                 "seed" => "seeds are drawn by the campaign: say how many with seeds = 3".to_owned(),
                 flag => format!("{flag} belongs to the command line and not into a campaign's file"),
@@ -59,7 +61,7 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
         }
         for (value, at) in &setting.values {
             let word = setting.word(value);
-            if let Err(error) = RunArgs::parse_words([word]) {
+            if let Err(error) = Settings::parse_words([word]) {
                 let is_unknown = error
                     .downcast_ref::<clap::Error>()
                     .is_some_and(|error| error.kind() == clap::error::ErrorKind::UnknownArgument);
@@ -83,15 +85,16 @@ fn in_one_line(text: &str) -> String {
 }
 
 /// Checks the flags of a case.
-fn plan(flags: &[String], name: &str) -> Result<Case, String> {
+fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
     let own = [format!("--name={name}")];
-    let args =
-        RunArgs::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
-    let plan = args.with_seed(1).plan().map_err(|error| format!("{error:#}"))?;
+    let settings =
+        Settings::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
+    let test = settings.with_seed(1).test(&Registry::default());
+    let test = test.map_err(|error| format!("{error:#}"))?;
     Ok(Case {
         name: name.to_owned(),
-        args,
-        is_simulated: plan.defendant.is_simulated(),
+        settings,
+        is_simulated: test.backend.is_simulated(),
     })
 }
 
@@ -100,7 +103,7 @@ fn plan(flags: &[String], name: &str) -> Result<Case, String> {
 fn culprit(combination: &Combination<'_>, name: &str) -> Range<usize> {
     let guilty = (0..combination.chosen.len())
         .rev()
-        .find(|index| plan(&combination.words_without(Some(*index)), name).is_ok());
+        .find(|index| case_of(&combination.words_without(Some(*index)), name).is_ok());
     match guilty.and_then(|index| combination.chosen.get(index)) {
         Some((setting, value)) => setting.values[*value].1.clone(),
         None => combination.block.at.clone(),

@@ -2,20 +2,18 @@
 
 use std::ops::RangeInclusive;
 
-use crate::cli::values::Seeds;
-
 /// The seeds that no job has taken yet.
-pub(super) struct Supply {
+pub(super) struct SeedQueue {
     seeds: RangeInclusive<u64>,
     fail_fast: bool,
     /// Number of seeds that may still fail.
     failures_left: Option<u64>,
 }
 
-impl Supply {
-    pub(super) fn new(seeds: Seeds, fail_fast: bool, stop_after: Option<u64>) -> Self {
+impl SeedQueue {
+    pub(super) fn new(seeds: RangeInclusive<u64>, fail_fast: bool, stop_after: Option<u64>) -> Self {
         Self {
-            seeds: seeds.first..=seeds.last,
+            seeds,
             fail_fast,
             failures_left: stop_after,
         }
@@ -42,30 +40,20 @@ mod tests {
 
     #[test]
     fn the_first_failure_leaves_the_seeds_before_it() {
-        let mut supply = Supply::new(Seeds { first: 1, last: 9 }, true, None);
-        assert_eq!(
-            [supply.take(), supply.take(), supply.take()],
-            [Some(1), Some(2), Some(3)]
-        );
-        supply.failed(5);
-        assert_eq!([supply.take(), supply.take(), supply.take()], [Some(4), Some(5), None]);
+        let mut queue = SeedQueue::new(1..=9, true, None);
+        assert_eq!([queue.take(), queue.take(), queue.take()], [Some(1), Some(2), Some(3)]);
+        queue.failed(5);
+        assert_eq!([queue.take(), queue.take(), queue.take()], [Some(4), Some(5), None]);
     }
 
     #[test]
     fn enough_failures_end_it_and_so_does_the_last_number() {
-        let mut supply = Supply::new(Seeds { first: 1, last: 9 }, false, Some(2));
-        supply.failed(1);
-        assert_eq!(supply.take(), Some(1));
-        supply.failed(2);
-        assert_eq!(supply.take(), None);
-        let mut supply = Supply::new(
-            Seeds {
-                first: u64::MAX,
-                last: u64::MAX,
-            },
-            false,
-            None,
-        );
-        assert_eq!([supply.take(), supply.take()], [Some(u64::MAX), None]);
+        let mut queue = SeedQueue::new(1..=9, false, Some(2));
+        queue.failed(1);
+        assert_eq!(queue.take(), Some(1));
+        queue.failed(2);
+        assert_eq!(queue.take(), None);
+        let mut queue = SeedQueue::new(u64::MAX..=u64::MAX, false, None);
+        assert_eq!([queue.take(), queue.take()], [Some(u64::MAX), None]);
     }
 }

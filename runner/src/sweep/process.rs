@@ -6,32 +6,32 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Mutex;
 
 use tribunal_history::{Record as _, SeedOutcome};
+use tribunal_world_process::helper;
 
-use super::sweep::Sweep;
-use tribunal_runner::program;
-use tribunal_runner::threads::lock;
-use tribunal_world_process::own_executable;
+use super::Execution;
+use crate::program;
+use crate::threads::lock;
 
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// The process of a job.
-pub(super) struct Process<'a> {
-    sweep: &'a Sweep<'a>,
+pub(super) struct Worker<'a> {
+    sweep: &'a Execution<'a>,
     child: Child,
     to: ChildStdin,
     from: BufReader<ChildStdout>,
 }
 
-impl<'a> Process<'a> {
-    /// Starts a process, which writes the run directories of its seeds into the folder `write`, if given.
-    pub fn start(sweep: &'a Sweep<'a>, write: Option<&Path>) -> Result<Self, String> {
+impl<'a> Worker<'a> {
+    /// Starts a process, which writes the run directories of its seeds into `write`, if given.
+    pub fn start(sweep: &'a Execution<'a>, write: Option<&Path>) -> Result<Self, String> {
         // Between fork and exec, a second child would inherit the first one's ends of its pipes.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let mut command = Command::new(own_executable());
+        let mut command = Command::new(helper::path());
         // A sweep that is killed takes its jobs along.
         command.args(["__child", "--parent", &std::process::id().to_string(), "--"]);
-        command.arg(own_executable()).arg("__seeds").args(sweep.words);
+        command.arg(helper::path()).arg("__seeds").args(&sweep.settings.flags);
         if let Some(dir) = write {
             command.arg("--write").arg(dir);
         }
@@ -58,7 +58,7 @@ impl<'a> Process<'a> {
     }
 
     /// Runs a seed in the process, and returns its result.
-    pub fn ask(&mut self, seed: u64) -> Result<SeedOutcome, String> {
+    pub fn run(&mut self, seed: u64) -> Result<SeedOutcome, String> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {
@@ -73,7 +73,7 @@ impl<'a> Process<'a> {
     }
 }
 
-impl Drop for Process<'_> {
+impl Drop for Worker<'_> {
     fn drop(&mut self) {
         lock(&self.sweep.processes).remove(&self.child.id());
         // Whatever it answered is on disk, and a running seed is not waited for.

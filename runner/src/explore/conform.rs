@@ -12,7 +12,7 @@ use super::report::name;
 
 /// The first difference between the store and the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub(super) struct Difference {
     /// The steps up to the difference.
     pub trace: Vec<Taken>,
     /// The difference, for people.
@@ -20,7 +20,7 @@ pub struct Difference {
 }
 
 /// Replays a trace on the store, up to the first difference.
-pub fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Difference> {
+pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Difference> {
     let mut steps = 0;
     let what = Scripted::found(u16::from(nodes), defects.clone()).and_then(|mut store| {
         let mut before = None;
@@ -102,7 +102,7 @@ fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
 }
 
 /// Leaves out every step without which there is still a difference.
-pub fn shorten(settings: &Settings, defects: &Defects, found: Difference) -> Difference {
+pub(super) fn shorten(settings: &Settings, defects: &Defects, found: Difference) -> Difference {
     let mut shortest = found;
     let mut index = shortest.trace.len();
     while index > 0 {

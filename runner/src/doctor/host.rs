@@ -1,26 +1,21 @@
-//! `tribunal doctor` without a file: tests which faults this machine allows.
+//! Tests which faults this machine allows.
 //!
-//! Each fault is injected into the bundled store while clients
-//! write, as in any run, so the output shows what really happened.
+//! Each fault is injected into the bundled store while clients write, as in any run, so the result shows what really
+//! happened.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tribunal_history::report::FaultSummary;
+use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
+use tribunal_world_process::{helper, try_own_disks};
 
-use crate::cli::run::{RunArgs, interrupted, on_processes};
-use crate::cli::{EXIT_HARNESS, complain, progress};
-use tribunal_history::report::RunOutcome;
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use tribunal_runner::program::program;
-use tribunal_runner::{Plan, SystemUnderTest};
-use tribunal_world_process::{own_executable, try_own_disks};
+use crate::{Plan, Settings, Test, TestRunner};
 
 /// Flags of the run. Some faults need five nodes.
-const WORDS: [&str; 5] = [
+const FLAGS: [&str; 5] = [
     "--name=doctor",
     "--nemesis=all",
     "--nodes=5",
@@ -40,71 +35,91 @@ const PAUSE_MS: u64 = 300;
 /// Factor by which the times of a second try are longer.
 const LONGER: u64 = 4;
 
-/// Injects every kind of fault, and prints the results. Returns 0 if each fault that this machine allows took effect.
-pub(super) fn run(runs_dir: &Path) -> u8 {
-    let binary = own_executable();
-    // The other version is this program again, in a process of its own.
-    let other = format!("--upgrade-to={}", binary.display());
-    let words: Vec<&str> = WORDS.into_iter().chain([other.as_str()]).collect();
-    let mut args = RunArgs::from_words(&words);
-    args.write_into(runs_dir.to_owned());
-    let plan = match args.plan() {
-        Ok(plan) => plan,
-        Err(error) => {
-            complain(&error);
-            return EXIT_USAGE;
-        }
-    };
-    match try_each(&plan, inject) {
-        Ok((faults, dir)) => tell(&faults, try_own_disks(&binary).err().as_deref(), &dir),
-        Err(code) => code,
-    }
+/// The result of trying a kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FaultStatus {
+    /// It took effect.
+    Works,
+    /// It should have taken effect, and did not.
+    Broken,
+    /// It was injected and had no effect, which can happen by chance.
+    Unproven,
+    /// It was not injected.
+    Unavailable,
 }
 
-/// The faults of a run and its directory, or the exit code if it did not come to its end.
-type Tried = Result<(Vec<FaultSummary>, PathBuf), u8>;
+/// The result of [`check_host`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HostDiagnosis {
+    /// Each kind of fault, with its result and the reason for it.
+    pub faults: Vec<(FaultKind, FaultStatus, String)>,
+    /// The reason why nodes cannot have volatile disks, if they cannot.
+    pub disk_error: Option<String>,
+    /// The directory of the last run.
+    pub dir: PathBuf,
+}
+
+/// Injects every kind of fault into the bundled store. Returns `None` if it was interrupted.
+///
+/// # Errors
+/// Returns an error if the test cannot be run.
+pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Result<Option<HostDiagnosis>> {
+    let binary = helper::path();
+    // The other version is the same program again, in a process of its own.
+    let other = format!("--upgrade-to={}", binary.display());
+    let mut settings = Settings::from_words(&[&FLAGS[..], &[other.as_str()]].concat());
+    settings.write_into(runs_dir.to_owned());
+    let Some((faults, dir)) = try_each(&settings.plan()?, |plan| inject(plan, runner))? else {
+        return Ok(None);
+    };
+    let disk_error = try_own_disks(&binary).err();
+    let tried = best_of_each(&faults);
+    let faults = kinds_in("process").into_iter().map(|kind| match tried.get(&kind) {
+        Some(fault) if fault.effective => (kind, FaultStatus::Works, fault.detail.clone()),
+        Some(fault) if is_certain(kind) => (kind, FaultStatus::Broken, fault.detail.clone()),
+        Some(fault) => (kind, FaultStatus::Unproven, fault.detail.clone()),
+        None => (kind, FaultStatus::Unavailable, missing(kind, disk_error.as_deref())),
+    });
+    Ok(Some(HostDiagnosis {
+        faults: faults.collect(),
+        disk_error,
+        dir,
+    }))
+}
+
+/// The faults of a run and its directory, or `None` if it was interrupted.
+type Injected = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
 /// effect and did not are tried once more, for longer.
-fn try_each(plan: &Plan, mut inject: impl FnMut(&Plan) -> Tried) -> Tried {
-    let (mut faults, dir) = inject(&one_of_each(plan.clone(), 1))?;
+fn try_each(plan: &Plan, mut inject: impl FnMut(&Plan) -> Injected) -> Injected {
+    let Some((faults, dir)) = inject(&one_of_each(plan.clone(), 1))? else {
+        return Ok(None);
+    };
     let mut again = plan.clone();
     let best = best_of_each(&faults);
     again
         .kinds
         .retain(|kind| is_certain(*kind) && best.get(kind).is_some_and(|fault| !fault.effective));
     if again.kinds.is_empty() {
-        return Ok((faults, dir));
+        return Ok(Some((faults, dir)));
     }
-    let (more, dir) = inject(&one_of_each(again, LONGER))?;
-    faults.extend(more);
-    Ok((faults, dir))
+    let second = inject(&one_of_each(again, LONGER))?;
+    Ok(second.map(|(more, dir)| ([faults, more].concat(), dir)))
 }
 
 /// Runs a plan on the bundled store.
-fn inject(plan: &Plan) -> Tried {
-    let SystemUnderTest::Process(system) = &plan.defendant else {
-        unreachable!("a run on processes is what was asked for")
+fn inject(plan: &Plan, runner: &mut dyn TestRunner) -> Injected {
+    let faults = match plan.kinds.len() {
+        1 => "One fault is".to_owned(),
+        count => format!("{count} faults are"),
     };
-    say!(
-        "{} tried on the bundled store, for about {} s.",
-        match plan.kinds.len() {
-            1 => "One fault is".to_owned(),
-            count => format!("{count} faults are"),
-        },
-        plan.time_limit.as_secs()
-    );
-    let shown = progress::Shown::new(plan.time_limit);
-    let ended = on_processes(plan, system, &ExitPolicy::default(), &shown, interrupted());
-    shown.finish();
-    let (report, dir) = ended.map_err(|error| {
-        complain(&error);
-        EXIT_HARNESS
-    })?;
-    if report.verdict.outcome == RunOutcome::Interrupted {
-        return Err(exit_code(RunOutcome::Interrupted));
-    }
-    Ok((report.faults, dir))
+    let seconds = plan.time_limit.as_secs();
+    runner.status(&format!("{faults} tried on the bundled store, for about {seconds} s."));
+    let (report, dir) = runner.run(plan.into())?;
+    Ok((report.verdict.outcome != RunOutcome::Interrupted).then_some((report.faults, dir)))
 }
 
 /// Returns the same plan with one fault of each kind, one after the other. All times are multiplied by `stretch`.
@@ -119,7 +134,7 @@ fn one_of_each(mut plan: Plan, stretch: u64) -> Plan {
     let (changes, others): (Vec<&FaultKind>, Vec<&FaultKind>) = plan.kinds.iter().partition(is_change);
     for kind in others.into_iter().chain(changes) {
         let drawn = tribunal_nemesis::Plan {
-            spares: plan.spares(),
+            spares: Test::from(&plan).spares(),
             aims_at_single_links: *kind == FaultKind::Bridge,
             ..tribunal_nemesis::Plan::new(plan.seed, plan.nodes, [*kind].into(), Duration::from_secs(20))
         };
@@ -169,45 +184,6 @@ fn best_of_each(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
     tried
 }
 
-/// Prints a line for each kind of fault.
-fn tell(faults: &[FaultSummary], disks: Option<&str>, dir: &Path) -> u8 {
-    let tried = best_of_each(faults);
-    let mut failed = 0;
-    for kind in kinds_in("process") {
-        let (word, detail) = match tried.get(&kind) {
-            Some(fault) if fault.effective => ("ok", fault.detail.clone()),
-            Some(fault) if is_certain(kind) => {
-                failed += 1;
-                ("WRONG", fault.detail.clone())
-            }
-            Some(fault) => (
-                "?",
-                format!("possible, and not seen to act this time: {}", fault.detail),
-            ),
-            None => ("no", missing(kind, disks)),
-        };
-        answer!(
-            "{word:<5}  {:<17}  {}",
-            kind.name(),
-            detail.lines().next().unwrap_or_default()
-        );
-    }
-    if let Some(reason) = disks {
-        answer!("no     --disk volatile    for systems other than the bundled store: {reason}");
-    } else {
-        answer!("ok     --disk volatile    a killed node of any system loses what it never synced");
-    }
-    if failed > 0 {
-        answer!(
-            "{failed} of them should work here and did not: {}/report.html",
-            dir.display()
-        );
-        return exit_code(RunOutcome::InsufficientCoverage);
-    }
-    answer!("next: {} run --nemesis all", program());
-    0
-}
-
 /// Explains why a kind of fault was left out.
 fn missing(kind: FaultKind, disks: Option<&str>) -> String {
     match (kind.group(), disks) {
@@ -224,7 +200,7 @@ mod tests {
     /// Tries kills and pauses, of which pauses take effect only from run `works_from` on. Returns the kinds and
     /// durations of each run, and whether pauses count as working.
     fn runs(works_from: usize) -> (Vec<Vec<(FaultKind, u64)>>, bool) {
-        let plan = RunArgs::from_words(&["--nemesis=kill,pause", "--seed=1"]).plan();
+        let plan = Settings::from_words(&["--nemesis=kill,pause", "--seed=1"]).plan();
         let mut runs = Vec::new();
         let tried = try_each(&plan.expect("valid flags"), |plan| {
             let steps = &plan.faults.as_ref().expect("a schedule").steps;
@@ -240,9 +216,9 @@ mod tests {
                 detail: String::new(),
                 ok_meanwhile: 0,
             });
-            Ok((faults.collect(), PathBuf::new()))
+            Ok(Some((faults.collect(), PathBuf::new())))
         });
-        let (faults, _) = tried.expect("every run ends");
+        let (faults, _) = tried.ok().flatten().expect("every run ends");
         let works = best_of_each(&faults)[&FaultKind::Pause].effective;
         (runs, works)
     }

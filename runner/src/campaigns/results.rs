@@ -1,0 +1,163 @@
+//! The results of a campaign: resumes them, merges shards into them, and summarizes them.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, Shard};
+
+use super::cases::{Planned, runs};
+use super::folder::{self, Folder, FolderError, difference, load_plan};
+use super::summary::{Against, Tally};
+
+/// The directory with the results of a campaign. No other process can write to it while this exists.
+#[derive(Debug)]
+pub struct Results {
+    folder: Folder,
+    plan: CampaignPlan,
+    done: BTreeSet<Planned>,
+    /// Missing and damaged parts of merged shards.
+    problems: Vec<String>,
+}
+
+impl Results {
+    /// Creates the directory for this plan, or opens that of an interrupted campaign with the same plan.
+    ///
+    /// # Errors
+    /// Returns an error if the directory contains anything else, is in use, or cannot be written.
+    pub fn open(path: &Path, mut plan: CampaignPlan) -> Result<Self, FolderError> {
+        let folder = Folder::open(path, &mut plan)?;
+        let mut done = BTreeSet::new();
+        folder::visit(path, &plan, |run| {
+            done.insert((run.case, run.seed));
+        })?;
+        Ok(Self {
+            folder,
+            plan,
+            done,
+            problems: Vec::new(),
+        })
+    }
+
+    /// Returns the path of the directory.
+    pub fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Returns the plan of the campaign.
+    pub fn plan(&self) -> &CampaignPlan {
+        &self.plan
+    }
+
+    /// Returns the number of runs that have a result.
+    pub fn finished(&self) -> usize {
+        self.done.len()
+    }
+
+    /// Returns the runs that have no result yet.
+    pub fn pending(&self) -> Vec<Planned> {
+        runs(&self.plan).filter(|run| !self.done.contains(run)).collect()
+    }
+
+    pub(super) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
+        self.done.insert((run.case, run.seed));
+        self.folder.append(run)
+    }
+
+    /// Adds the runs of the shards, with their run directories. What cannot be read is listed in the summary.
+    ///
+    /// # Errors
+    /// Returns an error if a result cannot be written.
+    pub fn merge(&mut self, mut shards: Shards) -> Result<(), FolderError> {
+        self.problems.append(&mut shards.problems);
+        for (from, plan) in &shards.parts {
+            let mut written = Ok(());
+            let mut uncopied = Vec::new();
+            let read = folder::visit(from, plan, |mut run| {
+                if written.is_err() || self.done.contains(&(run.case, run.seed)) {
+                    return;
+                }
+                if let Some(dir) = &run.dir
+                    && let Err(error) = folder::copy_run(from, self.path(), dir)
+                {
+                    uncopied.push(error.to_string());
+                    run.dir = None;
+                }
+                written = self.append(&run);
+            });
+            written?;
+            self.problems
+                .extend(read.unwrap_or_else(|error| vec![error.to_string()]));
+            self.problems.append(&mut uncopied);
+        }
+        Ok(())
+    }
+
+    /// Compares the results with a baseline, and writes the reports beside them.
+    ///
+    /// # Errors
+    /// Returns an error if the results cannot be read or the reports cannot be written.
+    pub fn summarize(&self, against: &Against<'_>, interrupted: bool) -> anyhow::Result<CampaignSummary> {
+        let path = self.path();
+        let mut tally = Tally::new(&self.plan);
+        let damaged = folder::visit(path, &self.plan, |run| tally.add(&run))?;
+        let summary = tally.finish(against, [self.problems.clone(), damaged].concat(), interrupted);
+        tribunal_reports::campaign::write(path, &summary)
+            .with_context(|| format!("the report in {} cannot be written", path.display()))?;
+        Ok(summary)
+    }
+}
+
+/// The directories of the shards of one campaign.
+#[derive(Debug)]
+pub struct Shards {
+    /// At least one directory, with its plan.
+    parts: Vec<(PathBuf, CampaignPlan)>,
+    problems: Vec<String>,
+}
+
+impl Shards {
+    /// Finds the shards of the campaign to which most of the directories belong.
+    ///
+    /// # Errors
+    /// Returns an error if none of them belongs to a campaign.
+    pub fn find(directories: &[PathBuf]) -> anyhow::Result<Self> {
+        let (mut parts, mut problems) = (Vec::new(), Vec::new());
+        for path in directories {
+            match load_plan(path) {
+                Ok(plan) => parts.push((path.clone(), plan)),
+                Err(error) => problems.push(format!("{:#}", anyhow::Error::new(error))),
+            }
+        }
+        let plans = || parts.iter().map(|(_, plan)| plan);
+        let differing = |plan: &&CampaignPlan| plans().filter_map(|other| difference(other, plan)).count();
+        let Some(common) = plans().min_by_key(differing).cloned() else {
+            bail!("there is nothing to merge: {}", problems.join("; "));
+        };
+        parts.retain(|(path, plan)| match difference(plan, &common) {
+            None => true,
+            Some(what) => {
+                problems.push(format!("{} is of another campaign: {what}", path.display()));
+                false
+            }
+        });
+        let there: BTreeSet<u64> = parts.iter().map(|(_, plan)| plan.shard.number).collect();
+        let of = common.shard.of;
+        problems.extend(
+            (1..=of)
+                .filter(|number| !there.contains(number))
+                .map(|number| format!("shard {number}/{of} is missing")),
+        );
+        Ok(Self { parts, problems })
+    }
+
+    /// Returns the plan of the whole campaign.
+    pub fn plan(&self) -> CampaignPlan {
+        let started = self.parts.iter().map(|(_, plan)| &plan.started).min();
+        CampaignPlan {
+            shard: Shard::WHOLE,
+            started: started.cloned().unwrap_or_default(),
+            ..self.parts[0].1.clone()
+        }
+    }
+}

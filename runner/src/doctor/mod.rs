@@ -1,0 +1,7 @@
+//! Finds problems before a run: in a system file, its programs and its client, or with the faults on this machine.
+
+mod host;
+mod system;
+
+pub use host::{FaultStatus, HostDiagnosis, check_host};
+pub use system::{Diagnosis, Status, check_system};

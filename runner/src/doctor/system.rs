@@ -1,0 +1,384 @@
+//! Tests a system file, its programs and its client, and explains what is wrong.
+//!
+//! Each step needs the ones before it, so the steps that a failure prevents are left out. Every write has a key or an
+//! element of its own, so a value that is read later identifies its write.
+#![expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use tribunal_history::{Fault, NodeId, Select, Value};
+use tribunal_nemesis::Target as _;
+use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile};
+use tribunal_world_process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
+
+use crate::run_dir::{RunDir, STAMP};
+use crate::threads::block_on_until;
+
+/// Time limit for a client to accept a request: virtual machines start slowly.
+const CLIENT_WITHIN: Duration = Duration::from_secs(30);
+
+/// Number of failures before its first request after which a client is given up.
+const TRIES: u32 = 3;
+
+/// Time limit for a store to serve again after a fault.
+const RECOVERS_WITHIN: Duration = Duration::from_secs(15);
+
+/// The result of one step of [`check_system`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// The step succeeded.
+    Ok,
+    /// The step found a problem.
+    Wrong,
+    /// The step does not apply to this system.
+    Skipped,
+}
+
+/// The result of [`check_system`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// Number of problems.
+    pub problems: u32,
+    /// The run directory, which has the logs of nodes and clients.
+    pub dir: PathBuf,
+}
+
+/// Starts the system and tests it step by step. `on_step` receives the result and the description of each step.
+/// Returns `None` if it was interrupted.
+///
+/// # Errors
+/// Returns an error if the system does not start or stop.
+pub fn check_system(
+    file: SystemFile,
+    op_timeout: Duration,
+    runs_dir: &Path,
+    interrupted: &AtomicBool,
+    on_step: &dyn Fn(Status, &str),
+) -> anyhow::Result<Option<Diagnosis>> {
+    let file = Arc::new(file);
+    let dir = RunDir::create(
+        runs_dir,
+        "doctor",
+        &jiff::Timestamp::now().strftime(STAMP).to_string(),
+        0,
+    )?;
+    block_on_until(interrupted, async {
+        let began = Instant::now();
+        let nodes = file.count().unwrap_or(3);
+        let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
+        let cluster = Cluster::start(config, Arc::new(tribunal_world::NoRecorder)).await;
+        let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
+        let took = began.elapsed().as_secs_f64();
+        on_step(Status::Ok, &format!("{nodes} nodes are ready after {took:.1} s"));
+        let mut check = SystemCheck {
+            world: ProcessWorld::new(ToolEnv::new(0), &cluster),
+            cluster: &cluster,
+            file: &file,
+            within: op_timeout,
+            on_step,
+            clients: 0,
+            problems: 0,
+        };
+        for workload in file.functions().keys() {
+            check.workload(*workload).await;
+        }
+        for (error, times) in cluster.troubles().all() {
+            check.problem(&format!("{error} ({times} times)"));
+        }
+        for exit in cluster.unexpected_exits() {
+            check.problem(&exit.to_string());
+        }
+        let (problems, dir) = (check.problems, dir.path().to_owned());
+        cluster.shutdown().await?;
+        Ok(Diagnosis { problems, dir })
+    })
+}
+
+/// The outcome of an operation.
+#[derive(Clone, Debug, PartialEq)]
+enum OpResult {
+    Done(Value),
+    Refused(String),
+    Unknown(String),
+}
+
+/// A client and its requests.
+struct Probe {
+    client: ProcessClient,
+    messages: Messages,
+    within: Duration,
+}
+
+impl Probe {
+    async fn perform(&mut self, op: &Op) -> OpResult {
+        let deadline = Instant::now() + CLIENT_WITHIN;
+        let mut failed = 0;
+        while let Err(failure) = self.client.connect(self.within).await {
+            // A client that only needs more time has not failed.
+            failed += u32::from(!matches!(failure, Failure::NotSent(_)));
+            if Instant::now() > deadline || failed >= TRIES {
+                return OpResult::Unknown(describe(&failure));
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let response = match self.client.call(op.call.clone(), self.within).await {
+            Ok(response) => response,
+            Err(failure) => return OpResult::Unknown(describe(&failure)),
+        };
+        match self.messages.proceed(op, &[response]) {
+            Ok(Next::Done(output)) => OpResult::Done(output),
+            Ok(Next::Failed(cause)) => OpResult::Refused(cause.text),
+            Ok(Next::Ask(..)) => OpResult::Unknown("it would take another request".to_owned()),
+            Err(bad) => OpResult::Unknown(bad.to_string()),
+        }
+    }
+
+    /// Repeats an operation until it succeeds, for as long as a store may need to recover.
+    async fn eventually(&mut self, op: &Op) -> Result<Value, String> {
+        let deadline = Instant::now() + RECOVERS_WITHIN;
+        loop {
+            match self.perform(op).await {
+                OpResult::Done(output) => return Ok(output),
+                OpResult::Refused(why) | OpResult::Unknown(why) if Instant::now() > deadline => return Err(why),
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+}
+
+fn describe(failure: &Failure) -> String {
+    match failure {
+        Failure::NotSent(why) | Failure::Broken(why) | Failure::Indefinite { text: why, .. } => why.clone(),
+        Failure::Deadline => "there was no answer in time".to_owned(),
+        Failure::Status { message, .. } => message.clone(),
+    }
+}
+
+struct SystemCheck<'a> {
+    world: ProcessWorld<'a>,
+    cluster: &'a Cluster,
+    file: &'a SystemFile,
+    within: Duration,
+    /// Number of clients so far, which gives each its own number and its own values.
+    clients: u32,
+    problems: u32,
+    on_step: &'a dyn Fn(Status, &str),
+}
+
+impl SystemCheck<'_> {
+    fn problem(&mut self, text: &str) {
+        self.problems += 1;
+        (self.on_step)(Status::Wrong, text);
+    }
+
+    /// Reports the result of a step, and returns true if it succeeded.
+    fn report(&mut self, result: Result<(), String>, step: &str) -> bool {
+        match &result {
+            Ok(()) => (self.on_step)(Status::Ok, step),
+            Err(problem) => self.problem(&format!("{step}: {problem}")),
+        }
+        result.is_ok()
+    }
+
+    fn probe(&mut self, workload: Workload, node: NodeId) -> Probe {
+        let lane = Lane {
+            index: self.clients,
+            count: 1_000,
+        };
+        self.clients += 1;
+        Probe {
+            client: self.world.honest_client(lane.index, node),
+            messages: Messages::new(workload, MessageSettings::default(), lane),
+            within: self.within,
+        }
+    }
+
+    async fn workload(&mut self, workload: Workload) {
+        let nodes = self.cluster.hosts();
+        if let ClientKind::Etcd(_) = self.file.client {
+            self.report(
+                Ok(()),
+                &format!("{workload}: etcd's API, which `tribunal run` tries itself"),
+            );
+            return;
+        }
+        for node in &nodes {
+            let mut probe = self.probe(workload, *node);
+            let result = functions(&mut probe, workload, self.file, *node).await;
+            if !self.report(result, &format!("{workload} through {node}")) {
+                // The next nodes would mostly show the same problem.
+                return;
+            }
+        }
+        if !matches!(workload, Workload::Register | Workload::Set) {
+            return;
+        }
+        let Nodes::Started(_) = self.file.nodes else {
+            (self.on_step)(
+                Status::Skipped,
+                "nodes that run already are neither paused nor restarted",
+            );
+            return;
+        };
+        let result = self.refusals(workload, &nodes).await;
+        if self.report(
+            result,
+            &format!("{workload} while a node is paused: what is refused is not done"),
+        ) {
+            let result = self.restart(workload, &nodes).await;
+            self.report(
+                result,
+                &format!("{workload} after all nodes were killed and started again"),
+            );
+        }
+    }
+
+    /// Writes while each node is paused. A write that is refused must never be visible.
+    async fn refusals(&mut self, workload: Workload, nodes: &[NodeId]) -> Result<(), String> {
+        let mut refused = Vec::new();
+        for paused in nodes {
+            let pause = Fault::Pause {
+                select: Select::Nodes { nodes: vec![*paused] },
+            };
+            let mut target = self.cluster.target();
+            let started = target.start(&pause, &[*paused]).await;
+            let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
+            for node in through {
+                let mut probe = self.probe(workload, node);
+                let key = format!("paused-{paused}-{node}");
+                let write = probe.messages.write(&key);
+                if let OpResult::Refused(why) = probe.perform(&write).await {
+                    refused.push((key, write, why));
+                }
+            }
+            let stopped = target.stop(&pause, &[*paused]).await;
+            started.and(stopped).map_err(|error| error.to_string())?;
+        }
+        let mut probe = self.probe(workload, nodes[0]);
+        for (key, write, why) in refused {
+            let read = probe.messages.read(&key);
+            let output = probe.eventually(&read).await?;
+            if shows(&output, value_of(&write)) {
+                return Err(format!(
+                    "{} was answered by {why:?}, a definite error, and took effect all the same; answer with code 0 unless it is \
+                     certain that nothing was and will be done",
+                    write.function
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> Result<(), String> {
+        let mut probe = self.probe(workload, nodes[0]);
+        let write = probe.messages.write("restarted");
+        probe.eventually(&write).await?;
+        let kill = Fault::Kill {
+            select: Select::Nodes { nodes: nodes.to_vec() },
+        };
+        let mut target = self.cluster.target();
+        let killed = target.start(&kill, nodes).await;
+        let started = target.stop(&kill, nodes).await;
+        killed.and(started).map_err(|error| error.to_string())?;
+        let ready = target.wait_until_ready(RECOVERS_WITHIN).await;
+        ready.map_err(|error| error.to_string())?;
+        for node in nodes {
+            let mut probe = self.probe(workload, *node);
+            let read = probe.messages.read("restarted");
+            let output = probe
+                .eventually(&read)
+                .await
+                .map_err(|why| format!("{node} does not serve: {why}"))?;
+            if !shows(&output, value_of(&write)) {
+                return Err(format!(
+                    "a write that was acknowledged before is gone through {node}; does the store sync before it answers?"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn value_of(write: &Op) -> &Value {
+    write.input.get("value").unwrap_or(&Value::Null)
+}
+
+/// Returns true if a read shows a written value: its output is the value, or a list that contains it.
+fn shows(output: &Value, value: &Value) -> bool {
+    match output {
+        Value::List(list) => list.contains(value),
+        other => other == value,
+    }
+}
+
+/// Tests each function of a workload through one node, without concurrent requests.
+async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, node: NodeId) -> Result<(), String> {
+    let key = format!("doctor-{node}");
+    let done = |op: &Op, answer: OpResult| match answer {
+        OpResult::Done(output) => Ok(output),
+        OpResult::Refused(why) | OpResult::Unknown(why) => Err(format!("{} was not done: {why}", op.function)),
+    };
+    let has = |name: &str| {
+        file.functions()
+            .get(&workload)
+            .is_some_and(|functions| functions.contains(name))
+    };
+    let read = probe.messages.read(&key);
+    let before = done(&read, probe.perform(&read).await)?;
+    if workload == Workload::Register && !before.is_null() {
+        return Err(format!(
+            "a key that was never written holds {before}; answer with error 20 or the value null"
+        ));
+    }
+    let write = probe.messages.write(&key);
+    done(&write, probe.perform(&write).await)?;
+    let after = done(&read, probe.perform(&read).await)?;
+    let (value, number) = (value_of(&write), |value: &Value| value.as_int().unwrap_or_default());
+    let is_right = match workload {
+        Workload::Counter => number(&after) == number(&before) + 1,
+        Workload::UniqueIds => after != before,
+        Workload::Append | Workload::Bank => after != before,
+        _ => shows(&after, value),
+    };
+    if !is_right {
+        let hint = match (&after, value) {
+            (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
+                ": that is a text, not the number"
+            }
+            _ => "",
+        };
+        return Err(format!(
+            "{} answered {after} after {} of {value}{hint}",
+            read.function, write.function
+        ));
+    }
+    if !has("cas") {
+        return Ok(());
+    }
+    let expect = number(value);
+    let swap = probe.messages.swap(&key, expect);
+    done(&swap, probe.perform(&swap).await)?;
+    // The register holds another value after the first swap, so the same comparison must fail.
+    let again = probe.messages.swap(&key, expect);
+    match probe.perform(&again).await {
+        OpResult::Refused(_) => {}
+        answer => {
+            return Err(format!(
+                "a cas whose `from` is not the value must be answered by error 22, not {answer:?}"
+            ));
+        }
+    }
+    let held = done(&read, probe.perform(&read).await)?;
+    match held == *value_of(&swap) {
+        true => Ok(()),
+        false => Err(format!("read answered {held} after a cas to {}", value_of(&swap))),
+    }
+}
