@@ -2,16 +2,13 @@
 //! since each binary would link the whole crate. A new file is a module here. Tests that take more than a few
 //! seconds belong in `tests/e2e/`.
 
-mod campaign;
 mod ci_examples;
 mod cli;
 mod conformance;
 mod durable;
 mod foreign;
 mod process_world;
-mod received;
 mod released;
-mod simulation_world;
 mod smoke;
 mod started_as_etcd;
 mod support;

@@ -23,7 +23,7 @@ fn read(events: &[Event]) -> (Vec<Operation>, Vec<Entry<Register>>) {
 /// Returns a lower number without optimisation, where each round takes ten times as long.
 fn rounds(optimised: usize) -> usize {
     if cfg!(debug_assertions) {
-        optimised / 6
+        crate::support::cases(optimised / 6)
     } else {
         optimised
     }

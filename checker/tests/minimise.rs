@@ -166,7 +166,7 @@ fn much_concurrency_does_not_hinder_shrinking() {
 fn every_small_counterexample_is_illegal_by_itself() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
     let mut counterexamples = 0;
-    for round in 0..20_000 {
+    for round in 0..crate::support::cases(20_000) {
         let history = Small::any(&mut rng, 9).history(&mut rng);
         let operations = pair(&history.events).expect("well formed");
         for partition in judge::entries::<Register>(&operations).expect("registers").partitions() {
@@ -186,7 +186,7 @@ fn every_small_counterexample_is_illegal_by_itself() {
             }
         }
     }
-    assert!(counterexamples > 2_000, "{counterexamples}");
+    assert!(counterexamples > crate::support::cases(2_000), "{counterexamples}");
 }
 
 /// No operation can be removed from the middle of an appended string, and indeterminate ones allow many explanations.

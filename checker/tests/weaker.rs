@@ -310,7 +310,7 @@ fn orders(versions: &[i64]) -> Vec<Vec<i64>> {
 #[test]
 fn the_verdict_is_that_of_trying_every_order() {
     let mut counts: BTreeMap<(Consistency, bool), usize> = BTreeMap::new();
-    for seed in 0..3_000 {
+    for seed in 0..crate::support::cases(3_000) {
         let ops = small(&mut Draw::new(seed));
         let history = recorded(&ops);
         for model in SESSIONS.into_iter().chain([Sequential]) {
@@ -336,7 +336,7 @@ fn the_verdict_is_that_of_trying_every_order() {
     for model in SESSIONS.into_iter().chain([Sequential]) {
         for expected in [false, true] {
             let count = counts.get(&(model, expected)).copied().unwrap_or(0);
-            assert!(count > 5, "{model} {expected}: {count}");
+            assert!(count > crate::support::cases(5), "{model} {expected}: {count}");
         }
     }
 }

@@ -49,7 +49,7 @@ use crate::requests::Call;
 const CALLS: usize = 2_000;
 
 fn calls() -> usize {
-    std::env::var("TRIBUNAL_REQUESTS").map_or(CALLS, |count| count.parse().expect("a number"))
+    std::env::var("TRIBUNAL_REQUESTS").map_or(crate::support::cases(CALLS), |count| count.parse().expect("a number"))
 }
 
 #[test]
@@ -164,7 +164,10 @@ fn every_event_is_etcds() {
             canceled += usize::from(found.compact_revision > 0);
         }
         eprintln!("{events} events, {canceled} watches that a compaction had overtaken");
-        assert!(events > 200 && canceled > 0, "{events} events, {canceled} canceled");
+        assert!(
+            events > calls() / 10 && canceled > 0,
+            "{events} events, {canceled} canceled"
+        );
     });
 }
 
@@ -419,8 +422,19 @@ pub struct Etcd {
 }
 
 impl Etcd {
+    /// Starts the etcd that `TRIBUNAL_ETCD` names, or the one in `PATH`.
     pub fn start() -> Option<Self> {
-        let program = std::env::var("TRIBUNAL_ETCD").unwrap_or_else(|_| "etcd".to_owned());
+        Self::start_program(std::env::var("TRIBUNAL_ETCD").unwrap_or_else(|_| "etcd".to_owned()))
+    }
+
+    /// Starts a release from the cache that `.ci/run` and `tribunal run --system etcd:VERSION` fill.
+    pub fn start_release(version: &str) -> Option<Self> {
+        let home = || format!("{}/.cache", std::env::var("HOME").unwrap_or_default());
+        let cache = std::env::var("XDG_CACHE_HOME").unwrap_or_else(|_| home());
+        Self::start_program(format!("{cache}/tribunal-peers/{version}/etcd"))
+    }
+
+    fn start_program(program: String) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a folder");
         let [client_url, peer_url] = [free_url(), free_url()];
         let log = File::create(folder.path().join("log")).expect("a log");

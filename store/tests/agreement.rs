@@ -257,7 +257,7 @@ fn a_member_whose_state_differs_raises_the_alarm() {
 /// A leader that leaves transfers leadership before it ends.
 #[test]
 fn a_leader_that_leaves_hands_over() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         // No election timeout can pass during this test.
         let election = Duration::from_secs(20);
         let group = Group::with(3, Options { election, ..quick() }).await;

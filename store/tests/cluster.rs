@@ -83,7 +83,7 @@ fn a_write_waits_for_the_successor_of_a_dead_leader() {
 /// read through every member, at the promised revision, and no update is lost.
 #[test]
 fn acknowledging_before_a_quorum_harms_nobody_while_the_leader_stays() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         let group = Group::start([Defect::AckBeforeQuorum].into()).await;
         'undisturbed: loop {
             let leader = group.leader().await;
@@ -131,7 +131,7 @@ fn acknowledging_before_a_quorum_harms_nobody_while_the_leader_stays() {
 /// the leader itself answers no read without a quorum.
 #[test]
 fn only_with_the_defect_is_a_put_acknowledged_that_no_quorum_has() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         for has_defect in [false, true] {
             let defects = has_defect.then_some(Defect::AckBeforeQuorum);
             let group = Group::start(defects.into_iter().collect()).await;

@@ -25,7 +25,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 /// A partitioned follower does not know the last write.
 #[test]
 fn a_lonely_follower_answers_no_linearizable_read_unless_a_defect_lets_it() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         for defect in [None, Some(Defect::FollowerServesLinearizableRead)] {
             let group = Group::start(defect.into_iter().collect()).await;
             let mut stale = 0;
@@ -53,7 +53,7 @@ fn a_lonely_follower_answers_no_linearizable_read_unless_a_defect_lets_it() {
 /// A partitioned leader answers no read, except during the lease of the defect.
 #[test]
 fn a_lonely_leader_answers_no_linearizable_read_unless_it_has_a_lease() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         for defect in [None, Some(Defect::LeaseRead)] {
             let group = Group::start(defect.into_iter().collect()).await;
             let mut answered = 0;
@@ -96,7 +96,7 @@ fn one_of_two_swaps_fails_unless_conditions_are_decided_early() {
 /// The calls of one follower are lost.
 #[test]
 fn an_unanswered_write_is_indeterminate_and_sent_once_unless_a_defect_knows_better() {
-    block_on(async {
+    crate::group::in_virtual_time(async {
         for defect in [
             None,
             Some(Defect::ForwardTwice),

@@ -28,7 +28,7 @@ const REVISIONS: i64 = 30;
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 1000,
+        cases: crate::support::cases(1000),
         failure_persistence: None,
         // The same cases each time.
         rng_seed: RngSeed::Fixed(1),

@@ -3,8 +3,6 @@
 use crate::support::MemoryEnv;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft_rt_tokio::TokioRuntime;
-use tribunal_env::AsyncRuntime as _;
 use tribunal_store::consensus::{LogStore, Machine, Types};
 use tribunal_store::wal::{Settings, SnapshotStore, Wal};
 
@@ -29,7 +27,5 @@ impl StoreBuilder<T, LogStore<MemoryEnv>, Machine<MemoryEnv>> for Builder {
 
 #[test]
 fn openrafts_suite_passes() {
-    TokioRuntime::new(2)
-        .block_on(Suite::test_all(Builder))
-        .expect("the suite passes");
+    crate::group::in_virtual_time(Suite::test_all(Builder)).expect("the suite passes");
 }

@@ -1,7 +1,7 @@
 //! Goal: the permissions for requests other than those for keys are etcd's, in every code and message.
-//! Method: each request by each of five callers, to a member of this store; the answers are listed below. If there is
-//! an etcd, it gets the same requests; it must be a new one, since older ones allow more. Skipped, and reported so, if
-//! there is none.
+//! Method: each request by each of five callers, to a member of this store; the answers are listed below. etcd 3.7.4
+//! gets the same requests; older releases allow more. Without it, the comparison is skipped, which is an error if
+//! `TRIBUNAL_REQUIRE_PEERS` is set.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,13 +129,7 @@ async fn who_may_ask_for_what_is_what_etcd_says() {
     let router = api::router_with(node, || Duration::ZERO, WatchSettings::default(), users);
     let mut ours = Clients::new(router);
     ours.prepare().await;
-    let etcd = Etcd::start().filter(|etcd| {
-        let is_new = !etcd.is_before(&[3, 7, 4]);
-        if !is_new {
-            eprintln!("skipped: the comparison with etcd, which is before 3.7.4");
-        }
-        is_new
-    });
+    let etcd = Etcd::start_release("3.7.4");
     let mut theirs = match &etcd {
         None => None,
         Some(etcd) => {

@@ -10,10 +10,13 @@
 //! A new file is a module here. Start the binary with [`support::program`], and report a missing prerequisite with
 //! [`support::skip`].
 
+mod campaign;
 mod maelstrom;
 mod monitoring;
 mod own_store;
 mod process_world;
+mod received;
 mod requests;
+mod simulation_world;
 #[path = "../support.rs"]
 mod support;

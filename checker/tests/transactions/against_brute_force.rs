@@ -11,6 +11,7 @@ use tribunal_checker::Consistency;
 use tribunal_history::{Ending, Outcome};
 
 use super::history::{Txn, judged};
+use crate::support::cases;
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
@@ -315,7 +316,11 @@ fn histories(objects: Objects, count: u64) -> impl Iterator<Item = Vec<Small>> {
 
 /// Returns the number of histories to try, which is higher in an optimised build.
 fn histories_max(small: u64) -> u64 {
-    if cfg!(debug_assertions) { small } else { 40 * small }
+    if cfg!(debug_assertions) {
+        cases(small)
+    } else {
+        40 * small
+    }
 }
 
 /// Compares the verdicts of `models` with the `expected` ones. Returns the numbers of invalid and of valid histories.
@@ -361,26 +366,26 @@ const WITH_SNAPSHOTS: [Consistency; 3] = [
 fn over_lists_the_verdict_is_that_of_trying_every_order() {
     let histories = histories(Objects::Lists, histories_max(1500));
     let count = compare(Objects::Lists, WITH_ONE_ORDER, histories, has_order);
-    assert!(count[0] > 500 && count[1] > 500, "{count:?}");
+    assert!(count[0] > cases(500) && count[1] > cases(500), "{count:?}");
 }
 
 #[test]
 fn over_lists_snapshot_isolation_is_that_of_trying_every_snapshot() {
     let histories = histories(Objects::Lists, histories_max(3000)).filter(|txns| txns.len() <= 4);
     let count = compare(Objects::Lists, WITH_SNAPSHOTS, histories, has_snapshots);
-    assert!(count[0] > 200 && count[1] > 200, "{count:?}");
+    assert!(count[0] > cases(200) && count[1] > cases(200), "{count:?}");
 }
 
 #[test]
 fn over_registers_the_verdict_is_that_of_trying_every_order() {
     let histories = histories(Objects::Registers, histories_max(1500));
     let count = compare(Objects::Registers, WITH_ONE_ORDER, histories, has_order);
-    assert!(count[0] > 500 && count[1] > 500, "{count:?}");
+    assert!(count[0] > cases(500) && count[1] > cases(500), "{count:?}");
 }
 
 #[test]
 fn over_registers_snapshot_isolation_is_that_of_trying_every_snapshot() {
     let histories = histories(Objects::Registers, histories_max(3000)).filter(|txns| txns.len() <= 4);
     let count = compare(Objects::Registers, WITH_SNAPSHOTS, histories, has_snapshots);
-    assert!(count[0] > 200 && count[1] > 200, "{count:?}");
+    assert!(count[0] > cases(200) && count[1] > cases(200), "{count:?}");
 }

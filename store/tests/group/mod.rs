@@ -1,7 +1,8 @@
 //! Three whole members in one process: each has a disk in memory, and the calls between them can be cut and counted.
 //!
 //! Time is real, so no test may depend on how long anything takes: assertions must hold however slow the machine is,
-//! and if an unexpected change of leader would invalidate them, the test starts over.
+//! and if an unexpected change of leader would invalidate them, the test starts over. Tests that mostly wait for
+//! timeouts use [`in_virtual_time`] instead.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 #![expect(clippy::disallowed_methods, reason = "members in one process run in real time")]
@@ -11,11 +12,12 @@ use std::future::Future;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft_rt_tokio::TokioRuntime;
 use rand_chacha::ChaCha8Rng;
+use tokio::time::Instant;
 use tribunal_env::{AsyncRuntime as _, CallError, Clock, Env, Method, Stream, Transport, seeded};
 use tribunal_history::{Evidence, MemberId};
 use tribunal_proto::etcdserverpb as pb;
@@ -33,6 +35,17 @@ pub const TOKEN: &str = "t";
 
 /// An election timeout that is longer than any test.
 pub const NEVER: Duration = Duration::from_secs(600);
+
+/// Runs a test on one thread, with a clock that jumps to the next timer whenever all tasks wait.
+///
+/// # Panics
+/// If the test takes ten minutes on that clock.
+pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
+    let ended = runtime.block_on(async { tokio::time::timeout(NEVER, test).await });
+    ended.expect("the test ends in time")
+}
 
 /// Repeats a request that fails because the leader changes, or because a new member is not ready yet. The request
 /// must be safe to repeat.

@@ -29,7 +29,7 @@ fn file(folder: &TempDir, name: &str, defects: &str) -> PathBuf {
 }
 
 fn tribunal(folder: &TempDir, words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+    let mut command = Command::new(crate::support::program());
     // In a job of GitHub Actions, the output would contain annotations.
     command
         .args(words)
@@ -248,7 +248,7 @@ fn the_ready_files_can_be_run() {
     let folder = tempfile::tempdir().expect("a folder");
     for name in names {
         let path = files.join(&name).display().to_string();
-        let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
+        let output = Command::new(crate::support::program())
             .current_dir(folder.path())
             .env("PATH", "")
             .env("XDG_CACHE_HOME", folder.path())

@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use tribunal_history::{Manifest, Record as _, SimulatedPlan, SweepSummary};
 
 fn tribunal(words: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_tribunal"))
+    Command::new(crate::support::program())
         .args(words)
         .output()
         .expect("the binary runs")
@@ -101,11 +101,9 @@ fn a_planted_bug_is_found_replayed_and_shrunk() {
         &at,
     ]);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
-    // Only a development build prints that an optimised one is faster.
-    assert_eq!(
-        text(&output).contains("this build is not optimised"),
-        cfg!(debug_assertions)
-    );
+    // Only a development build prints that an optimized one is faster.
+    let is_debug = crate::support::program() == env!("CARGO_BIN_EXE_tribunal") && cfg!(debug_assertions);
+    assert_eq!(text(&output).contains("this build is not optimised"), is_debug);
     let summary = SweepSummary::from_json(&String::from_utf8_lossy(&output.stdout)).expect("one JSON object");
     let kept = SweepSummary::load(&runs.path().join("simulate/summary.json")).expect("what was counted is kept");
     assert_eq!(kept, summary);

@@ -47,7 +47,7 @@ fn tribunal(place: &Path, words: &[&str]) -> Ended {
 fn tribunal_with(place: &Path, words: &[&str], more: impl FnOnce(&mut Command) -> &mut Command) -> Ended {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let output = || Stdio::from(log.reopen().expect("the file"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+    let mut command = Command::new(crate::support::program());
     command.args(words).current_dir(place).stdin(Stdio::null());
     command.env_remove("CI").env_remove("GITHUB_ACTIONS");
     let mut child = more(&mut command)
