@@ -73,8 +73,13 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
     }
     let seeds: Vec<String> = summary.failing.iter().map(|failing| failing.seed.to_string()).collect();
     let colon = if seeds.is_empty() { "" } else { ": " };
+    let undecided: Vec<String> = summary.undecided.iter().map(|one| one.seed.to_string()).collect();
+    let undecided = match undecided.len() {
+        0 => String::new(),
+        count => format!("; {count} without a verdict: {}", undecided.join(" ")),
+    };
     lines.push(format!(
-        "{} seeds, {} failing{colon}{}",
+        "{} seeds, {} failing{colon}{}{undecided}",
         summary.seeds,
         seeds.len(),
         seeds.join(" ")
