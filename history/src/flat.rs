@@ -122,6 +122,15 @@ impl<'a> Flat<'a> {
             store.view(index).to_value()
         };
         match store.nodes[index as usize] {
+            // Long lists are mostly of integers, which need no view.
+            Node::List { count, nodes } if count == nodes => {
+                let elements = (index + 1..index + 1 + count).zip(&store.nodes[index as usize + 1..][..count as usize]);
+                let element = |(index, node): (u32, &Node)| match *node {
+                    Node::Int(number) => Value::Int(number),
+                    _ => store.view(index).to_value(),
+                };
+                Value::List(elements.map(element).collect())
+            }
             Node::List { count, .. } => Value::List((0..count).map(|_| value()).collect()),
             Node::Set { count, .. } => Value::set((0..count).map(|_| value())),
             Node::Map { count, .. } => {

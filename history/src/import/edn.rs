@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::text::not_utf8;
 
+mod plain;
+
 /// Deepest nesting accepted. Histories of real tests have fewer than ten levels.
 pub const DEPTH_MAX: usize = 128;
 
@@ -164,6 +166,8 @@ pub struct Reader<R> {
     logged: Option<(usize, Position)>,
     /// The last line of the previous row.
     row_line: usize,
+    /// Scratch memory for [`plain::row`].
+    stack: Vec<Edn>,
 }
 
 /// A form that is not complete yet.
@@ -212,6 +216,7 @@ impl<R: BufRead> Reader<R> {
             hash: None,
             logged: None,
             row_line: 0,
+            stack: Vec::new(),
         }
     }
 
@@ -228,6 +233,13 @@ impl<R: BufRead> Reader<R> {
         }
         self.skip_lines(self.around.is_none())?;
         let at = self.hash.unwrap_or(self.at);
+        if self.hash.is_none()
+            && let Some((row, length)) = plain::row(self.source.fill_buf()?, self.is_json, &mut self.stack)
+        {
+            self.source.consume(length);
+            (self.at.column, self.row_line) = (at.column + length, at.line);
+            return Ok(Some((at, row)));
+        }
         match (self.peek()?, self.around) {
             (None, None) => Ok(None),
             (None, Some((close, opened))) => syntax(
@@ -264,6 +276,21 @@ impl<R: BufRead> Reader<R> {
             None => Ok(None),
             Some(_) => self.form(),
         }
+    }
+
+    /// Skips the next bracket and returns true, if it is this one.
+    pub(super) fn take_bracket(&mut self, bracket: u8) -> Result<bool, EdnError> {
+        self.skip()?;
+        let is_next = self.peek()? == Some(bracket);
+        if is_next {
+            self.next()?;
+        }
+        Ok(is_next)
+    }
+
+    /// Returns the position of the next byte.
+    pub(super) fn position(&self) -> Position {
+        self.at
     }
 
     /// Enters the vector or list around all rows, if there is one. A vector that begins with a process is a row itself.
@@ -573,10 +600,12 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    #[inline]
     fn peek(&mut self) -> Result<Option<u8>, EdnError> {
         Ok(self.source.fill_buf()?.first().copied())
     }
 
+    #[inline]
     fn next(&mut self) -> Result<Option<u8>, EdnError> {
         let byte = self.peek()?;
         if let Some(byte) = byte {
@@ -626,17 +655,10 @@ fn close(open: &mut Vec<Open>, byte: u8, at: Position) -> Result<Edn, EdnError> 
             }
             _ => Edn::List(items),
         }),
-        Some(Open::Map { items, at: begun }) if byte == b'}' => {
-            if items.len() % 2 == 1 {
-                return syntax(at, format!("the map that began at {begun} has a key without a value"));
-            }
-            let mut items = items.into_iter();
-            let mut pairs = Vec::with_capacity(items.len() / 2);
-            while let (Some(key), Some(value)) = (items.next(), items.next()) {
-                pairs.push((key, value));
-            }
-            Ok(Edn::Map(pairs))
-        }
+        Some(Open::Map { items, at: begun }) if byte == b'}' => match plain::pairs(items.into_iter()) {
+            Some(pairs) => Ok(Edn::Map(pairs)),
+            None => syntax(at, format!("the map that began at {begun} has a key without a value")),
+        },
         Some(Open::List { close, at: begun, .. }) => {
             let expected = char::from(close);
             syntax(

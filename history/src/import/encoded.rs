@@ -4,18 +4,21 @@ use std::io::{self, Cursor};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Guess;
 use super::guess::Shape;
 use crate::binary::{BinaryError, Compression, Reader, Writer};
 use crate::event::Event;
 
 /// Events in memory that can be read repeatedly.
 #[derive(Clone)]
-pub(super) struct EncodedEvents(Arc<Vec<u8>>);
+pub(super) struct EncodedEvents {
+    bytes: Arc<Vec<u8>>,
+    /// The number of events.
+    pub count: u64,
+}
 
 impl AsRef<[u8]> for EncodedEvents {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 }
 
@@ -30,6 +33,7 @@ impl EncodedEvents {
 pub(super) struct Encoder {
     writer: Writer<Vec<u8>>,
     shape: Shape,
+    count: u64,
 }
 
 impl Encoder {
@@ -38,18 +42,26 @@ impl Encoder {
         Ok(Self {
             writer: Writer::new(Vec::new(), Compression::None)?,
             shape: Shape::default(),
+            count: 0,
         })
     }
 
     /// Adds an event; an error if it is beyond the limits of the format.
     pub fn put(&mut self, event: &Event) -> Result<(), String> {
         self.shape.event(event);
+        self.count += 1;
         self.writer.write(event).map_err(|error| error.to_string())
     }
 
-    /// Returns all events, and their guessed specification.
-    pub fn finish(self) -> io::Result<(EncodedEvents, Guess)> {
+    /// Returns all events, and what they say about their specification.
+    pub fn finish(self) -> io::Result<(EncodedEvents, Shape)> {
         let bytes = self.writer.finish()?;
-        Ok((EncodedEvents(Arc::new(bytes)), self.shape.guess()))
+        Ok((
+            EncodedEvents {
+                bytes: Arc::new(bytes),
+                count: self.count,
+            },
+            self.shape,
+        ))
     }
 }

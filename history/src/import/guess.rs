@@ -3,9 +3,9 @@
 //! A specification is certain only if the values fit it and no other: checking a correct store against the wrong one
 //! would report violations. Otherwise the possible ones are returned, for the user to choose.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::event::{Event, Invocation, invocations};
+use crate::event::{Event, Invocation, Phase, invocations};
 use crate::id::ProcessId;
 use crate::value::Value;
 
@@ -31,6 +31,19 @@ impl Guess {
 /// Most functions that are collected: more than any specification has.
 const FUNCTIONS_MAX: usize = 12;
 
+/// The functions of the Kafka workloads of Jepsen and Maelstrom.
+const KAFKA: [&str; 9] = [
+    "send",
+    "poll",
+    "txn",
+    "assign",
+    "subscribe",
+    "crash",
+    "debug-topic-partitions",
+    "commit_offsets",
+    "list_committed_offsets",
+];
+
 /// Properties of a history that was seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Shape {
@@ -48,6 +61,13 @@ pub(super) struct Shape {
     reads_single: bool,
     /// True if a client acquired a lock that it held.
     enters_again: bool,
+    /// True if an acquire carried a value, which may be the name of its lock.
+    has_lock_values: bool,
+    /// True if a negative number was added.
+    subtracts: bool,
+    has_final_reads: bool,
+    /// The lock that each process requested last, unless it has released one since.
+    acquiring: BTreeMap<ProcessId, Option<String>>,
     /// Locks that are held, with their holders.
     held: BTreeSet<(ProcessId, Option<String>)>,
 }
@@ -88,6 +108,13 @@ impl Shape {
         }
         match event {
             Event::Invoke(invocation) => self.begins(invocation),
+            // A client that failed to acquire a lock does not hold it.
+            Event::Fail(end) => {
+                if let Some(key) = self.acquiring.remove(&end.process) {
+                    self.held.remove(&(end.process, key));
+                }
+            }
+            Event::Phase(phase) => self.has_final_reads |= phase.phase == Phase::FinalReads,
             Event::Ok(completion) => match &completion.output {
                 Value::List(_) | Value::Set(_) => self.reads_lists = true,
                 Value::Map(fields) if fields.get("swapped").is_none() => self.reads_maps = true,
@@ -117,12 +144,16 @@ impl Shape {
         let is_list = matches!(value, Some(Value::List(_) | Value::Set(_) | Value::Map(_)));
         self.writes_lists |= is_list;
         self.adds_names |= function == "add" && !matches!(value, Some(Value::Int(_)));
+        self.subtracts |= function == "add" && matches!(value, Some(Value::Int(..0)));
+        self.has_lock_values |= function == "acquire" && value.is_some();
         if matches!(function.as_str(), "acquire" | "release") {
             let key = input.get("key").and_then(Value::as_text).map(str::to_owned);
             let holds = (invocation.process, key);
             if function == "release" {
+                self.acquiring.remove(&holds.0);
                 self.held.remove(&holds);
             } else {
+                self.acquiring.insert(holds.0, holds.1.clone());
                 self.enters_again |= !self.held.insert(holds);
             }
         }
@@ -137,6 +168,9 @@ impl Shape {
         use Guess::{Ask, Certain};
         if self.functions.len() > FUNCTIONS_MAX {
             return Ask(Vec::new());
+        }
+        if self.is_of(&KAFKA) && (self.functions.contains("send") || self.functions.contains("poll")) {
+            return Certain("kafka");
         }
         if self.has_transactions {
             return match self.has_others {
@@ -164,8 +198,15 @@ impl Shape {
         if self.is_of(&["acquire", "release"]) {
             return match self.enters_again {
                 false => Certain("mutex"),
+                true if self.has_lock_values => Ask(vec!["mutex", "named-mutex", "reentrant-mutex"]),
                 true => Ask(vec!["mutex", "reentrant-mutex"]),
             };
+        }
+        if self.functions.contains("broadcast") && self.is_of(&["broadcast", "read"]) {
+            return Certain("broadcast");
+        }
+        if self.is_of(&["echo"]) {
+            return Certain("echo");
         }
         if self.is_of(&["generate"]) {
             return Certain("unique-ids");
@@ -188,6 +229,16 @@ impl Shape {
             };
         }
         Ask(Vec::new())
+    }
+
+    /// Returns the eventually consistent specification of a set or a counter with final reads, and the linearizable one.
+    pub fn eventual(&self) -> Option<(&'static str, &'static str)> {
+        match self.guess().certain().filter(|_| self.has_final_reads)? {
+            "set" => Some(("g-set", "set")),
+            "counter" if self.subtracts => Some(("pn-counter", "counter")),
+            "counter" => Some(("g-counter", "counter")),
+            _ => None,
+        }
     }
 
     fn of_transactions(&self) -> Guess {

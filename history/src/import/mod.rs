@@ -1,14 +1,15 @@
 //! Histories of other tools.
 //!
 //! [`read_any`] detects the format of a file: Tribunal's own JSON Lines ([`crate::jsonl`]) or binary format
-//! ([`crate::binary`]), Jepsen's rows in EDN or JSON ([`edn`], [`jepsen`]), its log lines ([`log`]), a table, or
+//! ([`crate::binary`]), Jepsen's rows in EDN or JSON ([`edn`], [`jepsen`]), its log lines ([`log`]), a table, the
+//! operations of Porcupine, the sessions of Plume and dbcop, or
 //! reports of etcd's robustness tests ([`etcd`]). Any encoding is converted to the same text (`text`), and the meaning
 //! of rows does not depend on the format ([`reading`]). A file is read as a stream, so one that is not a history costs
 //! no memory, however large it is. [`Stream`] returns the events of Tribunal's own formats one by one, without holding
 //! them.
 
 use std::fs::File;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use crate::event::Event;
@@ -25,8 +26,11 @@ pub mod initial;
 pub mod jepsen;
 pub mod log;
 mod members;
+mod outcome;
+mod porcupine;
 pub mod reading;
 mod row;
+mod sessions;
 mod stream;
 mod table;
 mod text;
@@ -37,7 +41,8 @@ pub(crate) use text::not_utf8;
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;
-use reading::{Each, RowError, Rows};
+use reading::{Each, Remarks, RowError, Rows};
+use sessions::Notation;
 
 /// Number of bytes from which the format is detected: enough for what a logger writes before the first operation.
 const HEAD_BYTES: usize = 1 << 16;
@@ -51,13 +56,13 @@ pub enum Format {
     Binary,
     /// EDN, such as Jepsen's `history.edn`.
     Edn,
-    /// Jepsen's rows as JSON, one after another or in one array.
+    /// Operations as JSON, one after another or in one array; or the sessions of dbcop.
     Json,
     /// Jepsen's `jepsen.log` or `history.txt`.
     JepsenLog,
     /// `operations.json` or `watch.json` of etcd's robustness tests.
     Etcd,
-    /// A table with a header: CSV.
+    /// A table with a header, such as CSV; or the text formats of Plume and dbcop.
     Table,
 }
 
@@ -103,7 +108,7 @@ pub enum ImportError {
         "{path}:1: not a history: expected Tribunal's JSON Lines, which begin with \
          {{\"format\":\"tribunal-history\",…}}, its binary form, Jepsen's rows in EDN such as \
          {{:process 0, :type :invoke, :f :read, :value nil}} or as JSON, a Jepsen log, operations.json of etcd's \
-         robustness tests, or a table whose header names client, operation, key, value, start, end and result",
+         robustness tests, a history of Porcupine, Plume or dbcop, or a table whose header names client, operation, key, value, start, end and result",
         path = path.display()
     )]
     Unknown {
@@ -145,6 +150,11 @@ pub fn recognise(head: &[u8]) -> Option<Format> {
     let text = String::from_utf8_lossy(text);
     if text.lines().any(log::is_operation) {
         return Some(Format::JepsenLog);
+    }
+    match Notation::of(&text) {
+        Some(Notation::DbcopJson) => return Some(Format::Json),
+        Some(Notation::Plume | Notation::DbcopText) => return Some(Format::Table),
+        None => {}
     }
     // Comments, a Markdown fence, a title and log lines may precede the first row.
     let mut is_first = true;
@@ -198,11 +208,16 @@ fn of_data(text: &str) -> Option<Format> {
     }
 }
 
+/// Members that only the requests in etcd's reports have.
+const ETCD_MEMBERS: [&str; 6] = ["Txn", "Range", "LeaseGrant", "LeaseRevoke", "Compact", "Defragment"];
+
 /// Returns the format of JSON that begins with this object, given without its opening bracket.
 fn of_json(object: &str) -> Option<Format> {
     let first = object.split('"').nth(1)?;
     let has = |name: &str| object.contains(&format!("\"{name}\""));
     Some(match first {
+        // etcd's reports are operations of Porcupine too, with requests of their own.
+        "ClientId" | "Input" if has("Call") && !ETCD_MEMBERS.into_iter().any(has) => Format::Json,
         "ClientId" | "Request" | "Input" | "Responses" => Format::Etcd,
         "format" => Format::JsonLines,
         // Tribunal's lines without their header; the reader reports that.
@@ -243,10 +258,17 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
     found
 }
 
-/// Passes on the events of a foreign history, and returns notes for the user. Other formats have no rows.
-fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Result<Vec<String>, RowsError> {
+/// Passes on the events of a foreign history. Other formats have no rows.
+fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Result<Remarks, RowsError> {
+    // Parsers look at each byte, which is slow through a trait object.
+    let mut source = BufReader::with_capacity(HEAD_BYTES, source);
+    let notation = Notation::of(&String::from_utf8_lossy(source.fill_buf().map_err(EdnError::from)?));
     let mut rows = Rows::default();
-    let mut notes = match format {
+    let notes = match format {
+        _ if let Some(notation) = notation => {
+            sessions::each_row(notation, source, |row| rows.push(&row))?;
+            Vec::new()
+        }
         Format::Edn => jepsen::each_row(edn::Reader::new(source), |taken| rows.take(taken))?,
         Format::Json => jepsen::each_row(edn::Reader::json(source), |taken| rows.take(taken))?,
         Format::JepsenLog => {
@@ -256,8 +278,10 @@ fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Resu
         Format::Table => table::each_row(source, |taken| rows.take(taken))?,
         Format::JsonLines | Format::Binary | Format::Etcd => Vec::new(),
     };
-    notes.extend(reading::each_event(rows, each)?);
-    Ok(notes)
+    let mut remarks = reading::each_event(rows, each)?;
+    remarks.notes.splice(..0, notes);
+    remarks.is_sessions = notation.is_some();
+    Ok(remarks)
 }
 
 impl RowsError {

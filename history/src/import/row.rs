@@ -8,6 +8,8 @@
 use super::clock::{Clock, Moment, time};
 use super::edn::{Edn, Position};
 use super::members::{Named, Names, Role, Unread};
+use super::outcome::{Doubts, Says, is_error, is_success, says};
+use super::porcupine;
 use super::reading::{
     Row, RowError, Who, carries, gives, has_key, is_transaction, of_json, request, shortened, with_whole_steps, wrong,
 };
@@ -21,6 +23,8 @@ pub(super) struct Taken {
     pub rows: Vec<(Row, Clock)>,
     /// True if it is a whole operation of a client, with its completion if there is one.
     pub is_whole: bool,
+    /// True if it is marked as a final read.
+    pub is_final: bool,
 }
 
 /// Reads the rows of one file, and counts what is skipped.
@@ -32,8 +36,13 @@ pub(super) struct Taker {
     operations: usize,
     /// Number of rows that are not operations, and the position of the first.
     nothing: Option<(usize, Position)>,
-    /// Number of operations without a known outcome, and the position of the first.
-    undecided: Option<(usize, Position)>,
+    doubts: Doubts,
+    /// The first read that has a value of its own and its outcome as `result`.
+    result_is_outcome: Option<Position>,
+    /// The first read whose `result` was taken for its value, although it has an empty `value`.
+    result_is_value: Option<Position>,
+    /// True if functions are given by Porcupine's numbers.
+    is_numbered: bool,
     /// The first row that is a part of an operation, and the first that is a whole one.
     part: Option<Position>,
     whole: Option<Position>,
@@ -71,18 +80,10 @@ struct Members {
     end: Option<Moment>,
     node: Option<Edn>,
     error: Option<Edn>,
+    is_final: bool,
     unread: Vec<(String, Edn)>,
     /// A member with a list of operations, in a row that is not an operation.
     around: Option<String>,
-}
-
-/// Meaning of a word for an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Says {
-    Begins,
-    /// It ended, with an unknown outcome.
-    Ends,
-    Ended(Ending),
 }
 
 /// Number of facts that the row of an operation has at least: the function, the client, and its beginning or end.
@@ -92,6 +93,11 @@ impl Taker {
     /// Reads a row.
     pub fn take(&mut self, at: Position, row: Edn) -> Result<Taken, RowError> {
         let pairs = match row {
+            Edn::Map(pairs) if porcupine::is_nested(&pairs) => {
+                let (flat, is_numbered) = porcupine::flatten(at, pairs, &mut self.names)?;
+                self.is_numbered |= is_numbered;
+                flat
+            }
             Edn::Map(pairs) => pairs,
             Edn::List(parts) if parts.len() >= 4 && says(&parts[1]).is_some() => {
                 let names = ["process", "type", "f", "value", "error"];
@@ -110,6 +116,7 @@ impl Taker {
         };
         let mut members = Members::of(at, pairs, &mut self.names)?;
         let who = members.who(at)?;
+        let has_result = members.result.as_ref().is_some_and(|result| *result != Edn::Nil);
         let found = members.says();
         let is_whole = found != Some(Says::Begins) && members.begin.is_some();
         if !members.is_operation(&who, found, is_whole) {
@@ -125,6 +132,9 @@ impl Taker {
             return Ok(Taken::default());
         }
         let function = members.function(at, &who)?;
+        if has_result && !gives(&function) && members.has_own_value() {
+            self.result_is_outcome.get_or_insert(at);
+        }
         let mut row = Row {
             at,
             who,
@@ -146,7 +156,7 @@ impl Taker {
                 row.ending = match found {
                     Some(Says::Begins) => None,
                     Some(Says::Ended(ending)) => Some(ending),
-                    Some(Says::Ends) => Some(self.ending(&mut row, &members, true)),
+                    Some(Says::Ends) => Some(self.ending(&mut row, &mut members, true)),
                     None => {
                         let found = members.kinds.first().map_or_else(|| "none".to_owned(), shortened);
                         return wrong(
@@ -170,6 +180,7 @@ impl Taker {
                 Taken {
                     rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
                     is_whole: false,
+                    is_final: members.is_final,
                 }
             }
         };
@@ -234,6 +245,7 @@ impl Taker {
             return Ok(Taken {
                 rows: [begin].into_iter().chain(end).collect(),
                 is_whole: true,
+                is_final: members.is_final,
             });
         }
         // A fault was active from its beginning to its end.
@@ -243,27 +255,43 @@ impl Taker {
         });
         Ok(Taken {
             rows: [begin.clone(), begin].into_iter().chain(stop).collect(),
-            is_whole: false,
+            ..Taken::default()
         })
     }
 
-    /// Returns the ending of an operation that does not give it in a known word.
-    fn ending(&mut self, row: &mut Row, members: &Members, has_end: bool) -> Ending {
-        // The response to a write is not a value of the object, so text in it is an error. So are several words in
-        // response to a read.
-        let is_refusal = |said: &&Edn| matches!(said, Edn::Text(text) if gives(&row.function) || text.contains(' '));
-        let refused = members.result.as_ref().filter(is_refusal);
-        match members.outcome.as_ref().or(refused) {
+    /// Returns the ending of an operation that does not give it in a word that [`says`] knows.
+    fn ending(&mut self, row: &mut Row, members: &mut Members, has_end: bool) -> Ending {
+        let said = members.outcome.take().or_else(|| self.outcome_in_result(row, members));
+        match said.filter(|said| !is_success(said)) {
             Some(said) => {
-                self.undecided.get_or_insert((0, row.at)).0 += 1;
-                if *said != Edn::Nil {
-                    row.error.get_or_insert_with(|| shortened(said));
+                self.doubts.add(row.at, &row.function, &said);
+                if said != Edn::Nil {
+                    row.error.get_or_insert_with(|| shortened(&said));
                 }
                 Ending::Info
             }
             None if has_end && row.error.is_none() => Ending::Ok,
             None => Ending::Info,
         }
+    }
+
+    /// Takes the member `result` if it is the outcome of the operation, and not a value.
+    fn outcome_in_result(&mut self, row: &Row, members: &mut Members) -> Option<Edn> {
+        let result = members.result.as_ref()?;
+        let has_column = members.value.is_some() || members.output.is_some();
+        let is_outcome = match result {
+            _ if Some(result) == members.value.as_ref() => false,
+            // The response to a write is not a value of the object, but it may be a number such as a version.
+            Edn::Text(_) if gives(&row.function) => true,
+            Edn::Int(number) if gives(&row.function) => is_error(result) || *number == 0 && row.function == "cas",
+            Edn::Text(_) | Edn::Int(_) if has_column && self.result_is_outcome.is_some() => true,
+            Edn::Text(text) => text.contains(' ') || has_column && is_error(result),
+            _ => false,
+        };
+        if !is_outcome && has_column && *result != Edn::Nil && !gives(&row.function) && !members.has_own_value() {
+            self.result_is_value.get_or_insert(row.at);
+        }
+        members.result.take_if(|_| is_outcome)
     }
 
     /// Counts a row of an operation, and its unread members.
@@ -286,6 +314,9 @@ impl Taker {
                      one is not: give each row both times, or leave it out"
                 ),
             );
+        }
+        if taken.rows.iter().any(|(row, _)| row.ending == Some(Ending::Ok)) {
+            self.doubts.succeeded(&row.function);
         }
         let begins = row.ending.is_none();
         self.has_keys = self.has_keys || begins && has_key(row);
@@ -333,17 +364,17 @@ impl Taker {
                 first.line
             ),
         });
-        let undecided = self.undecided.map(|(count, first)| match count {
-            1 => format!(
-                "the operation in line {} does not say whether it ended ok, fail or info: it counts as indeterminate",
-                first.line
-            ),
-            _ => format!(
-                "{count} operations do not say whether they ended ok, fail or info, the first in line {}: they count as \
-                 indeterminate",
-                first.line
-            ),
-        });
+        if let (Some(at), Some(other)) = (self.result_is_value, self.result_is_outcome) {
+            return wrong(
+                at,
+                format!(
+                    "\"result\" may be the value that this read returned, but in line {} it is the outcome: call it \"status\" if \
+                     it is the outcome, or \"output\" if it is the value",
+                    other.line
+                ),
+            );
+        }
+        let undecided = self.doubts.finish()?;
         if let Some(at) = self.pairs.other.filter(|_| !self.pairs.has_others) {
             return wrong(
                 at,
@@ -352,7 +383,8 @@ impl Taker {
             );
         }
         let unread = self.unread.finish(self.has_keys)?;
-        Ok([left_out, undecided, unread].into_iter().flatten().collect())
+        let numbered = self.is_numbered.then(|| porcupine::NUMBERED_NOTE.to_owned());
+        Ok([left_out, undecided, unread, numbered].into_iter().flatten().collect())
     }
 }
 
@@ -375,6 +407,10 @@ impl Members {
                 "error" => &mut members.error,
                 "type" => {
                     members.kinds.push(value);
+                    continue;
+                }
+                "final?" => {
+                    members.is_final = value == Edn::Bool(true);
                     continue;
                 }
                 "time" => {
@@ -483,6 +519,13 @@ impl Members {
         Ok(())
     }
 
+    /// Returns true if a member other than `result` has a value that differs from it.
+    fn has_own_value(&self) -> bool {
+        let own = [&self.value, &self.output].into_iter().flatten();
+        own.filter(|value| **value != Edn::Nil && !is_transaction(value))
+            .any(|value| Some(value) != self.result.as_ref())
+    }
+
     fn who(&self, at: Position) -> Result<Who, RowError> {
         let Some(client) = &self.client else {
             return Ok(Who::Nobody);
@@ -589,29 +632,8 @@ impl Members {
     }
 }
 
-/// Returns the meaning of a word. A failure, in any word but Jepsen's own, may mean that the outcome is unknown.
-fn says(said: &Edn) -> Option<Says> {
-    let word = match said {
-        Edn::Keyword(word) | Edn::Text(word) => word
-            .trim_matches(|char: char| !char.is_alphanumeric())
-            .to_ascii_lowercase(),
-        Edn::Bool(true) => return Some(Says::Ended(Ending::Ok)),
-        Edn::Bool(false) => return Some(Says::Ended(Ending::Info)),
-        _ => return None,
-    };
-    Some(match word.as_str() {
-        "invoke" | "invocation" | "call" | "begin" | "start" | "request" => Says::Begins,
-        "return" | "complete" | "completed" | "end" | "finish" | "response" => Says::Ends,
-        "ok" | "success" | "succeeded" | "true" => Says::Ended(Ending::Ok),
-        "fail" | "refused" | "rejected" | "aborted" => Says::Ended(Ending::Fail),
-        "info" | "unknown" | "indeterminate" | "maybe" | "timeout" | "timed-out" | "timed_out" | "failed"
-        | "failure" | "error" | "exception" | "lost" | "false" => Says::Ended(Ending::Info),
-        _ => return None,
-    })
-}
-
 /// Returns the usual name of a function that is given as a string.
-fn usual(function: String) -> String {
+pub(super) fn usual(function: String) -> String {
     let plain = function.trim().to_ascii_lowercase().replace(['_', ' '], "-");
     let name = match plain.as_str() {
         "compare-and-set" | "compare-and-swap" | "compareandset" | "compareandswap" => "cas",

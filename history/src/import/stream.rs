@@ -1,12 +1,15 @@
 //! Reads a history event by event, in any format.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
 use super::encoded::{EncodedEvents, Encoder};
+use super::reading::Remarks;
 use super::{Format, Guess, HEAD_BYTES, ImportError, each_event, etcd, recognise, text};
 use crate::event::Event;
+use crate::id::ProcessId;
 use crate::jsonl::Header;
 use crate::record::Record as _;
 use crate::view::EventView;
@@ -17,7 +20,7 @@ use crate::{binary, jsonl};
 pub struct Stream {
     format: Format,
     guess: Guess,
-    notes: Vec<String>,
+    remarks: Remarks,
     events: Events,
     /// Path and events of a foreign history.
     encoded: Option<(PathBuf, EncodedEvents)>,
@@ -44,20 +47,20 @@ impl Stream {
             Format::Etcd => {
                 return Self::encode(path, format, |encoder| {
                     etcd::read(path, whole, &mut |event| encoder.put(&event))?;
-                    Ok(Vec::new())
+                    Ok(Remarks::default())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
                 return Self::encode(path, format, |encoder| {
-                    let notes = each_event(format, whole, &mut |event, _| encoder.put(&event));
-                    notes.map_err(|wrong| wrong.at(path))
+                    let remarks = each_event(format, whole, &mut |event, _| encoder.put(&event));
+                    remarks.map_err(|wrong| wrong.at(path))
                 });
             }
         };
         Ok(Self {
             format,
             guess: Guess::Ask(Vec::new()),
-            notes: Vec::new(),
+            remarks: Remarks::default(),
             events,
             encoded: None,
         })
@@ -67,27 +70,34 @@ impl Stream {
     pub fn of_reports(folder: &Path) -> Result<Self, ImportError> {
         Self::encode(folder, Format::Etcd, |encoder| {
             etcd::each_of_reports(folder, &mut |event| encoder.put(&event))?;
-            Ok(Vec::new())
+            Ok(Remarks::default())
         })
     }
 
-    /// Holds the events that `read` passes on; `read` also returns notes for the user.
+    /// Holds the events that `read` passes on.
     fn encode(
         path: &Path,
         format: Format,
-        read: impl FnOnce(&mut Encoder) -> Result<Vec<String>, ImportError>,
+        read: impl FnOnce(&mut Encoder) -> Result<Remarks, ImportError>,
     ) -> Result<Self, ImportError> {
         let failed = |source| ImportError::io(path, source);
         let mut encoder = Encoder::new().map_err(failed)?;
-        let notes = read(&mut encoder)?;
-        let (encoded, guess) = encoder.finish().map_err(failed)?;
+        let mut remarks = read(&mut encoder)?;
+        let (encoded, shape) = encoder.finish().map_err(failed)?;
+        let eventual = shape.eventual();
+        remarks.notes.extend(eventual.map(|(name, strict)| {
+            format!(
+                "it has :final? reads, so it is an eventually consistent {name}; to check that it is linearizable, use --spec {strict}"
+            )
+        }));
         Ok(Self {
             format,
             guess: match format {
                 Format::Etcd => Guess::Certain("etcd-kv"),
-                _ => guess,
+                _ if remarks.is_sessions => Guess::Certain("rw-register"),
+                _ => eventual.map_or_else(|| shape.guess(), |(name, _)| Guess::Certain(name)),
             },
-            notes,
+            remarks,
             events: Events::Binary(Box::new(encoded.reader(path)?)),
             encoded: Some((path.to_owned(), encoded)),
         })
@@ -100,10 +110,15 @@ impl Stream {
         Some(Self {
             format: self.format,
             guess: self.guess.clone(),
-            notes: self.notes.clone(),
+            remarks: self.remarks.clone(),
             events: Events::Binary(Box::new(encoded.reader(path).ok()?)),
             encoded: self.encoded.clone(),
         })
+    }
+
+    /// Returns the number of events in the whole history, if it is known before they are read.
+    pub fn length(&self) -> Option<u64> {
+        self.encoded.as_ref().map(|(_, encoded)| encoded.count)
     }
 
     /// Returns the format of the history.
@@ -123,7 +138,20 @@ impl Stream {
 
     /// Returns notes for the user on how a foreign history was read, one sentence each.
     pub fn notes(&self) -> &[String] {
-        &self.notes
+        &self.remarks.notes
+    }
+
+    /// Returns false if the file only records the order within each session, so that the order of events from different
+    /// processes means nothing.
+    pub fn has_real_time(&self) -> bool {
+        !self.remarks.is_sessions
+    }
+
+    /// Returns the processes that are not in the file, each with the client of the file that it stands for. A client
+    /// continues as a new process after an indeterminate operation, and when two of its operations overlap.
+    pub fn origins(&self) -> BTreeMap<ProcessId, ProcessId> {
+        let origins = self.remarks.origins.iter();
+        origins.map(|(new, own)| (ProcessId(*new), ProcessId(*own))).collect()
     }
 
     /// Returns true if the history was cut off while it was written; known at its end.

@@ -130,3 +130,24 @@ fn hostile_nesting_and_length_are_refused() {
     let long = format!("{{:a \"{}\"}}", "x".repeat(TOKEN_BYTES_MAX + 2));
     assert!(rows(&long).expect_err("too long").contains("a text of more than"));
 }
+
+proptest::proptest! {
+    /// With a buffer of one byte, every row goes through the general reader.
+    #[test]
+    fn plain_rows_are_read_as_by_the_general_reader(
+        words in proptest::collection::vec(0..24usize, 0..12),
+        is_json: bool,
+    ) {
+        const WORDS: [&str; 24] = [
+            " ", " ", " ", ", ", "[", "]", "[1 2]", "{", "}", ":a", ":b-c?", ":", "7", "007", "9223372036854775808", "1.5",
+            "nil", "null", "\"é\"", "\"\\n\"", "\n", "#", "-3", ";",
+        ];
+        let text = format!("{{{}}} {{:z 1}}", words.iter().map(|word| WORDS[*word]).collect::<String>());
+        let read = |capacity| {
+            let mut reader = Reader::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
+            reader.is_json = is_json;
+            [(); 2].map(|()| reader.next_row().map_err(|error| error.to_string()))
+        };
+        proptest::prop_assert_eq!(read(1), read(1_000));
+    }
+}

@@ -50,6 +50,8 @@ pub(in super::super) struct Clients {
     pub free: u32,
     /// Clients with names, and their numbers.
     pub named: Vec<(u32, Box<str>)>,
+    /// Numbers under which clients of the file continued, each with the client's own number.
+    pub origins: BTreeMap<u32, u32>,
 }
 
 impl Clients {
@@ -57,6 +59,13 @@ impl Clients {
     pub fn next(&mut self) -> u32 {
         let number = self.free;
         self.free = self.free.saturating_add(1);
+        number
+    }
+
+    /// Returns an unused number under which `client` continues.
+    pub fn next_for(&mut self, client: u32) -> u32 {
+        let (number, origin) = (self.next(), self.origins.get(&client).copied());
+        self.origins.insert(number, origin.unwrap_or(client));
         number
     }
 
@@ -85,7 +94,7 @@ pub(super) fn settle(rows: &mut Rows) -> Clients {
     });
     let mut clients = Clients {
         free: numbers.max().map_or(0, |last| last.saturating_add(1)),
-        named: Vec::new(),
+        ..Clients::default()
     };
     // Processes with names: true for those that acted like a client, and their numbers.
     let mut known: BTreeMap<u32, (bool, Option<u32>)> = BTreeMap::new();

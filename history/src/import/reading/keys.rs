@@ -4,13 +4,13 @@
 //! queues. Rows certainly have such pairs if a plain value would make no sense, since the operation carries none of its
 //! own: a read of `[k nil]`, an acquire of `[k nil]`, a compare-and-set of `[k [a b]]`, a transaction after a key. Then
 //! all rows must have a key. An operation without one is left out if it had no effect; any other is an error, since its
-//! object is unknown.
+//! object is unknown. The same holds if keys have a member of their own and a read or write lacks it.
 
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
 use super::rows::{Party, Rows};
-use super::values::{carries, is_transaction};
+use super::values::{carries, gives, is_transaction};
 use super::{Row, RowError, Who, shortened, wrong};
 use crate::event::Ending;
 
@@ -55,6 +55,8 @@ pub(in super::super) fn has_key(row: &Row) -> bool {
 #[derive(Debug)]
 pub(super) struct Keys {
     is_keyed: bool,
+    /// True if some operations have their key in a member of its own, and others have none.
+    lacks_members: bool,
     /// The key of each client's open operation; none if the operation is left out.
     open: BTreeMap<Who, Option<Edn>>,
     /// For each row, true if it begins an operation without effect; empty if all operations have a key.
@@ -70,10 +72,16 @@ impl Keys {
             begins.map(|head| head.pair)
         };
         let is_keyed = pairs().any(|pair| pair == Pair::Certain);
+        let has_key = |wanted| {
+            rows.of_clients()
+                .any(|head| head.ending.is_none() && head.has_key == wanted)
+        };
+        let lacks_members = !is_keyed && has_key(true) && has_key(false);
         Self {
             is_keyed,
+            lacks_members,
             open: BTreeMap::new(),
-            without_effect: match is_keyed && pairs().any(|pair| pair == Pair::No) {
+            without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == Pair::No) {
                 true => without_effect(rows),
                 false => Vec::new(),
             },
@@ -93,6 +101,9 @@ impl Keys {
 
     /// Returns the row with its key separated from its value; `None` if it is left out.
     pub fn row(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
+        if self.lacks_members && row.who != Who::Nemesis {
+            return self.with_member(index, row);
+        }
         if !self.is_keyed || row.who == Who::Nemesis {
             return Ok(Some(row));
         }
@@ -140,6 +151,27 @@ impl Keys {
             }
         }
         Ok(Some(row))
+    }
+
+    /// Like [`row`](Self::row), where other operations have their key in a member.
+    fn with_member(&mut self, index: usize, row: Row) -> Result<Option<Row>, RowError> {
+        if row.ending.is_some() {
+            return Ok(self.open.remove(&row.who).is_none().then_some(row));
+        }
+        let needs_key = gives(&row.function) || matches!(row.function.as_str(), "read" | "get" | "dequeue");
+        if row.key.is_some() || !needs_key || is_transaction(&row.value) {
+            return Ok(Some(row));
+        }
+        if !self.without_effect[index] {
+            let function = row.function;
+            return wrong(
+                row.at,
+                format!("this {function} has no key, but other operations do: add its \"key\", or remove the row"),
+            );
+        }
+        self.left_out += 1;
+        self.open.insert(row.who, None);
+        Ok(None)
     }
 }
 

@@ -13,6 +13,8 @@
 //! The reader of a format creates [`Row`]s, or `Recorded` operations if its rows are whole operations, and implements
 //! none of these rules.
 
+use std::collections::BTreeMap;
+
 use super::edn::{Edn, Position};
 use crate::event::{Ending, Event};
 use crate::id::{NodeId, Seq};
@@ -23,6 +25,7 @@ mod faults;
 mod keys;
 mod operations;
 mod order;
+mod packed;
 mod rows;
 mod values;
 
@@ -97,15 +100,27 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
         reading.events.push(event);
         reading.positions.push(at);
         Ok(())
-    })?;
+    })?
+    .notes;
     Ok(reading)
 }
 
 /// Receives an event and the position of its row, and may reject it with a reason.
 pub(super) type Each<'a> = dyn FnMut(Event, Position) -> Result<(), String> + 'a;
 
-/// Like [`read`], but passes on each event as soon as it is complete, so that they are not all held. Returns the notes.
-pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Vec<String>, RowError> {
+/// What is known about a foreign history besides its events.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Remarks {
+    /// Notes for the user, one sentence each.
+    pub notes: Vec<String>,
+    /// Processes that are not in the file, each with the client that continued as it.
+    pub origins: BTreeMap<u32, u32>,
+    /// True if the file only records the order within each session.
+    pub is_sessions: bool,
+}
+
+/// Like [`read`], but passes on each event as soon as it is complete, so that they are not all held.
+pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Remarks, RowError> {
     let mut clients = clients::settle(&mut rows);
     order::settle(&mut rows, &mut clients)?;
     let cut = operations::with_beginnings(&mut rows, &mut clients)?;
@@ -128,7 +143,11 @@ pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Vec<Stri
     }
     let mut keys = keys::Keys::of(&rows);
     operations::read(&rows, &mut clients, &mut keys, seq, each)?;
-    Ok(note.into_iter().chain(keys.note()).chain(clients.note()).collect())
+    Ok(Remarks {
+        notes: note.into_iter().chain(keys.note()).chain(clients.note()).collect(),
+        origins: clients.origins,
+        is_sessions: false,
+    })
 }
 
 /// Shortens a value for a message.

@@ -8,6 +8,8 @@
 //! invocation without a row has the time of its completion, since no other is known. Invocations and completions
 //! without a `:process` all belong to one client.
 //!
+//! Completions alone are an excerpt too if their `:index` begins later than a first completion can.
+//!
 //! An indeterminate operation may still be running, so its client continues as another process.
 
 use std::collections::BTreeMap;
@@ -17,9 +19,12 @@ use super::keys::Keys;
 use super::rows::{Head, Party, Rows};
 use super::values::{Begun, input, invocation_value, is_transaction, output};
 use super::{Each, Row, RowError, Who, faults, wrong};
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, ended};
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::time::untimed;
+
+/// The number of clients that a history is assumed to have had, even if fewer appear in it.
+const CLIENTS_USUAL: usize = 10;
 
 /// Assigns all rows to clients, and adds the missing invocations. Returns the number of operations that were open when
 /// the history was cut; 0 if it was not.
@@ -62,26 +67,35 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<
     if first.is_empty() {
         return Ok(0);
     }
+    // Before the first completion of a whole history there are only invocations, one for each client, and faults.
+    let faults = rows.heads.iter().filter(|head| head.who == Party::Nemesis).count();
+    let begin = rows.of_clients().next().and_then(Head::index);
+    if has_ends_only && begin.is_some_and(|index| index > (first.len().max(CLIENTS_USUAL) + faults) as i64) {
+        cut = first.len();
+    }
     let mut heads = std::mem::take(&mut rows.heads);
     for &index in &first {
         if heads[index].who == Party::Nobody {
             heads[index].who = Party::Number(clients.next());
         }
     }
-    let mut beginning = |index: usize| {
+    let mut beginning = |index: usize, is_later: bool| {
         let row = rows.row(&heads[index]);
-        rows.pack(&Row {
+        let mut head = rows.pack(&Row {
             ending: None,
             value: invocation_value(&row),
             error: None,
             ..row
-        })
+        });
+        // One that began before everything else cannot mark the start of the final reads.
+        head.is_final = heads[index].is_final && is_later;
+        head
     };
     let mut all = Vec::with_capacity(2 * heads.len());
-    all.extend(first.into_iter().map(&mut beginning));
+    all.extend(first.into_iter().map(|index| beginning(index, false)));
     for (index, head) in heads.iter().enumerate() {
         all.push(*head);
-        all.extend(behind.remove(&index).map(&mut beginning));
+        all.extend(behind.remove(&index).map(|index| beginning(index, true)));
     }
     rows.heads = all;
     Ok(cut)
@@ -104,11 +118,18 @@ pub(super) fn read(
         seq,
         clients,
     };
+    let mut is_final = false;
     for (index, head) in rows.heads.iter().enumerate() {
         let Some(row) = keys.row(index, rows.row(head))? else {
             continue;
         };
         let at = row.at;
+        if head.is_final && head.ending.is_none() && !std::mem::replace(&mut is_final, true) {
+            let (seq, phase) = (together.seq, Phase::FinalReads);
+            let time_ns = together.times.of_row(row.time_ns, seq);
+            together.seq.0 += 1;
+            each(Event::Phase(PhaseEvent { seq, time_ns, phase }), at).map_err(|what| RowError { at, what })?;
+        }
         for event in together.row(row)? {
             together.seq.0 += 1;
             each(event, at).map_err(|what| RowError { at, what })?;
@@ -196,7 +217,7 @@ impl Processes {
     pub fn begin(&mut self, client: u32, clients: &mut Clients) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         if std::mem::take(is_over) {
-            *process = clients.next();
+            *process = clients.next_for(client);
         }
         ProcessId(*process)
     }

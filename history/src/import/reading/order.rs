@@ -104,7 +104,10 @@ fn whole(rows: &mut Rows, clients: &mut Clients) {
         let who = match busy.get(&client).filter(|_| client != Party::Nobody) {
             Some((who, Some(until))) if Some(*until) < begun => *who,
             None if client != Party::Nobody => client,
-            _ => Party::Number(clients.next()),
+            _ => Party::Number(match client {
+                Party::Number(number) => clients.next_for(number),
+                _ => clients.next(),
+            }),
         };
         busy.insert(client, (who, until));
         rows.heads[begin].who = who;
@@ -276,7 +279,10 @@ pub(in super::super) fn timed(marks: &[Mark<'_>], clients: &mut Clients) -> Vec<
             continue;
         }
         let who = match busy.get(&mark.client) {
-            Some((_, end)) if *end != u32::MAX && !is_over[*end as usize] => clients.next(),
+            Some((_, end)) if *end != u32::MAX && !is_over[*end as usize] => match mark.client {
+                u32::MAX => clients.next(),
+                client => clients.next_for(client),
+            },
             Some((who, _)) => *who,
             None => mark.client,
         };

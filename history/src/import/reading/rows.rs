@@ -5,13 +5,13 @@
 //! [`Row`] again when it is needed.
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use super::super::clock::{Clock, of_decimal};
 use super::super::edn::{Edn, Position};
 use super::super::row::Taken;
 use super::keys::Pair;
-use super::{Row, Who};
+use super::{Row, Who, packed};
+use crate::binary::bytes::{Cursor, put_number};
 use crate::event::Ending;
 use crate::id::NodeId;
 
@@ -43,6 +43,10 @@ pub(super) struct Head {
     is_bare: bool,
     pub ending: Option<Ending>,
     pub pair: Pair,
+    /// True if it has a key in a member of its own.
+    pub has_key: bool,
+    /// True if it is marked as a final read.
+    pub is_final: bool,
 }
 
 /// A [`Who`] with a number in place of the name.
@@ -91,9 +95,6 @@ impl Names {
     }
 }
 
-/// The packed data of a row: line and column, value, key, node and error.
-type Rest = (usize, usize, Edn, Option<Edn>, Option<u16>, Option<String>);
-
 impl Rows {
     /// Appends a row.
     pub fn push(&mut self, row: &Row) {
@@ -107,6 +108,7 @@ impl Rows {
         for (row, clock) in taken.rows {
             let mut head = self.pack(&row);
             head.is_bare = clock == Clock::Bare;
+            head.is_final = taken.is_final;
             self.has_decimals |= clock == Clock::Decimal;
             self.heads.push(head);
         }
@@ -124,10 +126,14 @@ impl Rows {
     /// Packs a row whose position is not known yet.
     pub(super) fn pack(&mut self, row: &Row) -> Head {
         let begin = self.rest.len();
-        let Position { line, column } = row.at;
-        let node = row.node.map(|node| node.0);
-        let rest = (line, column, &row.value, &row.key, node, &row.error);
-        self.rest = postcard::to_extend(&rest, mem::take(&mut self.rest)).expect("values serialize");
+        let node = row.node.map_or(0, |node| usize::from(node.0) + 1);
+        for number in [row.at.line, row.at.column, node, usize::from(row.error.is_some())] {
+            put_number(&mut self.rest, number as u64);
+        }
+        let error = row.error.clone().map(Edn::Text);
+        for value in [&row.value].into_iter().chain(&row.key).chain(&error) {
+            packed::put(&mut self.rest, value);
+        }
         Head {
             who: match &row.who {
                 Who::Number(number) => Party::Number(*number),
@@ -142,13 +148,21 @@ impl Rows {
             is_bare: false,
             ending: row.ending,
             pair: Pair::of(row),
+            has_key: row.key.is_some(),
+            is_final: false,
         }
     }
 
     /// Returns the row of a head.
     pub(super) fn row(&self, head: &Head) -> Row {
-        let (rest, _) = postcard::take_from_bytes::<Rest>(&self.rest[head.rest..]).expect("it was packed here");
-        let (line, column, value, key, node, error) = rest;
+        let mut cursor = Cursor::new(&self.rest[head.rest..]);
+        let [line, column, node, has_error] = [(); 4].map(|()| cursor.number() as usize);
+        let value = packed::take(&mut cursor);
+        let key = head.has_key.then(|| packed::take(&mut cursor));
+        let error = match (has_error == 1).then(|| packed::take(&mut cursor)) {
+            Some(Edn::Text(error)) => Some(error),
+            _ => None,
+        };
         Row {
             at: Position { line, column },
             who: match head.who {
@@ -163,7 +177,7 @@ impl Rows {
             key,
             index: head.index(),
             time_ns: head.time_ns(),
-            node: node.map(NodeId),
+            node: node.checked_sub(1).map(|node| NodeId(node as u16)),
             error,
         }
     }

@@ -5,7 +5,7 @@
 //! | `:cas` with `[a b]` | `{"expect":a,"value":b}` | `{"swapped":true}` |
 //! | `:read`, `:get`, `:dequeue`, `:generate` and others | null | the value |
 //! | `:write`, `:put`, `:append`, `:add`, `:insert`, `:enqueue`, `:transfer` | `{"value":v}`, or null | null |
-//! | `:acquire`, `:release`, `:delete` | `{"value":v}`, or null | null |
+//! | `:acquire`, `:release`, `:delete` | `{"value":v}`, or null | null, or the token that a lock returned |
 //!
 //! with `"key"` in the input if there is one.
 
@@ -15,12 +15,31 @@ use crate::fields::Fields;
 use crate::value::{Value, reads_as_another};
 
 /// Functions that carry a value and return none.
-const GIVES: [&str; 10] = [
-    "write", "put", "append", "add", "insert", "enqueue", "acquire", "release", "delete", "transfer",
+const GIVES: [&str; 11] = [
+    "write",
+    "put",
+    "append",
+    "add",
+    "insert",
+    "enqueue",
+    "acquire",
+    "release",
+    "delete",
+    "transfer",
+    "broadcast",
 ];
 
 /// Functions that need a value.
-const CARRIES: [&str; 7] = ["write", "put", "append", "add", "insert", "enqueue", "transfer"];
+const CARRIES: [&str; 8] = [
+    "write",
+    "put",
+    "append",
+    "add",
+    "insert",
+    "enqueue",
+    "transfer",
+    "broadcast",
+];
 
 /// Returns true if the result of the function is not a value of the object.
 pub(in super::super) fn gives(function: &str) -> bool {
@@ -148,10 +167,15 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
 /// Returns the output of an operation that began with `begun` and ended ok in the row `end`.
 pub(super) fn output(begun: &Begun, end: &Row) -> Result<Value, RowError> {
     let function = end.function.as_str();
-    if is_transaction(&end.value) {
+    if !gives(function) || is_transaction(&end.value) {
         return Ok(value_of(&end.value));
     }
-    if !gives(function) {
+    // A lock may return a fencing token, alone or among other details.
+    let has_token = matches!(
+        (&begun.value, &end.value),
+        (Edn::Text(_) | Edn::Keyword(_), Edn::Int(_)) | (_, Edn::Map(_))
+    );
+    if matches!(function, "acquire" | "release") && has_token && end.value != begun.value {
         return Ok(value_of(&end.value));
     }
     let differs = || end.value != begun.value && value_of(&end.value) != value_of(&begun.value);
@@ -199,8 +223,9 @@ pub fn value_of(value: &Edn) -> Value {
         Edn::Bool(truth) => Value::Bool(*truth),
         Edn::Int(number) => Value::Int(*number),
         Edn::Text(text) => Value::Text(text.clone()),
-        Edn::Keyword(_) | Edn::Other(_) => Value::Literal(value.to_string()),
-        Edn::List(list) => Value::List(list.iter().map(value_of).collect()),
+        Edn::Keyword(name) => Value::Literal([":", name].concat()),
+        Edn::Other(text) => Value::Literal(text.clone()),
+        Edn::List(list) => Value::List(list.iter().map(element_of).collect()),
         Edn::Set(set) => Value::set(set.iter().map(value_of)),
         Edn::Map(pairs) => Value::Map(
             pairs
@@ -208,6 +233,15 @@ pub fn value_of(value: &Edn) -> Value {
                 .map(|(key, value)| (name_of(key), value_of(value)))
                 .collect(),
         ),
+    }
+}
+
+/// Like [`value_of`], but without a call for an integer, which most elements are.
+#[inline]
+fn element_of(element: &Edn) -> Value {
+    match element {
+        Edn::Int(number) => Value::Int(*number),
+        other => value_of(other),
     }
 }
 
