@@ -221,3 +221,49 @@ fn a_history_that_takes_too_long_keeps_nobody_from_the_next_one() {
     assert_eq!(said.matches("broken.edn").count(), 2, "{said}");
     assert_eq!(code, 64, "{said}");
 }
+
+/// Returns the exit code, and everything that was printed.
+fn printed(arguments: &[&str], content: &str) -> (i32, String) {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (code, output) = check(folder.path(), arguments, content);
+    (
+        code,
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+#[test]
+fn values_that_may_name_locks_need_a_specification_if_it_matters() {
+    let locks = |second: &str| {
+        format!("[0 :invoke :acquire :a] [0 :ok :acquire :a] [1 :invoke :acquire {second}] [1 :ok :acquire {second}]")
+    };
+    let (code, text) = printed(&[], &locks(":b"));
+    assert!(
+        code == 64 && text.contains("--spec named-mutex") && text.contains("--spec mutex"),
+        "{text}"
+    );
+    assert_eq!(printed(&["--spec", "named-mutex"], &locks(":b")).0, 0);
+    assert_eq!(printed(&["--spec", "mutex"], &locks(":b")).0, 1);
+    assert_eq!(printed(&[], &locks(":a")).0, 1);
+}
+
+#[test]
+fn a_finding_names_a_client_as_the_file_does() {
+    let table = "client,op,value,start,end,status\n4,write,1,1,2,timeout\n4,write,2,3,4,ok\n4,read,,5,6,ok\n";
+    let (code, text) = printed(&[], table);
+    assert!(
+        code == 1 && text.contains("lient 4") && !text.contains("lient 5"),
+        "{text}"
+    );
+}
+
+#[test]
+fn sessions_without_times_are_not_checked_against_real_time() {
+    let skew = "r(1,0,0,0)\nw(2,1,0,0)\nr(2,0,1,1)\nw(1,1,1,1)\n";
+    assert_eq!(printed(&[], "w(1,1,0,0)\nr(1,0,1,1)\n").0, 0);
+    assert_eq!(printed(&["--consistency", "strict-serializable"], skew).0, 64);
+    let (code, text) = printed(&["--consistency", "causal"], skew);
+    assert!(code == 0 && text.contains("2 operations causally consistent"), "{text}");
+    let (code, text) = printed(&["--consistency", "repeatable-read"], skew);
+    assert!(code == 1 && text.contains("repeatable read violated"), "{text}");
+}

@@ -8,7 +8,11 @@ use std::fmt;
 
 use tribunal_history::AnomalyClass;
 
-/// A consistency model.
+mod model;
+
+pub use model::Model;
+
+/// A basic consistency model. [`Model`] has these and more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consistency {
     /// Each operation takes effect at one moment between its invocation and its completion, key by key.
@@ -314,7 +318,7 @@ mod tests {
             Consistency::named(":strong-serializable"),
             Some(Consistency::StrictSerializable)
         );
-        assert_eq!(Consistency::named("repeatable-read"), None, "it is about predicates");
+        assert_eq!(Consistency::named("repeatable-read"), None, "it is not basic");
         assert!(!Consistency::Serializable.implies(Consistency::StrongSessionSnapshotIsolation));
         assert!(!Consistency::StrongSnapshotIsolation.implies(Consistency::Serializable));
     }

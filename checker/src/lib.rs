@@ -58,6 +58,7 @@
 
 pub mod budget;
 pub mod consistency;
+mod counters;
 mod entries;
 pub mod explain;
 mod faults;
@@ -78,6 +79,7 @@ pub mod requests;
 pub mod revisions;
 mod running;
 pub mod sensitivity;
+mod sets;
 mod sort;
 pub mod spec;
 mod tokens;
@@ -86,8 +88,8 @@ mod verdict;
 pub mod watches;
 mod weaker;
 
-pub use consistency::Consistency;
-pub use judge::{JudgeError, Judgement, Options, Specification, judge, judge_as, specifications};
+pub use consistency::{Consistency, Model};
+pub use judge::{JudgeError, Judgement, Options, Specification, judge, judge_as, judge_under, specifications};
 
 /// Former name of [`raft`], with the former names of its items.
 #[deprecated(note = "it is called `raft`; see there for `IncarnationEvents`, `Location` and `LogReader`")]

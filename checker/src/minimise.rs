@@ -37,10 +37,10 @@ use tribunal_history::Value;
 
 use crate::budget::Budget;
 use crate::linearizability;
-use crate::linearizability::{Answer, Search, Wgl, brute, elements, greedy, initial, queues, window, zones};
+use crate::linearizability::{Answer, Search, Wgl, brute, chain, elements, greedy, initial, queues, window, zones};
 use crate::running::Least;
 use crate::spec::erased::{Entry, Partition, erase, restore};
-use crate::spec::{Class, Erased, Spec};
+use crate::spec::{Class, Erased, Passage, Spec};
 
 mod late;
 mod strings;
@@ -103,6 +103,9 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         steps_max,
         budget: Budget::new(steps_max, Some(TIME_MAX.min(time_max)), u64::MAX),
     };
+    let of_set = chain::decide(&Partition::new(None, recorded).entries).and_then(Result::err);
+    let few = of_set.or_else(|| without_unseen(&mut prover, recorded));
+    let recorded = few.as_deref().unwrap_or(recorded);
     let in_part = drop_parts(&mut prover, recorded);
     let whole = in_part.as_deref().unwrap_or(recorded);
     let fewer = without_differs(&mut prover, whole);
@@ -223,6 +226,41 @@ pub fn smallest<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> Opti
             return items;
         }
     }
+}
+
+/// Returns the operations on as few values of a queue as possible, without the indeterminate dequeues, if they are still
+/// illegal. Those can only have taken values that were not seen to come out, which are removed with them.
+fn without_unseen(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+    let passages = entries
+        .iter()
+        .map(|entry| Erased::passage(&entry.op, entry.ret.as_ref()));
+    let passages: Vec<Passage> = passages.collect::<Option<_>>()?;
+    // How much more often each value came out than it went in.
+    let mut surplus: BTreeMap<&Value, i64> = BTreeMap::new();
+    for passage in &passages {
+        match passage {
+            Passage::In(value) => *surplus.entry(value).or_default() -= 1,
+            Passage::Out(Some(value)) => *surplus.entry(value).or_default() += 1,
+            Passage::Out(None) | Passage::OutUnseen => {}
+        }
+    }
+    let only = |kept: &[&Value]| -> Vec<Entry> {
+        let is_kept = |passage: &Passage| match passage {
+            Passage::In(value) | Passage::Out(Some(value)) => kept.binary_search(&value).is_ok(),
+            Passage::Out(None) => true,
+            Passage::OutUnseen => false,
+        };
+        entries
+            .iter()
+            .zip(&passages)
+            .filter(|(_, passage)| is_kept(passage))
+            .map(|(entry, _)| entry.clone())
+            .collect()
+    };
+    let seen = surplus.iter().filter(|(_, more)| **more >= 0).map(|(value, _)| *value);
+    let repeated = surplus.iter().find(|(_, more)| **more > 0).map(|(value, _)| *value);
+    let values = repeated.map_or_else(|| seen.collect(), |value| vec![value]);
+    (passages.contains(&Passage::OutUnseen) && prover.illegal(&only(&values))).then(|| prover.smallest(values, only))
 }
 
 /// Step 1. Returns the completion that ends the shortest illegal prefix; every longer prefix is illegal too. None if no

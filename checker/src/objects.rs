@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
+use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::budget::{Budget, Limit};
-use crate::consistency::Consistency::Linearizable;
+use crate::consistency::Consistency::{self, Linearizable};
 use crate::entries::{Entries, entries, read};
 use crate::explain::{self, Facts, if_any};
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
@@ -17,7 +18,17 @@ use crate::minimise::minimise_erased;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{self, Reader, erase};
 use crate::spec::{CasRegister, Kv, ParseOperation, Recorded, Register, Spec};
-use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, keys};
+use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, keys, only};
+use crate::weaker;
+
+/// Checks a history of objects against linearizability or a weaker model.
+pub(crate) fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
+        return weaker::judge(reader, model, events, options);
+    }
+    only(&Consistency::OF_OBJECTS, reader.name(), options)?;
+    judge_paired(reader, events, &pair(events)?, options)
+}
 
 /// Judges linearizability, given the `operations` that were paired from `events`.
 pub(crate) fn judge_paired(

@@ -4,22 +4,23 @@
 
 use itertools::Itertools;
 use tribunal_history::Event;
-use tribunal_history::operation::pair;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
+use crate::consistency::Model;
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
-use crate::objects::judge_paired;
+use crate::objects::judge_by;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
-use crate::spec::erased::{Reader, reader};
+use crate::spec::erased::reader;
+use crate::spec::named_mutex::NamedMutex;
 use crate::spec::{
     CasRegister, Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Register, Set,
     UniqueIds, UnorderedQueue,
 };
 use crate::transactions::{self, Kind};
-use crate::verdict::{JudgeError, Judgement, Options, only};
-use crate::{leases, locks, requests, watches, weaker};
+use crate::verdict::{JudgeError, Judgement, Options};
+use crate::{counters, leases, locks, requests, sets, watches};
 
 /// A specification that histories can be judged by.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +88,7 @@ const fn guarantee<G: Guarantee>() -> Specification {
 }
 
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
-static ALL: [Specification; 28] = [
+static ALL: &[Specification] = &[
     invariant::<Bank>(),
     guarantee::<Broadcast>(),
     Specification {
@@ -95,7 +96,10 @@ static ALL: [Specification; 28] = [
         ..specification::<CasRegister>()
     },
     invariant::<CausalReverse>(),
-    specification::<Counter>(),
+    Specification {
+        judge: counters::judge,
+        ..specification::<Counter>()
+    },
     guarantee::<Echo>(),
     Specification {
         judge: crate::revisions::judge,
@@ -144,6 +148,7 @@ static ALL: [Specification; 28] = [
     ),
     specification::<MultiRegister>(),
     specification::<Mutex>(),
+    specification::<NamedMutex>(),
     guarantee::<PnCounter>(),
     specification::<ReentrantMutex>(),
     Specification {
@@ -160,6 +165,7 @@ static ALL: [Specification; 28] = [
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
     },
     Specification {
+        judge: sets::judge,
         follow: Some(online::set),
         ..specification::<Set>()
     },
@@ -174,7 +180,7 @@ static ALL: [Specification; 28] = [
 
 /// Returns all specifications, by name.
 pub fn specifications() -> &'static [Specification] {
-    &ALL
+    ALL
 }
 
 /// Judges `events` by the specification with this name.
@@ -193,12 +199,49 @@ pub fn judge_as<S: Recorded>(events: &[Event], options: &Options) -> Result<Judg
     judge_by(reader::<S>(), events, options)
 }
 
-fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
-        return weaker::judge(reader, model, events, options);
+/// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].
+pub fn judge_under(
+    specification: &str,
+    model: Model,
+    events: &[Event],
+    options: &Options,
+) -> Result<Judgement, JudgeError> {
+    let kind = match (specification, model) {
+        (_, Model::Basic(model)) => {
+            let consistency = Some(model);
+            return judge(
+                specification,
+                events,
+                &Options {
+                    consistency,
+                    ..options.clone()
+                },
+            );
+        }
+        (Counter::NAME, Model::CounterBounds) => return counters::judge_bounds(events, options),
+        (_, Model::CounterBounds) => None,
+        (transactions::LIST_APPEND, _) => Some(Kind::Lists),
+        (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(Kind::Registers),
+        _ => None,
+    };
+    if let Some(kind) = kind {
+        return transactions::judge_under(kind, events, model, options);
     }
-    only(&Consistency::OF_OBJECTS, reader.name(), options)?;
-    judge_paired(reader, events, &pair(events)?, options)
+    // The specification names its own models when it rejects one that it does not have.
+    let other = if model == Model::CounterBounds {
+        Consistency::SerializableReads
+    } else {
+        model.nearest()
+    };
+    let known = match judge_under(specification, other.into(), &[], options) {
+        Err(JudgeError::NoSuchConsistency { known, .. }) => known,
+        result => result?.consistency.to_string(),
+    };
+    Err(JudgeError::NoSuchConsistency {
+        specification: specification.to_owned(),
+        consistency: model.to_string(),
+        known,
+    })
 }
 
 /// Returns the online checker for a specification; none if there is none, so that a history can only be judged at its

@@ -6,7 +6,7 @@ use itertools::Itertools;
 use tribunal_history::operation::PairError;
 use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 
-use crate::consistency::Consistency;
+use crate::consistency::{Consistency, Model};
 use crate::spec::ParseOperation;
 
 /// Limits and options of a judgement.
@@ -50,7 +50,7 @@ impl Default for Options {
 pub struct Judgement {
     /// The outcome for the property that [`Judgement::consistency`] names.
     pub outcome: Outcome,
-    /// The model that the history was judged by.
+    /// The model that the history was judged by, or the nearest basic one; see [`Judgement::model`].
     pub consistency: Consistency,
     /// The specification that the history was judged by.
     pub specification: String,
@@ -83,6 +83,22 @@ impl From<Judgement> for Vec<Judgement> {
 }
 
 impl Judgement {
+    /// Returns the model that the history was checked against. One that is not basic is the name of its engine.
+    pub fn model(&self) -> Model {
+        Model::named(&self.engine).unwrap_or(self.consistency.into())
+    }
+
+    /// Makes this the verdict on `model`, if that is not basic.
+    pub(crate) fn under(mut self, model: Model) -> Self {
+        if model.basic().is_none() {
+            (self.consistency, self.engine) = (model.nearest(), model.name().to_owned());
+            for finding in &mut self.findings {
+                finding.property = model.name().to_owned();
+            }
+        }
+        self
+    }
+
     /// Returns a judgement that passes and has only the counts of the operations.
     pub(crate) fn counted(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
         let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();

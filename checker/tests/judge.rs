@@ -317,6 +317,6 @@ fn an_unknown_specification_is_refused_with_those_that_there_are() {
     let error = judge("stack", &[], &Options::default()).expect_err("no such specification");
     assert_eq!(
         error.to_string(),
-        "no specification is called \"stack\"; there are: bank, broadcast, cas-register, causal-reverse, counter, echo, etcd-kv, etcd-requests, fifo-queue, g-counter, g-set, kafka, kv, lease, list-append, lock, long-fork, multi-register, mutex, pn-counter, reentrant-mutex, register, rw-register, set, total-queue, unique-ids, unordered-queue, watch"
+        "no specification is called \"stack\"; there are: bank, broadcast, cas-register, causal-reverse, counter, echo, etcd-kv, etcd-requests, fifo-queue, g-counter, g-set, kafka, kv, lease, list-append, lock, long-fork, multi-register, mutex, named-mutex, pn-counter, reentrant-mutex, register, rw-register, set, total-queue, unique-ids, unordered-queue, watch"
     );
 }

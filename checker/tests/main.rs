@@ -1,7 +1,9 @@
 //! Tests of the checker's verdicts, counterexamples, names and sentences. They are one binary, since each binary links
 //! the whole crate: a new file is a module here. Tests that try every order of many histories are in `every_order`.
 
+mod brought;
 mod differential;
+mod direct;
 mod formats;
 mod judge;
 mod layers;
@@ -12,6 +14,8 @@ mod queues;
 mod revisions;
 mod sensitivity;
 mod serializable_reads;
+#[path = "support/small.rs"]
+mod small;
 mod specifications;
 mod strings;
 mod support;

@@ -110,18 +110,17 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
 }
 
 #[test]
-fn what_cannot_be_judged_by_values_stays_open() {
+fn repeated_values_are_decided_by_a_search() {
     let mut twice = History::default();
-    twice.write(0, "x", 1).write(1, "x", 1).read(0, "x", 1);
+    twice.write(0, "x", 1).write(1, "x", 1).write(1, "x", 2).read(0, "x", 1);
     for model in [Sequential, MonotonicReads] {
-        let judgement = judged(&twice, model);
-        assert_eq!(judgement.outcome, Outcome::Unknown);
-        assert!(
-            judgement.detail.contains("a value was written twice"),
-            "{}",
-            judgement.detail
-        );
+        assert_eq!(judged(&twice, model).outcome, Outcome::Pass);
     }
+    twice.read(0, "x", Value::Null);
+    assert_eq!(judged(&twice, Sequential).outcome, Outcome::Fail);
+    let open = judged(&twice, MonotonicReads);
+    assert_eq!(open.outcome, Outcome::Unknown);
+    assert!(open.detail.contains("a value was written twice"), "{}", open.detail);
     let mut phantom = History::default();
     phantom.read(0, "x", 7);
     assert_eq!(

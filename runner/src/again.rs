@@ -46,22 +46,34 @@ pub fn write(
     judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
+    write_sampled(runs_dir, source, (events, counts), events, judged, policy)
+}
+
+/// Like [`write`], but errors are injected into `sample`: the whole history or its beginning.
+pub fn write_sampled(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    (events, counts): (&[Event], Counted),
+    sample: &[Event],
+    judged: impl Into<Vec<Judgement>>,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
     let mut judged = judged.into().into_iter();
     let judgement = judged.next().context("nothing was judged")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
     let partitions = judgement.partitions;
     let mut findings = Vec::new();
-    let model = judgement.consistency;
+    let model = judgement.model();
     let is_requested = !tribunal_checker::specifications()
         .iter()
-        .any(|known| known.name == source.specification && known.consistency == model);
+        .any(|known| known.name == source.specification && Some(known.consistency) == model.basic());
     let seen = source
         .sensitivity
-        .and_then(|time| sensitivity::property(&judgement, events, Some(time)));
+        .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
     let ok = counts.functions.iter().map(|count| count.ok).sum();
     let (tested, unseen) = (tested(ok, 1), unseen(Some(&judgement)));
-    let mut properties = vec![consistent(model, Ok(judgement), &mut findings)];
+    let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // That few operations ended ok is worth a line only if none did.
     properties.extend(Some(tested).filter(|tested| tested.verdict != Outcome::Pass));

@@ -176,7 +176,8 @@ impl CheckResult {
     /// Converts the checker's result. `model` names the property if the history could not be checked.
     pub(crate) fn of_checker(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
-        let summary = format!("{} on {keys}{}", model.adjective(), unseen(judgement.as_ref().ok()));
+        let checked = judgement.as_ref().map_or(model.into(), Judgement::model);
+        let summary = format!("{} on {keys}{}", checked.adjective(), unseen(judgement.as_ref().ok()));
         let mut findings = Vec::new();
         Self {
             property: consistent(model, judgement, &mut findings),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_checker::raft::Judged;
-use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
+use tribunal_checker::{Consistency, JudgeError, Judgement, Model, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
@@ -344,6 +344,7 @@ pub fn consistent(
 ) -> Property {
     let (model, verdict, detail) = match judgement {
         Ok(judgement) => {
+            let model = judgement.model();
             findings.extend(judgement.findings);
             let known = tribunal_checker::specifications()
                 .iter()
@@ -352,10 +353,10 @@ pub fn consistent(
             if let Some((name, title)) = known.and_then(|known| known.property()).or(service) {
                 return safety(name, title, judgement.outcome, judgement.detail);
             }
-            (judgement.consistency, judgement.outcome, judgement.detail)
+            (model, judgement.outcome, judgement.detail)
         }
         Err(error) => (
-            model,
+            model.into(),
             Outcome::Error,
             format!("the history could not be judged: {error}"),
         ),
@@ -607,8 +608,8 @@ pub fn headline(
             // What the nodes did says more than the name of the property.
             Some(finding) if finding.class == AnomalyClass::BrokenPromise => finding.sentence.clone(),
             Some(finding) => {
-                let model = Consistency::named(&finding.property);
-                let what = model.map_or_else(|| finding.property.clone(), Consistency::violated);
+                let model = Model::named(&finding.property);
+                let what = model.map_or_else(|| finding.property.clone(), Model::violated);
                 let key = finding.key.as_ref().map(|key| format!("key {key}"));
                 let class = Some(finding.class.title().to_owned()).filter(|class| *class != what);
                 let which: Vec<String> = key.into_iter().chain(class).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
-use tribunal_checker::{Judgement, Options};
+use tribunal_checker::{Judgement, Model, Options};
 use tribunal_history::{Event, Outcome, Property};
 
 use super::judge::{counted, coverage, grouped};
@@ -14,19 +14,26 @@ const EACH: usize = 20;
 /// Time limit. The errors that were tried by then are reported.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Longest history that errors are injected into, in operations: judging a longer one repeatedly takes too long.
-const OPERATIONS_MAX: usize = 2_000_000;
+/// Most operations that are checked again, for all errors of one kind together. Each error is checked on its whole key.
+const OPERATIONS_MAX: usize = 200_000;
 
-/// Returns the property if the history is valid. Takes at most a quarter of the checker's time.
+/// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
 pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
-    if judgement.outcome != Outcome::Pass || judgement.operations > OPERATIONS_MAX {
+    // The cost for transactions is fixed, since their errors are checked in short windows.
+    let each = match judgement.consistency.is_of_transactions() {
+        true => EACH,
+        false if judgement.operations > OPERATIONS_MAX => 0,
+        false => EACH.min(OPERATIONS_MAX / judgement.operations.div_ceil(judgement.partitions.max(1)).max(1)),
+    };
+    // Errors are injected into a linearization, and none is known for a counter that was checked by its bounds.
+    if judgement.outcome != Outcome::Pass || each == 0 || judgement.model() == Model::CounterBounds {
         return None;
     }
     let options = Options {
         time: Some(check_time.map_or(TIME_MAX, |time| TIME_MAX.min(time / 4))),
         ..Options::default()
     };
-    let found = sensitivity(&judgement.specification, events, EACH, &options).ok()??;
+    let found = sensitivity(&judgement.specification, events, each, &options).ok()??;
     Some(of(&found))
 }
 

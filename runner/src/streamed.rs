@@ -4,10 +4,11 @@
 //! No linearization is kept, so none is replayed. If something is violated, or a key cannot be followed to its end, the
 //! history is held after all, and judged like any other.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use tribunal_checker::revisions::LongHistory;
-use tribunal_checker::{Consistency, Judgement, Options, online};
+use tribunal_checker::{Consistency, Judgement, Options, online, transactions};
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Outcome, ProcessId, Value};
 use tribunal_reports::Counting;
@@ -22,7 +23,7 @@ pub const ENGINE: &str = "online";
 
 /// The result of judging a history while it is read.
 pub enum Followed {
-    /// The history is valid.
+    /// The history is valid, or, if it has transactions, decided in any way.
     Holds(Box<Streamed>),
     /// The history is invalid; the key is that of the first violation.
     Violated(Option<String>),
@@ -196,6 +197,40 @@ pub fn judge_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &O
         // The check of the whole history says what is wrong.
         Ok(None) | Err(_) => Followed::Open,
     })
+}
+
+/// Checks a history of transactions while it is read: the events `first`, and then the `rest`.
+pub fn judge_transactions<E>(
+    mut long: transactions::LongHistory,
+    first: &[Event],
+    rest: impl Iterator<Item = Result<Event, E>>,
+) -> Result<Followed, E> {
+    let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let first = first.iter().map(|event| Ok(Cow::Borrowed(event)));
+    for event in first.chain(rest.map(|event| event.map(Cow::Owned))) {
+        let event = event?;
+        end_ns = event.time_ns();
+        counting.event(&event);
+        if long.event(&event).is_err() {
+            return Ok(Followed::Open);
+        }
+        if !matches!(
+            *event,
+            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_)
+        ) {
+            marks.push(event.into_owned());
+        }
+    }
+    Ok(long
+        .finish(&marks, &Options::default())
+        .map_or(Followed::Open, |judgement| {
+            let counted = Counted::finish(counting, end_ns);
+            Followed::Holds(Box::new(Streamed {
+                marks,
+                counted,
+                judgement,
+            }))
+        }))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `tribunal check`: judges recorded histories.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -9,18 +10,19 @@ use std::{env, io};
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
-use tribunal_checker::{Consistency, Judgement, online, watches};
+use tribunal_checker::transactions::LongHistory;
+use tribunal_checker::{Consistency, Judgement, Model, online, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Stream};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Record as _, Report, Seq, Value, file};
+use tribunal_history::{AnomalyClass, Event, Finding, Manifest, ProcessId, Record as _, Report, Seq, Value, file};
 use tribunal_workload::{Workload, maelstrom};
 
 use super::exit::{Exit, Fatal, usage};
 use super::export::ExportArgs;
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
-use super::values::{consistency, positive_duration, size, value};
+use super::values::{positive_duration, size, value};
 use super::{output, say_if_slow};
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::judge::{counted, grouped};
@@ -31,11 +33,13 @@ use tribunal_runner::run_dir;
 use tribunal_runner::run_dir::STAMP;
 use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 
+mod foreign;
+
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
     /// Histories (Tribunal's JSON Lines or binary format, Jepsen's operations as EDN or JSON, Jepsen logs, CSV tables,
-    /// reports of etcd's robustness tests; plain or gzip), run directories (also Jepsen's), or - for standard input
+    /// histories of Porcupine, Plume and dbcop, reports of etcd's robustness tests; plain or gzip), run directories (also Jepsen's), or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Specification to judge by; see `tribunal list specifications`
@@ -46,8 +50,8 @@ pub struct CheckArgs {
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
     /// Consistency model to judge by; see `tribunal list models` [default: the strongest of the specification]
-    #[arg(long, value_parser = consistency, value_name = "MODEL")]
-    consistency: Option<Consistency>,
+    #[arg(long, value_parser = model, value_name = "MODEL")]
+    consistency: Option<Model>,
     /// Time limit of the checker, reading included; beyond it the answer is unknown
     #[arg(long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
     check_time: Duration,
@@ -78,6 +82,12 @@ pub struct CheckArgs {
     /// Continue after another process: the number of files that it judged, the rank of the worst, and its exit code
     #[arg(long, hide = true, value_parser = judged_before)]
     after: Option<(usize, (u8, u8))>,
+}
+
+/// Parses the name of a consistency model.
+fn model(text: &str) -> Result<Model, String> {
+    let known = || Model::all().map(Model::name).collect::<Vec<_>>().join(", ");
+    Model::named(text).ok_or_else(|| format!("unknown model; expected one of: {}", known()))
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
@@ -171,17 +181,26 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     run_dir::writable(&args.runs_dir, "check")?;
     let models = models_of_run(args, manifest.as_ref()).map_err(usage)?;
     let args = &CheckArgs {
-        consistency: args.consistency.or(models.first().copied()),
+        consistency: args.consistency.or(models.first().map(|model| Model::from(*model))),
         ..args.clone()
     };
     let limits = Limits::new(args.check_memory, args.check_time);
     let watch = |hint| watch(limits, &history, hint, policy, turn);
-    let (read, specification, watched) = read(args, &history, manifest.as_ref(), &watch).map_err(usage)?;
+    let (read, subject, watched) = read(args, &history, manifest.as_ref(), models.len() > 1, &watch).map_err(usage)?;
+    let Subject {
+        specification,
+        model,
+        origins,
+    } = subject;
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
     let is_loaded = matches!(read, Read::Loaded(..));
-    let (events, counted, judgement) = match read {
-        Read::Judged(streamed) => (streamed.marks, streamed.counted, streamed.judgement),
+    let mut sample = None;
+    let (events, counted, mut judgement) = match read {
+        Read::Judged(streamed, first) => {
+            sample = first;
+            (streamed.marks, streamed.counted, streamed.judgement)
+        }
         Read::Loaded(mut events, of) => {
             if initial.is_none() && writes(&specification).is_some() {
                 initial = before_finding(&history);
@@ -194,15 +213,22 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 time: Some(limits.time_left()),
                 memory_bytes: limits.memory_left(),
                 steps: args.check_steps,
-                consistency: args.consistency,
+                consistency: model.and_then(Model::basic),
                 ..Default::default()
             };
-            let mut judgement = tribunal_checker::judge(&specification, &events, &options).map_err(|error| {
+            let judged = match model {
+                Some(model) => tribunal_checker::judge_under(&specification, model, &events, &options),
+                None => tribunal_checker::judge(&specification, &events, &options),
+            };
+            let mut judgement = judged.map_err(|error| {
                 let seq = error.event().and_then(|seq| seq.0.checked_sub(grown));
                 let position = seq.and_then(|seq| import::position(&history, Seq(seq)));
                 let position = position.map_or_else(String::new, |position| format!(":{position}"));
                 usage(anyhow!(error).context(format!("{}{position}: cannot be judged", history.display())))
             })?;
+            if args.spec.is_none() && manifest.is_none() {
+                foreign::require_one_lock(&judgement, &events, &options, &history).map_err(usage)?;
+            }
             let counted = match of {
                 None => Counted::of(&events),
                 Some((key, counted)) => {
@@ -216,6 +242,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
             (events, counted, judgement)
         }
     };
+    foreign::name_clients(&mut judgement, &origins);
     let mut beside = Vec::from_iter(judge_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
         let options = tribunal_checker::Options {
@@ -235,11 +262,18 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         specification: &specification,
         initial: initial.as_ref(),
         manifest: manifest.as_ref(),
-        sensitivity: (is_loaded && has_time && !args.no_sensitivity).then_some(time_left),
+        sensitivity: ((is_loaded || sample.is_some()) && has_time && !args.no_sensitivity).then_some(time_left),
         stamp: &stamp,
     };
     let judged: Vec<_> = std::iter::once(judgement).chain(beside).collect();
-    let (report, dir) = again::write(&args.runs_dir, &source, (&events, counted), judged, policy)?;
+    let (report, dir) = again::write_sampled(
+        &args.runs_dir,
+        &source,
+        (&events, counted),
+        sample.as_ref().unwrap_or(&events),
+        judged,
+        policy,
+    )?;
     drop(watched);
     output::report(&report, &dir, args.json);
     let nobody_wrote = report
@@ -275,12 +309,23 @@ fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
 
 /// A history that was read.
 enum Read {
-    /// A long and valid history, which was judged while it was read.
-    Judged(Box<Streamed>),
+    /// A long history that was judged while it was read, and its first events if errors can be injected into them.
+    Judged(Box<Streamed>, Option<Vec<Event>>),
     /// A history that is still to be judged: the whole, or, if it is very long
     /// and invalid, the operations on one key, with the counts of the whole.
     Loaded(Vec<Event>, Option<(String, Counted)>),
 }
+
+/// What a history is checked against.
+struct Subject {
+    specification: String,
+    model: Option<Model>,
+    /// See [`Stream::origins`].
+    origins: BTreeMap<ProcessId, ProcessId>,
+}
+
+/// Number of events at the beginning of a long history that errors are injected into.
+const SAMPLE_EVENTS: u64 = 10_000;
 
 /// Largest number of operations of an invalid history that is judged as a whole. Of a longer one, a single key is
 /// judged, since all keys would take gigabytes.
@@ -338,13 +383,20 @@ fn read(
     args: &CheckArgs,
     history: &Path,
     manifest: Option<&Manifest>,
+    needs_events: bool,
     watch: &dyn Fn(String) -> Watched,
-) -> anyhow::Result<(Read, String, Watched)> {
+) -> anyhow::Result<(Read, Subject, Watched)> {
     let mut watched = watch(String::new());
     let mut stream = open(history)?;
     for note in stream.notes() {
         say!("{}: {note}", history.display());
     }
+    let (model, origins) = (foreign::model(args.consistency, &stream, history)?, stream.origins());
+    let subject = |specification| Subject {
+        specification,
+        model,
+        origins,
+    };
     let named = args
         .spec
         .clone()
@@ -364,39 +416,59 @@ fn read(
             );
         }
         let events = import::etcd::read_watches(history)?;
-        return Ok((Read::Loaded(events, None), watches::SPECIFICATION.to_owned(), watched));
+        return Ok((
+            Read::Loaded(events, None),
+            subject(watches::SPECIFICATION.to_owned()),
+            watched,
+        ));
     }
     let is_etcd = |specification: &str| specification == "etcd-kv" && args.consistency.is_none();
-    let can_stream = args.initial.is_none() && (!stream.format().is_own() || history.is_file());
+    let mut can_stream = !needs_events && args.initial.is_none() && (!stream.format().is_own() || history.is_file());
     // A history from another tool was read to its end, and is not read again.
     let again = |stream: &Stream| stream.again().map_or_else(|| open(history), Ok);
+    // A history that is known to be too long to hold is not loaded beyond the sample that errors are injected into.
+    let is_long = stream.length().is_some_and(|length| length > EVENTS_HELD_MAX);
+    let held_max = if is_long { SAMPLE_EVENTS } else { EVENTS_HELD_MAX };
     let mut events = Vec::new();
     while let Some(event) = stream.next_event()? {
         events.push(event);
-        if events.len() as u64 == EVENTS_HELD_MAX + 1 {
+        if events.len() as u64 == held_max + 1 {
             say_if_slow("judging a history of this length");
         }
-        if can_stream && events.len() as u64 == EVENTS_HELD_MAX + 1 {
+        if can_stream && events.len() as u64 == held_max + 1 {
             let certain = || match stream.format().is_own() {
                 true => guess_own(&events).certain(),
                 false => stream.specification(),
             };
             let specification = named.clone().or_else(|| certain().map(str::to_owned));
             let Some(specification) = specification else { continue };
+            if let Some(long) = LongHistory::new(&specification, model) {
+                if let Followed::Holds(streamed) = streamed::judge_transactions(long, &events, &mut stream)? {
+                    say_if_truncated(&stream, history, "is judged");
+                    return Ok((Read::Judged(streamed, Some(events)), subject(specification), watched));
+                }
+                // Its events are out of order or malformed, which the check of the whole history deals with.
+                (stream, events, can_stream) = (again(&stream)?, Vec::new(), false);
+                continue;
+            }
             let mut whole = again(&stream)?;
             let followed = match is_etcd(&specification) {
                 true => streamed::judge_etcd(&mut whole, &tribunal_checker::Options::default())?,
-                false => streamed::judge(&specification, args.consistency, &mut whole)?,
+                false => streamed::judge(&specification, model.map(Model::nearest), &mut whole)?,
             };
             match followed {
                 Followed::Holds(streamed) => {
                     say_if_truncated(&whole, history, "is judged");
-                    return Ok((Read::Judged(streamed), specification, watched));
+                    return Ok((Read::Judged(streamed, None), subject(specification), watched));
                 }
                 Followed::Violated(Some(key)) => {
                     let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
                     if counted.operations() > JUDGED_MAX {
-                        return Ok((Read::Loaded(on_key, Some((key, counted))), specification, watched));
+                        return Ok((
+                            Read::Loaded(on_key, Some((key, counted))),
+                            subject(specification),
+                            watched,
+                        ));
                     }
                 }
                 Followed::Violated(None) | Followed::Open => {}
@@ -412,7 +484,7 @@ fn read(
         None if stream.format().is_own() => infer(guess_own(&events), &events, history)?,
         None => infer(stream.guess().clone(), &events, history)?,
     };
-    Ok((Read::Loaded(events, None), specification, watched))
+    Ok((Read::Loaded(events, None), subject(specification), watched))
 }
 
 /// Warns if a history ends in the middle of an event. `fate` says what happens to the complete events.

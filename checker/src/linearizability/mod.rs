@@ -4,7 +4,7 @@
 //! each operation that ended ok exactly once and each indeterminate one at most once, and every result fits the state
 //! at its position. An indeterminate operation never ends: it may take effect at any point after its invocation.
 //!
-//! Each engine is a module. [`zones`] and [`queues`] decide at once what meets their preconditions, [`greedy`] tries
+//! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`greedy`] tries
 //! the greedy linearization, [`wgl`] searches the rest, and [`rounds`] shares a budget among the searches of all
 //! partitions. [`elements`], [`prefix_conflict`] and [`window`] refute a history by a part of it. The results are not
 //! trusted: [`certificate`] replays an order, and [`brute`] checks small counterexamples again.
@@ -15,6 +15,7 @@ use crate::spec::Spec;
 
 pub mod brute;
 pub mod certificate;
+pub(crate) mod chain;
 mod deprecated;
 pub mod elements;
 pub mod greedy;

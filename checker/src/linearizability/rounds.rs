@@ -17,8 +17,8 @@ use std::thread;
 use super::greedy::Stuck;
 use super::keys::processors;
 use super::{
-    Answer, CertificateError, Entry, HardSpot, Linearization, Partition, Search, Wgl, elements, greedy, queues, window,
-    zones,
+    Answer, CertificateError, Entry, HardSpot, Linearization, Partition, Search, Wgl, chain, elements, greedy, queues,
+    window, zones,
 };
 use crate::budget::{Budget, Limit};
 use crate::sort::sort_by_number;
@@ -97,7 +97,7 @@ pub enum Engine {
     Lists,
     /// The order of a queue ([`queues`]).
     Queues,
-    /// Elements that a set lacks ([`elements`]).
+    /// The chain of reads of a set, and elements that it lacks ([`elements`]).
     Elements,
     /// The greedy linearization ([`greedy`]).
     Greedy,
@@ -449,7 +449,13 @@ fn without_search<S: Spec>(
     let decided = zones::decide(entries).map(|answer| (answer, Engine::Zones));
     let decided = decided.or_else(|| queues::decide(entries).map(|answer| (answer, Engine::Queues)));
     let is_missing = || elements::missing(entries).map(|_| (Answer::NotLinearizable, Engine::Elements));
-    let decided = decided.or_else(is_missing);
+    let in_chain = || {
+        Some((
+            chain::decide(entries)?.map_or(Answer::NotLinearizable, Answer::Linearizable),
+            Engine::Elements,
+        ))
+    };
+    let decided = decided.or_else(in_chain).or_else(is_missing);
     if let Some((answer, engine)) = decided {
         budget.spend(entries.len() as u64);
         return Ok((answer.into(), engine));

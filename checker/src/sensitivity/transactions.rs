@@ -8,19 +8,24 @@
 //! The earlier state of a list is part of the list. The earlier value of a register is not recorded: the last value
 //! written before the change began is certainly older.
 //!
+//! In a long history each error is injected into a window of a few hundred transactions, so the cost is fixed. An error
+//! that is caught in its window is caught in the whole history.
+//!
 //! Left out: the keys that were not read after the heal. A workload abandons lists for fresh ones all the time.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
+use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation, Outcome, Value};
 
 use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::consistency::Consistency;
+use crate::linearizability::QuickMap;
 use crate::spec::fields;
 use crate::transactions::{Kind, judge_operations};
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{JudgeError, Options};
 
 /// Injects up to `each` errors of each kind.
 pub(crate) fn of(
@@ -30,59 +35,110 @@ pub(crate) fn of(
     options: &Options,
 ) -> Result<Option<Sensitivity>, JudgeError> {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
-    let mut operations = pair(events)?;
     let options = Options {
         // Only the outcome is used.
-        findings_max: 1,
+        findings_max: 0,
         minimise_steps: 1_000,
         consistency: None,
         ..options.clone()
     };
-    let judge = |operations: &[Operation]| -> Result<Judgement, JudgeError> {
-        judge_operations(kind, events, operations, Consistency::StrictSerializable, &options)
+    let outcome = |operations: &[Operation]| -> Result<Outcome, JudgeError> {
+        Ok(judge_operations(kind, &[], operations, Consistency::StrictSerializable, &options)?.outcome)
     };
-    let judged = judge(&operations)?;
-    if !matches!(judged.outcome, Outcome::Pass | Outcome::Vacuous) {
-        return Ok(None);
-    }
-    let writers = Writers::of(kind, &operations);
-    let mut caught = Vec::with_capacity(Mutation::OF_TRANSACTIONS.len());
-    for mutation in Mutation::OF_TRANSACTIONS {
-        let mut result = Caught::none(mutation);
-        let mut unused = 0;
-        for due in 0..each {
-            let from = (due * operations.len() / each).max(unused);
-            let Some((index, changed)) = next(&operations, &writers, mutation, from) else {
-                continue;
-            };
-            unused = index + 1;
-            if budget.reached(0).is_some() {
-                break;
-            }
-            budget.spend(operations.len() as u64);
-            result.tried += 1;
-            // The change is undone after judging: copying a long history would cost more.
-            let taken_out: Vec<(usize, Operation)> = changed
-                .into_iter()
-                .map(|(at, changed)| (at, std::mem::replace(&mut operations[at], changed)))
-                .collect();
-            let judged = judge(&operations)?;
-            for (at, operation) in taken_out {
-                operations[at] = operation;
-            }
-            match judged.outcome {
-                Outcome::Fail => result.caught += 1,
-                Outcome::Pass | Outcome::Vacuous => {}
-                _ => result.undecided += 1,
+    let mut caught = Mutation::OF_TRANSACTIONS.map(Caught::none);
+    let is_whole = events.len() <= 2 * WINDOW_EVENTS;
+    for number in 0..if is_whole { 1 } else { each } {
+        let mut operations = match is_whole {
+            true => pair(events)?,
+            false => window(
+                kind,
+                &events[number * (events.len() - WINDOW_EVENTS) / each..][..WINDOW_EVENTS],
+            )?,
+        };
+        if !matches!(outcome(&operations)?, Outcome::Pass | Outcome::Vacuous) {
+            return Ok(None);
+        }
+        let (writers, count) = (Writers::of(kind, &operations), operations.len());
+        let starts: Vec<usize> = match is_whole {
+            true => (0..each).map(|due| due * count / each).collect(),
+            false => vec![count / 4],
+        };
+        for result in &mut caught {
+            let mut unused = 0;
+            for &start in &starts {
+                let Some((index, changed)) = next(&operations, &writers, result.mutation, start.max(unused)) else {
+                    continue;
+                };
+                unused = index + 1;
+                if budget.reached(0).is_some() {
+                    break;
+                }
+                budget.spend(count as u64);
+                result.tried += 1;
+                // The change is undone afterwards: copying the history would cost more.
+                let taken_out: Vec<(usize, Operation)> = changed
+                    .into_iter()
+                    .map(|(at, changed)| (at, std::mem::replace(&mut operations[at], changed)))
+                    .collect();
+                match outcome(&operations)? {
+                    Outcome::Fail => result.caught += 1,
+                    Outcome::Pass | Outcome::Vacuous => {}
+                    _ => result.undecided += 1,
+                }
+                for (at, operation) in taken_out {
+                    operations[at] = operation;
+                }
             }
         }
-        caught.push(result);
     }
     Ok(Some(Sensitivity {
-        caught,
-        keys: judged.partitions,
+        caught: caught.to_vec(),
+        keys: inputs(events).flat_map(steps).map(|step| step.key).unique().count(),
         unread_after_heal: None,
     }))
+}
+
+/// Number of events in a window.
+const WINDOW_EVENTS: usize = 512;
+
+fn inputs(events: &[Event]) -> impl Iterator<Item = &Value> {
+    events.iter().filter_map(|event| match event {
+        Event::Invoke(invocation) => Some(&invocation.input),
+        _ => None,
+    })
+}
+
+/// Returns the transactions that begin among these events, without what they read from earlier ones.
+fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, JudgeError> {
+    let mut begun = HashSet::new();
+    let mut operations = pair(events.iter().filter(|event| match event {
+        Event::Invoke(invocation) => {
+            begun.insert(invocation.process);
+            true
+        }
+        Event::Ok(end) | Event::Fail(end) | Event::Info(end) => begun.contains(&end.process),
+        _ => false,
+    }))?;
+    let writers = Writers::of(kind, &operations);
+    for operation in operations.iter_mut().filter(|operation| operation.ending == Ending::Ok) {
+        let kept = steps(&operation.output)
+            .zip(raw_steps(&operation.output))
+            .filter_map(|(step, raw)| {
+                let is_known = |value: &&Value| writers.writer(step.key, value).is_some();
+                let known: Vec<Value> = step.found(kind).iter().filter(is_known).cloned().collect();
+                match kind {
+                    _ if step.writes || known.len() == step.found(kind).len() => Some(raw.clone()),
+                    Kind::Lists => Some(Value::List(vec!["r".into(), step.key.clone(), Value::List(known)])),
+                    Kind::Registers => None,
+                }
+            });
+        operation.output = Value::List(kept.collect());
+        // The results of reads in a request are ignored.
+        let key = operation.input.get("key").cloned();
+        let input = key.map(|key| Value::map([("key", key), ("value", operation.output.clone())]));
+        operation.input = input.unwrap_or_else(|| operation.output.clone());
+    }
+    Ok(operations)
 }
 
 /// Operations changed by an injected error, with their indexes.
@@ -222,12 +278,12 @@ fn steps(transaction: &Value) -> impl Iterator<Item = Step<'_>> {
 /// The index of the operation that wrote each value.
 struct Writers {
     kind: Kind,
-    by_key: HashMap<Value, HashMap<Value, usize>>,
+    by_key: QuickMap<Value, QuickMap<Value, usize>>,
 }
 
 impl Writers {
     fn of(kind: Kind, operations: &[Operation]) -> Self {
-        let mut by_key: HashMap<Value, HashMap<Value, usize>> = HashMap::new();
+        let mut by_key: QuickMap<Value, QuickMap<Value, usize>> = QuickMap::default();
         for (index, operation) in operations.iter().enumerate() {
             for step in steps(&operation.input).filter(|step| step.writes) {
                 let of_key = by_key.entry(step.key.clone()).or_default();

@@ -55,6 +55,14 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Returns an error if an operation on a lock has an output other than a fencing token or a map of details.
+    pub(crate) fn token(&self) -> Result<(), ParseOperation> {
+        match self.operation.output {
+            Value::Int(_) | Value::Map(_) => Ok(()),
+            _ => self.no_output(),
+        }
+    }
+
     /// Returns the error for a malformed operation on registers.
     pub fn wrong_words(&self, wrong: Wrong) -> ParseOperation {
         match wrong {

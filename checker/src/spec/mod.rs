@@ -24,6 +24,7 @@ pub mod kv;
 mod many;
 pub mod multi_register;
 pub mod mutex;
+pub(crate) mod named_mutex;
 pub mod reentrant_mutex;
 pub mod register;
 pub mod set;

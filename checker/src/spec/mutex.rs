@@ -2,7 +2,7 @@
 //!
 //! | function | input | output when ok |
 //! |---|---|---|
-//! | `acquire` | null | null |
+//! | `acquire` | null | null, or a token, which is not checked |
 //! | `release` | null | null |
 //!
 //! The owner is not checked, as in Knossos' model of the same name: a release by another client frees the lock.
@@ -68,7 +68,7 @@ impl Recorded for Mutex {
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
-        fields.no_output()?;
+        fields.token()?;
         let op = match operation.function.as_str() {
             "acquire" => Op::Acquire,
             "release" => Op::Release,

@@ -2,7 +2,7 @@
 //!
 //! | function | input | output when ok |
 //! |---|---|---|
-//! | `acquire` | null, or `{"value":"me"}` to name the owner | null |
+//! | `acquire` | null, or `{"value":"me"}` to name the owner | null, or a token, which is not checked |
 //! | `release` | the same | null |
 //!
 //! The owner is the client of the operation unless the input names another: a test in which an owner continues as
@@ -78,7 +78,7 @@ impl Recorded for ReentrantMutex {
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
-        fields.no_output()?;
+        fields.token()?;
         let client = Value::Int(i64::from(operation.process.0));
         let who = fields::given(&operation.input, "value").cloned().unwrap_or(client);
         let op = match operation.function.as_str() {

@@ -3,7 +3,7 @@
 //! | function | input | output when ok |
 //! |---|---|---|
 //! | `add` | `{"value":3}` | null |
-//! | `read` | null | the elements as a list, in any order, each once |
+//! | `read` | null | the elements as a list, in any order; a duplicate is a violation |
 //!
 //! ```
 //! use tribunal_checker::spec::{Set, Spec, set::{Op, Ret}};
@@ -132,11 +132,15 @@ impl Recorded for Set {
                 Ok((Op::Add(fields.value()?.clone()), fields.is_done().then_some(Ret::Added)))
             }
             "read" if fields.is_done() => {
-                let wrong = || fields.wrong_output("a list without repeats as output");
-                let list = operation.output.as_elements().ok_or_else(wrong)?;
-                let elements: BTreeSet<Value> = list.iter().cloned().collect();
+                let list = operation
+                    .output
+                    .as_elements()
+                    .or(operation.output.is_null().then_some(&[]));
+                let list = list.ok_or_else(|| fields.wrong_output("a list as output"))?;
+                let mut elements: BTreeSet<Value> = list.iter().cloned().collect();
                 if elements.len() < list.len() {
-                    return Err(wrong());
+                    // No operation can add this element, so no state explains the read.
+                    elements.insert(Value::Literal("(a duplicate)".to_owned()));
                 }
                 Ok((Op::Read, Some(Ret::Elements(Arc::new(elements)))))
             }

@@ -1,12 +1,11 @@
 //! Replays an order of all transactions, so that the verdict *valid* rests on more than the absence of a violation.
 
-use std::collections::HashMap;
-
-use tribunal_history::{Ending, Value};
+use tribunal_history::Value;
 
 use super::cycles::Times;
 use super::nodes::Nodes;
-use super::parse::{Kind, Parsed, Step, elements};
+use super::parse::{Kind, Parsed, Step};
+use crate::linearizability::QuickMap;
 
 /// Replays transactions in the given order. If `is_split`, each begins (`2 * node`) with a snapshot and
 /// commits (`2 * node + 1`) later; otherwise it is atomic. Every read must return what it returned, no transaction may
@@ -21,7 +20,8 @@ pub(super) fn replay(
 ) -> Result<(), String> {
     // All values written to each key, and the moment of the last write.
     let mut written: Vec<(Vec<&Value>, usize)> = vec![(Vec::new(), 0); parsed.keys.len()];
-    let mut begun: HashMap<u32, usize> = HashMap::new();
+    let mut begun: QuickMap<u32, usize> = QuickMap::default();
+    let mut own: QuickMap<u32, Vec<&Value>> = QuickMap::default();
     let mut began_last = 0;
     let mut done = 0;
     for (moment, &state) in order.iter().enumerate() {
@@ -38,16 +38,16 @@ pub(super) fn replay(
             ))
         };
         if !is_split || !commits {
-            let mut own: HashMap<u32, Vec<&Value>> = HashMap::new();
+            own.clear();
             for step in parsed.steps(index) {
                 match *step {
                     Step::Write { key, value } => own.entry(key).or_default().push(value),
-                    Step::Read { key, value } if operation.ending == Ending::Ok => {
-                        let (read, own) = (value.unwrap_or(&Value::Null), own.get(&key).into_iter().flatten());
+                    Step::Read { key, value: Some(read) } => {
+                        let own = own.get(&key).into_iter().flatten();
                         let mut values = written[key as usize].0.iter().chain(own).copied();
                         let fits = match parsed.kind {
-                            Kind::Lists => values.eq(elements(read)),
-                            Kind::Registers => values.next_back().unwrap_or(&Value::Null) == read,
+                            Kind::Lists => values.eq(read.elements),
+                            Kind::Registers => values.next_back().unwrap_or(&Value::Null) == read.value(),
                         };
                         if !fits {
                             return wrong("does not read what it read");

@@ -101,11 +101,14 @@ pub(super) const ELEMENTS_MAX: usize = 8;
 pub(super) fn shown(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),
-        Value::List(list) => {
-            let first = list.len().saturating_sub(ELEMENTS_MAX);
-            let before = if first > 0 { "… " } else { "" };
-            format!("[{before}{}]", list[first..].iter().join(" "))
-        }
+        Value::List(list) => shown_list(list),
         other => other.to_string(),
     }
+}
+
+/// Formats a list for people; of a long one, its end.
+pub(super) fn shown_list(list: &[Value]) -> String {
+    let first = list.len().saturating_sub(ELEMENTS_MAX);
+    let before = if first > 0 { "… " } else { "" };
+    format!("[{before}{}]", list[first..].iter().join(" "))
 }

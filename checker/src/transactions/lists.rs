@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Value};
 
-use super::direct::{Directs, ELEMENTS_MAX, describe, describe_first, shown};
+use super::direct::{Directs, ELEMENTS_MAX, describe, describe_first, shown, shown_list};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Parsed, Step, elements};
+use super::parse::{Parsed, Step};
 
 /// Maximum number of missed transactions that are considered. A correct history has no more, since they were
 /// concurrent; in any other, a missing edge never causes a false alarm.
@@ -134,7 +134,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             match *step {
                 Step::Write { key, value } => views.entry(key).or_default().appended.push(value),
                 Step::Read { key, value } => {
-                    let list = value.map_or(&[][..], elements);
+                    let list = value.map_or(&[][..], |read| read.elements);
                     let view = views.entry(key).or_default();
                     let is_outside = view.known.is_none() && view.appended.is_empty();
                     let disagrees = view.disagrees(list);
@@ -199,7 +199,8 @@ impl<'a, 'p> Lists<'a, 'p> {
         let parsed = self.parsed;
         let name = parsed.keys[number as usize];
         let key = &mut self.keys[number as usize];
-        let is_prefix = key.longest.starts_with(list);
+        // Most reads share their memory with the longest one.
+        let is_prefix = std::ptr::eq(key.longest.as_ptr(), list.as_ptr()) || key.longest.starts_with(list);
         let (mut aborted, mut phantom) = (None, None);
         if is_prefix {
             // Reported once per key, for the first read that shows it.
@@ -429,7 +430,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                 continue;
             }
             let first = parsed.reads(read.operation).find(|(key, _)| *key == read.key);
-            let last = first.and_then(|(_, list)| elements(list).last());
+            let last = first.and_then(|(_, list)| list.elements.last());
             let writer = last.and_then(|last| parsed.writer(read.key, last));
             let from = writer.and_then(|writer| nodes.of(writer.operation));
             if let (Some(from), Some(reader)) = (from, nodes.of(read.operation)) {
@@ -449,7 +450,7 @@ fn longest<'a>(parsed: &Parsed<'a>) -> Vec<Key<'a>> {
     let mut keys = vec![Key::default(); parsed.keys.len()];
     for operation in 0..parsed.operations.len() as u32 {
         for (key, value) in parsed.reads(operation) {
-            let (key, list) = (&mut keys[key as usize], elements(value));
+            let (key, list) = (&mut keys[key as usize], value.elements);
             if list.len() > key.longest.len() {
                 (key.longest, key.read_by) = (list, operation);
             }
@@ -466,10 +467,10 @@ fn duplicate(directs: &mut Directs, key: u32, reader: u32, element: &Value) {
 /// Formats the first `length` elements for people, or the whole list if it is short.
 fn cut(list: &[Value], length: usize) -> String {
     if list.len() <= ELEMENTS_MAX {
-        return shown(&Value::List(list.to_vec()));
+        return shown_list(list);
     }
     let length = length.min(list.len());
-    let cut = shown(&Value::List(list[..length].to_vec()));
+    let cut = shown_list(&list[..length]);
     match list.len() - length {
         0 => cut,
         more => format!("{} and {more} more", cut.trim_end_matches(']').to_owned() + " …]"),

@@ -6,6 +6,8 @@
 //! (`cycles`), and each isolation model forbids some of them ([`Consistency::forbids`]). Other anomalies need no cycle
 //! (`direct`). The names and the method are those of Adya (1999) and of Kingsbury and Alvaro (Elle, VLDB 2020).
 //!
+//! Read atomic and causal consistency are checked by what is visible to each transaction (`visibility`).
+//!
 //! While there is no anomaly, time and memory are linear in the number of steps and of elements read. The search for
 //! short explanations has a budget.
 //!
@@ -13,9 +15,9 @@
 
 use itertools::Itertools;
 use tribunal_history::operation::pair_without_values;
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Finding, Operation, Outcome, Value};
 
-use crate::consistency::Consistency;
+use crate::consistency::{Consistency, Model};
 use crate::explain::{Anomaly, capital, client, if_any, labelled, seconds};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
 use crate::verdict::{self, JudgeError, Judgement, Options, only};
@@ -25,25 +27,31 @@ mod cycles;
 mod direct;
 pub(crate) mod graph;
 mod lists;
+mod long;
 mod nodes;
 mod order;
 mod parse;
 mod per_key;
+mod recording;
 mod refute;
 mod registers;
 mod versions;
+mod visibility;
 mod words;
 
 use cycles::{Cycle, Reported};
 use direct::{Direct, Directs, describe};
 use graph::{Builder, Graph, NO_KEY, kind};
 use lists::Lists;
+pub use long::LongHistory;
 use nodes::Nodes;
 use order::Answer;
 pub(crate) use parse::Kind;
 use parse::{Parsed, Step, Values};
+use recording::Recording;
 use registers::Registers;
 use versions::{Accesses, Versions};
+use visibility::Visibility;
 use words::Records;
 
 /// Maximum number of operations in a finding that is easy to read.
@@ -126,6 +134,24 @@ fn judge(kind: Kind, events: &[Event], options: &Options) -> Result<Judgement, J
     judge_parsed(kind, events, (&operations, &values), model, options)
 }
 
+/// Checks transactions against a model that is not basic.
+pub(crate) fn judge_under(
+    kind: Kind,
+    events: &[Event],
+    model: Model,
+    options: &Options,
+) -> Result<Judgement, JudgeError> {
+    let operations = pair_without_values(events)?;
+    let values = Values::in_events(events, &operations);
+    judge_recording(
+        &Recording::of(kind, &operations, &values)?,
+        events,
+        (&operations, &values),
+        model,
+        options,
+    )
+}
+
 /// Judges operations as transactions. They may differ from the recorded ones.
 pub(crate) fn judge_operations(
     kind: Kind,
@@ -145,7 +171,19 @@ fn judge_parsed(
     model: Consistency,
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
-    let parsed = Parsed::read(kind, operations, values)?;
+    let recording = Recording::of(kind, operations, values)?;
+    judge_recording(&recording, events, (operations, values), model.into(), options)
+}
+
+fn judge_recording(
+    recording: &Recording,
+    events: &[Event],
+    (operations, values): (&[Operation], &[Values<'_>]),
+    requested: Model,
+    options: &Options,
+) -> Result<Judgement, JudgeError> {
+    let parsed = Parsed::new(recording, operations)?;
+    let model = requested.nearest();
     let mut directs = Directs::new(&parsed, options.findings_max);
     let case = Case {
         events,
@@ -155,13 +193,13 @@ fn judge_parsed(
         model,
         options,
     };
-    Ok(match kind {
+    let (nodes, builder, reads, accesses) = match parsed.kind {
         Kind::Lists => {
             let lists = Lists::read(&parsed, &mut directs);
             let nodes = Nodes::new(operations, &lists.seen);
             let mut builder = Builder::new(nodes.operations.len());
             lists.depend(&nodes, &mut builder);
-            case.conclude(&nodes, builder, directs, lists.reads(), None)
+            (nodes, builder, lists.reads(), None)
         }
         Kind::Registers => {
             let registers = Registers::read(&parsed, &mut directs);
@@ -173,15 +211,22 @@ fn judge_parsed(
             let accesses = model
                 .implies(Consistency::SnapshotIsolation)
                 .then(|| registers.accesses(&nodes));
-            case.conclude(&nodes, builder, directs, registers.reads(), accesses)
+            (nodes, builder, registers.reads(), accesses)
         }
-    })
+    };
+    let judgement = match requested {
+        Model::ReadAtomic | Model::StrongSessionReadAtomic | Model::Causal => {
+            case.conclude_visibility(requested, &nodes, builder, &directs, reads)
+        }
+        _ => case.conclude(&nodes, &mut { builder }, &directs, reads, accesses),
+    };
+    Ok(judgement.under(requested))
 }
 
 struct Case<'a, 'p> {
     events: &'p [Event],
     operations: &'a [Operation],
-    /// The inputs and outputs of the operations, which may have been paired without them.
+    /// The inputs and outputs of the operations, which may have been paired without them; empty if they were not kept.
     values: &'p [Values<'a>],
     parsed: &'p Parsed<'a>,
     model: Consistency,
@@ -199,34 +244,39 @@ impl<'a> Case<'a, '_> {
     fn conclude(
         &self,
         nodes: &Nodes,
-        mut builder: Builder,
-        directs: Directs,
+        builder: &mut Builder,
+        directs: &Directs,
         reads: usize,
         accesses: Option<Accesses>,
     ) -> Judgement {
-        nodes.order_of_clients(self.operations, &mut builder);
+        nodes.order_of_clients(self.operations, builder);
         let times = nodes.times(self.operations);
         if self.needs_time() {
-            nodes.order_of_time(&times, &mut builder);
+            nodes.order_of_time(&times, builder);
         }
         let mut judgement = self.judgement(reads);
         let is_forbidden = |class: &AnomalyClass| self.model.forbids(*class);
         let is_clean = !directs.counts.keys().any(is_forbidden);
-        let mut versions = accesses.map(|accesses| Versions::new(accesses, &times, &builder));
+        let mut versions = accesses.map(|accesses| Versions::new(accesses, &times, builder));
         let graph = match &mut versions {
-            Some(versions) => versions.complete(&mut builder, self.model),
+            Some(versions) => versions.complete(builder, self.model),
             None => builder.build(),
         };
         let mut is_acyclic = cycles::allows(&graph, self.model);
         if is_clean && is_acyclic {
             let order = versions.as_ref().map(|versions| versions.order(&graph, self.model));
             if order != Some(Answer::None) {
-                self.passed(&mut judgement, nodes, &graph, &times, &directs, order);
+                self.passed(&mut judgement, nodes, &graph, &times, directs, order);
                 return judgement;
             }
         }
+        if self.options.findings_max == 0 {
+            // Finding the weakest violated model takes several times as long as the verdict.
+            judgement.conclude(Outcome::Fail, &format!("violated: {}", self.model));
+            return judgement;
+        }
         let (graph, broken) = match &mut versions {
-            Some(versions) => versions.complete_by_model(&mut builder, self.model),
+            Some(versions) => versions.complete_by_model(builder, self.model),
             None => (graph, Vec::new()),
         };
         is_acyclic = is_acyclic && cycles::allows(&graph, self.model);
@@ -258,10 +308,10 @@ impl<'a> Case<'a, '_> {
             .map(|direct| self.direct_finding(direct))
             .collect();
         let explained = cycles.iter().map(|cycle| {
-            let finding = self.cycle_finding(cycle, nodes);
+            let finding = self.cycle_finding(cycle, nodes, &[]);
             let versions = versions.as_ref().filter(|_| !finding.minimised.proved_again);
             let whole = versions.and_then(|versions| {
-                let support = versions.support(cycle, &builder);
+                let support = versions.support(cycle, builder);
                 self.orderless_finding(cycle.class, support, nodes, versions)
             });
             whole.unwrap_or(finding)
@@ -283,7 +333,47 @@ impl<'a> Case<'a, '_> {
         findings.truncate(self.options.findings_max);
         judgement.findings = findings;
         let stands = |model: Consistency| cycles::allows(&graph, model) && !broken.contains(&model);
-        judgement.conclude(Outcome::Fail, &self.failed(&stands, &directs, &cycles, more));
+        judgement.conclude(Outcome::Fail, &self.failed(&stands, directs, &cycles, more));
+        judgement
+    }
+
+    /// Checks a model that adds rules of visibility to read committed.
+    fn conclude_visibility(
+        &self,
+        model: Model,
+        nodes: &Nodes,
+        mut builder: Builder,
+        directs: &Directs,
+        reads: usize,
+    ) -> Judgement {
+        let committed = self.conclude(nodes, &mut builder, directs, reads, None);
+        if committed.outcome == Outcome::Fail {
+            return committed;
+        }
+        let mut judgement = self.judgement(reads);
+        let internal = directs
+            .found
+            .iter()
+            .filter(|direct| direct.class == AnomalyClass::Internal);
+        judgement.findings = internal.map(|direct| self.direct_finding(direct)).collect();
+        if !directs.counts.contains_key(&AnomalyClass::Internal) {
+            match visibility::check(self.parsed, nodes, builder, model) {
+                Visibility::Violated(cycle, reasons) => {
+                    judgement.findings.push(self.cycle_finding(&cycle, nodes, &reasons))
+                }
+                Visibility::Holds if committed.outcome == Outcome::Vacuous => return committed,
+                Visibility::Holds => {
+                    judgement.conclude(Outcome::Pass, "no read missed a write that was visible to it");
+                    return judgement;
+                }
+                Visibility::TooWide => {
+                    let why = "read committed holds, but there are too many concurrent sessions to follow causality";
+                    judgement.conclude(Outcome::Unknown, why);
+                    return judgement;
+                }
+            }
+        }
+        judgement.conclude(Outcome::Fail, &format!("violated: {model}; read-committed holds"));
         judgement
     }
 
@@ -395,7 +485,9 @@ impl<'a> Case<'a, '_> {
         finding
     }
 
-    fn cycle_finding(&self, cycle: &Cycle, nodes: &Nodes) -> Finding {
+    /// Describes a cycle. `reasons` are those of [`Visibility::Violated`].
+    fn cycle_finding(&self, cycle: &Cycle, nodes: &Nodes, reasons: &[Vec<cycles::Step>]) -> Finding {
+        let mut reasons = reasons.iter();
         let records = Records { parsed: self.parsed };
         let count = cycle.steps.len();
         let names: Vec<String> = (1..=count).map(|number| format!("T{number}")).collect();
@@ -407,7 +499,18 @@ impl<'a> Case<'a, '_> {
         for (at, step) in cycle.steps.iter().enumerate() {
             let (from, to) = (nodes.operations[step.from as usize], nodes.operations[step.to as usize]);
             let (a, b) = (names[at].as_str(), names[(at + 1) % count].as_str());
-            let words = match records.reason(from, to, step.kind, step.key, [a, b]) {
+            let path = (step.kind == visibility::OVERWRITTEN).then(|| reasons.next()).flatten();
+            let path: Vec<u32> = path
+                .into_iter()
+                .flatten()
+                .map(|step| nodes.operations[step.to as usize])
+                .collect();
+            indexes.extend(&path);
+            let reason = match path.last() {
+                Some(reader) => records.visible(*reader, step.key, path.len(), [a, b]),
+                None => records.reason(from, to, step.kind, step.key, [a, b]),
+            };
+            let words = match reason {
                 Some(reason) => {
                     indexes.extend(reason.shown_by);
                     reason.words
@@ -453,7 +556,7 @@ impl<'a> Case<'a, '_> {
         let index = |node: u32| nodes.operations[node as usize];
         let (reader, writer) = (index(missed.from), index(missed.to));
         let records = Records { parsed: self.parsed };
-        let read = self.shown(records.reads(reader, missed.key).next()?);
+        let read = records.reads(reader, missed.key).next()?;
         let what = match self.parsed.kind {
             Kind::Lists => "append",
             Kind::Registers => "write",
@@ -527,10 +630,24 @@ impl<'a> Case<'a, '_> {
     }
 
     fn draw(&self, index: u32) -> DrawnOperation {
-        let (operation, values) = (&self.operations[index as usize], self.values[index as usize]);
+        let operation = &self.operations[index as usize];
+        let steps = self.parsed.steps(index as usize).iter();
+        let recorded = |is_output| {
+            Value::List(
+                steps
+                    .clone()
+                    .map(|step| self.parsed.recorded(step, is_output))
+                    .collect(),
+            )
+        };
+        let (input, output) = match self.values.get(index as usize) {
+            Some(values) => (values.input.clone(), values.output.clone()),
+            None if operation.ending == Ending::Ok => (recorded(false), recorded(true)),
+            None => (recorded(false), Value::Null),
+        };
         DrawnOperation {
-            input: values.input.clone(),
-            output: values.output.clone(),
+            input,
+            output,
             ..labelled(operation, self.label(index))
         }
     }
@@ -542,18 +659,10 @@ impl<'a> Case<'a, '_> {
             match *step {
                 Step::Write { value, .. } => format!("{} {name} {value}", self.parsed.kind.writes()),
                 Step::Read { value: None, .. } => format!("r {name}"),
-                Step::Read { value: Some(read), .. } => format!("r {name} → {}", self.shown(read)),
+                Step::Read { value: Some(read), .. } => format!("r {name} → {read}"),
             }
         });
         steps.join(", ")
-    }
-
-    /// Formats a value that was read.
-    fn shown(&self, read: &Value) -> String {
-        match (self.parsed.kind, read) {
-            (Kind::Lists, Value::Null) => "[]".to_owned(),
-            _ => direct::shown(read),
-        }
     }
 }
 

@@ -1,15 +1,14 @@
-//! Parses recorded transactions.
-//!
-//! The input is a list of steps, alone or under `"value"`, each `[function, key, value]`: `append`, `w` or `r`, with or
-//! without the colon of Jepsen's keywords. The output of a transaction that ended ok is the same list with the values
-//! that each `r` returned.
+//! Transactions as the checks see them: steps on numbered keys, and the writer of each value.
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::fmt;
 
 use tribunal_history::{Ending, Event, Operation, Seq, Value};
 
-use crate::spec::{Fields, ParseOperation, fields};
+use super::direct::{shown, shown_list};
+use super::recording::{Reader, Recording};
+use crate::linearizability::QuickMap;
+use crate::spec::ParseOperation;
 
 /// The type of the objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +92,34 @@ pub(super) enum Step<'a> {
         /// Index of the key in [`Parsed::keys`].
         key: u32,
         /// The value read; none if it is not known.
-        value: Option<&'a Value>,
+        value: Option<Read<'a>>,
     },
+}
+
+/// The result of a read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Read<'a> {
+    /// The type of the object.
+    pub kind: Kind,
+    /// The elements of a list, or the value of a register unless it is null.
+    pub elements: &'a [Value],
+}
+
+impl<'a> Read<'a> {
+    /// Returns the value of a register.
+    pub(super) fn value(self) -> &'a Value {
+        self.elements.first().unwrap_or(&Value::Null)
+    }
+}
+
+/// For people; of a long list, its end.
+impl fmt::Display for Read<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&match self.kind {
+            Kind::Lists => shown_list(self.elements),
+            Kind::Registers => shown(self.value()),
+        })
+    }
 }
 
 impl Step<'_> {
@@ -125,8 +150,8 @@ pub(super) struct Parsed<'a> {
     pub keys: Vec<&'a Value>,
     steps: Vec<Step<'a>>,
     /// The index of the first step of each operation, and the number of all steps.
-    begins: Vec<u32>,
-    writers: HashMap<(u32, &'a Value), Origin>,
+    begins: &'a [u32],
+    writers: QuickMap<(u32, &'a Value), Origin>,
 }
 
 /// The writer and the position of a value.
@@ -139,88 +164,60 @@ struct Origin {
 const NOWHERE: u32 = u32::MAX;
 
 impl<'a> Parsed<'a> {
-    /// Parses all operations.
-    pub(super) fn read(kind: Kind, operations: &'a [Operation], values: &[Values<'a>]) -> Result<Self, ParseOperation> {
+    /// Finds the writer of each value, which must be the only one.
+    pub(super) fn new(recording: &'a Recording, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
         let mut parsed = Self {
-            kind,
+            kind: recording.kind,
             operations,
-            keys: Vec::new(),
-            steps: Vec::new(),
-            begins: vec![0],
-            writers: HashMap::new(),
+            keys: recording.keys.iter().map(|key| &key.name).collect(),
+            steps: recording.steps().collect(),
+            begins: &recording.begins,
+            writers: QuickMap::default(),
         };
-        // Transactions with different `"key"` fields concern different objects, whatever the keys in their steps.
-        let mut numbers: HashMap<(Option<&Value>, &Value), u32> = HashMap::new();
-        for (index, (operation, values)) in operations.iter().zip(values).enumerate() {
-            let reader = Reader { kind, operation };
-            let under = values.input.get("key");
-            let request = reader.steps(values.input, false)?;
-            let answered = (operation.ending == Ending::Ok).then(|| reader.steps(values.output, true));
-            let answered = answered.transpose()?;
-            if answered.is_some_and(|answered| answered.len() != request.len()) {
-                return Err(reader.wrong(true, "as many steps as were requested", values.output));
-            }
-            for (number, step) in request.iter().enumerate() {
-                let request = reader.step(step, false)?;
-                let answered = answered.map(|steps| reader.step(&steps[number], true)).transpose()?;
-                let key = *numbers.entry((under, request.key)).or_insert_with(|| {
-                    parsed.keys.push(request.key);
-                    parsed.keys.len() as u32 - 1
-                });
-                let is_same = answered.is_none_or(|answered| {
-                    answered.writes == request.writes
-                        && answered.key == request.key
-                        && (!request.writes || answered.value == request.value)
-                });
-                if !is_same {
-                    return Err(reader.wrong(true, "the steps that were requested", values.output));
-                }
-                if request.writes {
-                    let known = Origin {
-                        writer: Writer {
-                            operation: index as u32,
-                            is_final: true,
-                        },
-                        position: Cell::new(NOWHERE),
+        let mut writers = QuickMap::default();
+        writers.reserve(
+            parsed
+                .steps
+                .iter()
+                .filter(|step| matches!(step, Step::Write { .. }))
+                .count(),
+        );
+        // The last operation that wrote each key. Steps are visited backwards, so its first write is the final one.
+        let mut last = vec![u32::MAX; parsed.keys.len()];
+        for operation in 0..operations.len() as u32 {
+            for step in parsed.steps(operation as usize).iter().rev() {
+                let Step::Write { key, value } = *step else { continue };
+                let is_final = std::mem::replace(&mut last[key as usize], operation) != operation;
+                let origin = Origin {
+                    writer: Writer { operation, is_final },
+                    position: Cell::new(NOWHERE),
+                };
+                if writers.insert((key, value), origin).is_some() {
+                    let reader = Reader {
+                        kind: parsed.kind,
+                        operation: &operations[operation as usize],
                     };
-                    if parsed.writers.insert((key, request.value), known).is_some() {
-                        return Err(reader.wrong(
-                            false,
-                            "a value that nothing else writes to this key (by multi-register, values may repeat)",
-                            step,
-                        ));
-                    }
-                    parsed.steps.push(Step::Write {
-                        key,
-                        value: request.value,
-                    });
-                } else {
-                    let value = answered.map(|answered| answered.value);
-                    let is_list = value.is_none_or(|value| matches!(value, Value::List(_) | Value::Null));
-                    if kind == Kind::Lists && !is_list {
-                        return Err(reader.wrong(true, "a list, or null for an empty one", values.output));
-                    }
-                    parsed.steps.push(Step::Read { key, value });
+                    let expected =
+                        "a value that nothing else writes to this key (by multi-register, values may repeat)";
+                    return Err(reader.wrong(false, expected, &parsed.recorded(step, false)));
                 }
             }
-            parsed.begins.push(parsed.steps.len() as u32);
-            parsed.mark_overwritten(index);
         }
+        parsed.writers = writers;
         Ok(parsed)
     }
 
-    /// Marks all but the last of a transaction's writes to a key as overwritten.
-    fn mark_overwritten(&mut self, operation: usize) {
-        let begin = self.begins[operation] as usize;
-        let mut last: HashMap<u32, &'a Value> = HashMap::new();
-        for step in &self.steps[begin..] {
-            if let Step::Write { key, value } = *step
-                && let Some(before) = last.insert(key, value)
-                && let Some(known) = self.writers.get_mut(&(key, before))
-            {
-                known.writer.is_final = false;
+    /// Returns a step as it is recorded in an input or an output.
+    pub(super) fn recorded(&self, step: &Step<'_>, is_output: bool) -> Value {
+        let (function, value) = match (*step, self.kind) {
+            (Step::Write { value, .. }, kind) => (kind.writes(), value.clone()),
+            (Step::Read { value: Some(read), .. }, Kind::Lists) if is_output => {
+                ("r", Value::List(read.elements.to_vec()))
             }
-        }
+            (Step::Read { value: Some(read), .. }, Kind::Registers) if is_output => ("r", read.value().clone()),
+            (Step::Read { .. }, _) => ("r", Value::Null),
+        };
+        Value::List(vec![function.into(), self.keys[step.key() as usize].clone(), value])
     }
 
     /// Returns the steps of an operation.
@@ -237,7 +234,7 @@ impl<'a> Parsed<'a> {
     }
 
     /// Returns the keys and values that an operation read; nothing unless it ended ok.
-    pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, &'a Value)> {
+    pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, Read<'a>)> {
         self.steps(operation as usize).iter().filter_map(|step| match *step {
             Step::Read { key, value } => Some((key, value?)),
             Step::Write { .. } => None,
@@ -265,66 +262,5 @@ impl<'a> Parsed<'a> {
     /// Returns how the writer's transaction ended.
     pub(super) fn ending(&self, writer: Writer) -> Ending {
         self.operations[writer.operation as usize].ending
-    }
-}
-
-/// Returns the elements of a list that was read.
-pub(super) fn elements(value: &Value) -> &[Value] {
-    fields::list(value).unwrap_or_default()
-}
-
-/// A parsed step.
-#[derive(Clone, Copy)]
-struct Written<'a> {
-    writes: bool,
-    key: &'a Value,
-    value: &'a Value,
-}
-
-struct Reader<'a> {
-    kind: Kind,
-    operation: &'a Operation,
-}
-
-impl<'a> Reader<'a> {
-    fn wrong(&self, is_output: bool, expected: &'static str, found: &Value) -> ParseOperation {
-        let fields = Fields::named(self.kind.name(), self.operation);
-        let error = match is_output {
-            true => fields.wrong_output(expected),
-            false => fields.wrong_input(expected),
-        };
-        let found = shortened(found);
-        ParseOperation { found, ..error }
-    }
-
-    fn steps(&self, value: &'a Value, is_output: bool) -> Result<&'a [Value], ParseOperation> {
-        let expected = match is_output {
-            false => "a list of steps such as [\"r\", \"x\", null] as input",
-            true => "the list of steps with what was read as output",
-        };
-        fields::steps(value).ok_or_else(|| self.wrong(is_output, expected, value.get("value").unwrap_or(value)))
-    }
-
-    fn step(&self, step: &'a Value, is_output: bool) -> Result<Written<'a>, ParseOperation> {
-        let expected = match self.kind {
-            Kind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
-            Kind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
-        };
-        let parts = fields::step(step).filter(|(function, ..)| ["r", self.kind.writes()].contains(function));
-        let (function, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
-        let writes = function != "r";
-        if writes && value.is_null() {
-            return Err(self.wrong(is_output, "a value other than null to write", step));
-        }
-        Ok(Written { writes, key, value })
-    }
-}
-
-fn shortened(value: &Value) -> String {
-    const SHOWN: usize = 120;
-    let text = value.to_string();
-    match text.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
     }
 }

@@ -21,7 +21,7 @@ use super::cycles::Times;
 use super::direct::{Directs, describe, shown};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Parsed, Step};
+use super::parse::{Parsed, Read, Step};
 use super::versions::{Accesses, INITIAL};
 
 /// A read of a key before the transaction itself wrote to it.
@@ -78,7 +78,7 @@ impl<'a, 'p> Registers<'a, 'p> {
                     }
                 }
                 Step::Read { key, value } => {
-                    let value = value.unwrap_or(&Value::Null);
+                    let value = value.map_or(&Value::Null, Read::value);
                     match views.insert(key, (value, false)) {
                         Some((known, _)) if known != value => {
                             let why = "though after what it had read and written itself it should have been";

@@ -5,10 +5,11 @@
 
 use tribunal_history::{Ending, Operation, Value};
 
-use super::direct::shown;
+use super::direct::{describe, shown};
 use super::graph::kind;
 use super::nodes::ended;
-use super::parse::{Kind, Parsed, Step, elements};
+use super::parse::{Kind, Parsed, Read, Step};
+use crate::explain::if_any;
 
 /// The source of the explanations.
 pub(super) struct Records<'a, 'p> {
@@ -39,18 +40,23 @@ impl<'a> Records<'a, '_> {
     }
 
     /// Returns the values that a transaction read from a key.
-    pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = &'a Value> {
+    pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = Read<'a>> {
         let reads = self.parsed.reads(index);
         reads.filter_map(move |(read, value)| (read == key).then_some(value))
     }
 
     /// Returns the first read of a key, unless the transaction wrote to the key before.
-    fn reads_outside(&self, index: u32, key: u32) -> Option<&'a Value> {
+    fn first_read(&self, index: u32, key: u32) -> Option<Read<'a>> {
         let mut steps = self.parsed.steps(index as usize).iter().copied();
         match steps.find(|step| step.key() == key) {
             Some(Step::Read { value, .. }) => value,
             _ => None,
         }
+    }
+
+    /// Like [`first_read`](Self::first_read), for a register.
+    fn reads_outside(&self, index: u32, key: u32) -> Option<&'a Value> {
+        self.first_read(index, key).map(Read::value)
     }
 
     /// Returns the values that a transaction wrote to a key.
@@ -91,26 +97,24 @@ impl<'a> Records<'a, '_> {
             (Kind::Lists, kind::WW) => self.list_overwrites(from, to, key, [a, b]),
             (Kind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
                 let is_own = |element: &&Value| self.writes(to, key).any(|own| own == *element);
-                let last = elements(read).iter().rev().find(|element| !is_own(element))?;
+                let last = read.elements.iter().rev().find(|element| !is_own(element))?;
                 self.writes(from, key).find(|value| *value == last)?;
-                let has = match elements(read).last() == Some(last) {
+                let has = match read.elements.last() == Some(last) {
                     true => "which ends with",
                     false => "with",
                 };
-                let read = shown(read);
                 Some(Reason::new(format!(
                     "{b} read {name} as {read}, {has} the {last} of {a}"
                 )))
             }),
             (Kind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
-                let missed = self.writes(to, key).find(|value| !elements(read).contains(value))?;
-                let read = shown(read);
+                let missed = self.writes(to, key).find(|value| !read.elements.contains(value))?;
                 Some(Reason::new(format!(
                     "{a} read {name} as {read}, without the {missed} of {b}"
                 )))
             }),
             (Kind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
-                let value = self.writes(from, key).find(|value| *value == read)?;
+                let value = self.writes(from, key).find(|value| *value == read.value())?;
                 Some(Reason::new(format!(
                     "{b} read {name} as {}, which {a} wrote",
                     shown(value)
@@ -122,12 +126,22 @@ impl<'a> Records<'a, '_> {
         }
     }
 
+    /// Explains an edge by a reader to which `a` was visible over `distance` dependencies, and which read a key from `b`.
+    pub(super) fn visible(&self, reader: u32, key: u32, distance: usize, [a, b]: [&str; 2]) -> Option<Reason> {
+        let (name, read) = (self.parsed.keys[key as usize], self.first_read(reader, key)?);
+        let through = if_any(distance - 1, |n| format!(" through {n} more"));
+        Some(Reason::new(format!(
+            "{} read {name} as the {read} of {b}, although it had seen {a}{through}, which also wrote {name}",
+            describe(self.parsed, reader)
+        )))
+    }
+
     /// Explains a ww edge: a read shows an element of one transaction before one of the other, or the longest read
     /// lacks the other.
     fn list_overwrites(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
         let name = self.parsed.keys[key as usize];
         let indexes = 0..self.parsed.operations.len() as u32;
-        let reads = indexes.flat_map(|index| self.reads(index, key).map(move |read| (index, elements(read))));
+        let reads = indexes.flat_map(|index| self.reads(index, key).map(move |read| (index, read.elements)));
         let mut longest: Option<(u32, &[Value])> = None;
         for (index, read) in reads {
             let before = read
@@ -170,12 +184,12 @@ impl<'a> Records<'a, '_> {
         self.writes(from, key).next()?;
         self.writes(to, key).next()?;
         let (read_name, read, missed) = self.parsed.reads(from).find_map(|(read_key, _)| {
-            let read = self.reads_outside(from, read_key)?;
+            let read = self.first_read(from, read_key)?;
             let missed = self.writes(to, read_key).find(|value| match self.parsed.kind {
-                Kind::Lists => !elements(read).contains(value),
-                Kind::Registers => read.is_null(),
+                Kind::Lists => !read.elements.contains(value),
+                Kind::Registers => read.elements.is_empty(),
             })?;
-            Some((self.parsed.keys[read_key as usize], shown(read), missed))
+            Some((self.parsed.keys[read_key as usize], read, missed))
         })?;
         Some(Reason::new(format!(
             "{a} read {read_name} as {read}, without the {missed} of {b}, and both wrote {name}: of two that do, the later one \

@@ -2,8 +2,9 @@
 //! ([`sessions`]), for any specification whose operations show their values; and [`serializable_reads`] for etcd, which
 //! is judged by revisions.
 //!
-//! All but the last require that each value is written once. If that does not hold, or if operations hide their values,
-//! the outcome is unknown.
+//! These checks require that each value is written once. If that does not hold, or if operations hide their values, a
+//! linearization or a sequential order (`states`) is searched for, either of which implies the model. Without one,
+//! sequential consistency is violated, and a session guarantee is unknown.
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
@@ -13,17 +14,20 @@ use crate::budget::Budget;
 use crate::consistency::Consistency;
 use crate::entries::read;
 use crate::explain::{self, Anomaly, client, draw};
-use crate::spec::erased::Reader;
+use crate::linearizability::rounds::{Decision, decide};
+use crate::spec::erased::{Partition, Reader};
 use crate::transactions;
 use crate::verdict::{JudgeError, Judgement, Options};
 
 mod sequential;
 pub(crate) mod serializable_reads;
 mod sessions;
+mod states;
 mod values;
 
 use sequential::Answer;
 use sessions::{Cycle, Why};
+use states::Searched;
 use values::{Action, Unfit, Values};
 
 /// Judges `events` by a specification under a model that is weaker than linearizability.
@@ -46,8 +50,13 @@ pub(crate) fn judge(
     let values = match Values::read(reader, &operations, &partitions) {
         Ok(values) => values,
         Err(Unfit::Open(why)) => {
-            let mut judgement = case.judgement(partitions.len(), 0);
-            judgement.conclude(Outcome::Unknown, &why);
+            let observed = entries
+                .done
+                .iter()
+                .filter_map(|entry| Some((&entry.op, entry.ret.as_ref()?)));
+            let reads = observed.filter(|(op, ret)| reader.observes(op, ret)).count();
+            let mut judgement = case.judgement(partitions.len(), reads);
+            case.by_states(&partitions, &why, &mut judgement);
             return Ok(judgement);
         }
         Err(Unfit::Unwritten {
@@ -198,21 +207,63 @@ impl Case<'_> {
                 Err(error) => judgement.contradicted(&error),
             },
             Answer::None(blocked) => {
-                judgement.conclude(Outcome::Fail, "every order was tried");
-                let ids: Vec<usize> = blocked.iter().map(|index| values.done[*index].id).collect();
-                let sentence = format!(
-                    "No order of all operations that keeps each client's own explains them. However they are ordered, \
-                     some of these are left over: {}.",
-                    ids.iter().map(|id| self.describe(*id)).join("; ")
-                );
-                let anomaly = Anomaly::new(AnomalyClass::NotSequential, ids, sentence);
-                judgement.findings.push(self.finding(anomaly));
+                let ids = blocked.iter().map(|index| values.done[*index].id);
+                self.not_sequential(ids.collect(), judgement);
             }
             Answer::Open(limit) => {
                 let why = format!("undecided after {} steps: raise {}", budget.steps_used(), limit.flag());
                 judgement.conclude(Outcome::Unknown, &why);
             }
         }
+    }
+
+    /// Checks a history whose values do not determine the dependencies, for the reason `why`.
+    fn by_states(&self, partitions: &[Partition<'_>], why: &str, judgement: &mut Judgement) {
+        /// Steps for the attempt to linearize: in all, and for each operation.
+        const STEPS: [u64; 2] = [1 << 20, 64];
+        if judgement.reads == 0 {
+            return judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong");
+        }
+        let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
+        let mut share = budget.share(STEPS[0] + STEPS[1] * self.operations.len() as u64);
+        let decisions = decide(partitions, &mut share).decisions;
+        // A read that may be stale keeps no order, not even that of its client.
+        let is_ordered = partitions
+            .iter()
+            .flat_map(|one| &one.entries)
+            .all(|entry| !self.specification.may_be_stale(&entry.op));
+        if is_ordered
+            && decisions
+                .iter()
+                .all(|decision| matches!(decision, Decision::Linearizable(_)))
+        {
+            judgement.certificates_verified = decisions.len();
+            return judgement.conclude(Outcome::Pass, "it is linearizable, which implies this model");
+        }
+        match states::search(self.operations, partitions, &mut budget) {
+            Searched::Order => {
+                judgement.conclude(Outcome::Pass, "one order of all operations keeps each client's order")
+            }
+            Searched::None(ids) if self.model == Consistency::Sequential => self.not_sequential(ids, judgement),
+            Searched::None(_) => {
+                judgement.conclude(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
+            }
+            Searched::Open(limit) => judgement.conclude(Outcome::Unknown, &format!("{why}; raise {}", limit.flag())),
+        }
+        judgement.steps += budget.steps_used() + share.steps_used();
+    }
+
+    /// Reports that no order exists, and that the search got stuck at these operations.
+    fn not_sequential(&self, ids: Vec<usize>, judgement: &mut Judgement) {
+        judgement.conclude(Outcome::Fail, "every order was tried");
+        let sentence = format!(
+            "No order of all operations that keeps each client's own explains them. However they are ordered, \
+             some of these are left over: {}.",
+            ids.iter().map(|id| self.describe(*id)).join("; ")
+        );
+        judgement
+            .findings
+            .push(self.finding(Anomaly::new(AnomalyClass::NotSequential, ids, sentence)));
     }
 
     /// Converts the operations to transactions of one step, or of two for a compare-and-set.

@@ -4,3 +4,4 @@ mod against_brute_force;
 mod elle;
 mod history;
 mod named;
+mod visibility;

@@ -1,0 +1,153 @@
+//! The open list of consistency models.
+
+use std::fmt;
+
+use super::Consistency;
+
+/// Any model that a history can be checked against; see [`judge_under`](crate::judge::judge_under).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Model {
+    /// One of the models that [`Options`](crate::Options) can name.
+    Basic(Consistency),
+    /// Read committed, and a transaction that sees one write of another sees all of them (Bailis et al. 2014).
+    ReadAtomic,
+    /// Read atomic, and a transaction sees the earlier ones of its client.
+    StrongSessionReadAtomic,
+    /// A transaction sees everything that its client did or saw before, and everything that those had seen.
+    Causal,
+    /// Adya's PL-2.99. It differs from serializability only in predicates, which these histories do not have.
+    RepeatableRead,
+    /// Each read of a counter is between the least and the greatest value that the additions allow.
+    CounterBounds,
+}
+
+/// The properties of a model that is not basic.
+struct Details {
+    model: Model,
+    /// The name, followed by its aliases.
+    names: &'static [&'static str],
+    title: &'static str,
+    summary: &'static str,
+    nearest: Consistency,
+}
+
+static MORE: [Details; 5] = [
+    Details {
+        model: Model::ReadAtomic,
+        names: &["read-atomic", "atomic-read"],
+        title: "Read atomic",
+        summary: "transactions: read committed, and each sees all writes of another one or none",
+        nearest: Consistency::ReadCommitted,
+    },
+    Details {
+        model: Model::StrongSessionReadAtomic,
+        names: &["strong-session-read-atomic"],
+        title: "Strong session read atomic",
+        summary: "read atomic, and each transaction sees the earlier ones of its client",
+        nearest: Consistency::ReadCommitted,
+    },
+    Details {
+        model: Model::Causal,
+        names: &["causal", "causal-cerone"],
+        title: "Causally consistent",
+        summary: "transactions: each sees what its client did or saw before, and what those had seen",
+        nearest: Consistency::ReadCommitted,
+    },
+    Details {
+        model: Model::RepeatableRead,
+        names: &["repeatable-read", "pl-2.99"],
+        title: "Repeatable read",
+        summary: "transactions: serializable except for predicates; for PostgreSQL's level, use snapshot-isolation",
+        nearest: Consistency::Serializable,
+    },
+    Details {
+        model: Model::CounterBounds,
+        names: &["counter-bounds"],
+        title: "Counter reads within their bounds",
+        summary: "a read of a counter includes what was acknowledged before it, and nothing that began after it",
+        nearest: Consistency::Invariant,
+    },
+];
+
+impl Model {
+    /// Returns all models.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let basic = Consistency::ALL.into_iter().map(Self::Basic);
+        basic.chain(MORE.iter().map(|details| details.model))
+    }
+
+    /// Looks up a model by name or alias, in any case, also as an Elle keyword.
+    pub fn named(name: &str) -> Option<Self> {
+        let is_named = |known: &&str| known.eq_ignore_ascii_case(name.trim_start_matches(':'));
+        let more = MORE.iter().find(|details| details.names.iter().any(is_named));
+        more.map(|details| details.model)
+            .or_else(|| Consistency::named(name).map(Self::Basic))
+    }
+
+    fn details(self) -> Option<&'static Details> {
+        MORE.iter().find(|details| details.model == self)
+    }
+
+    /// Returns the model itself if it is basic.
+    pub fn basic(self) -> Option<Consistency> {
+        match self {
+            Self::Basic(model) => Some(model),
+            _ => None,
+        }
+    }
+
+    /// Returns the strongest basic model that this one implies.
+    pub fn nearest(self) -> Consistency {
+        let nearest = self.details().map(|details| details.nearest);
+        nearest.or(self.basic()).expect("every other model has details")
+    }
+
+    /// Returns the name in flags and files, which is also the id of the property.
+    pub fn name(self) -> &'static str {
+        self.details()
+            .map_or_else(|| self.nearest().name(), |details| details.names[0])
+    }
+
+    /// Returns the title of the property in reports.
+    pub fn title(self) -> &'static str {
+        self.details()
+            .map_or_else(|| self.nearest().title(), |details| details.title)
+    }
+
+    /// Returns a one-line summary.
+    pub fn summary(self) -> &'static str {
+        self.details()
+            .map_or_else(|| self.nearest().summary(), |details| details.summary)
+    }
+
+    /// Returns the phrase for a history that satisfies the model, such as `linearizable`.
+    pub fn adjective(self) -> String {
+        match self {
+            Self::Basic(model) => model.adjective(),
+            Self::Causal => "causally consistent".to_owned(),
+            _ => format!("within {}", self.name().replace('-', " ")),
+        }
+    }
+
+    /// Returns the phrase for a history that violates the model, such as `not linearizable`.
+    pub fn violated(self) -> String {
+        match self {
+            Self::Basic(model) => model.violated(),
+            Self::Causal => format!("not {}", self.adjective()),
+            _ => format!("{} violated", self.name().replace('-', " ")),
+        }
+    }
+}
+
+impl From<Consistency> for Model {
+    fn from(model: Consistency) -> Self {
+        Self::Basic(model)
+    }
+}
+
+impl fmt::Display for Model {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}

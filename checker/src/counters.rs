@@ -1,0 +1,276 @@
+//! Checks a counter by the bounds on each read, and then searches for a linearization.
+//!
+//! A read includes every addition that was acknowledged before it began, and none that began after it ended. That gives
+//! a lower and an upper bound, in O(n log n). If the counter only grows, earlier reads raise the lower bound: a read is
+//! not below an earlier one, and indeterminate additions that an earlier read needed stay in effect.
+//!
+//! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
+//! If a short search does not decide it, the verdict is on [`Model::CounterBounds`] and says so.
+
+use tribunal_history::operation::pair;
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+
+use crate::consistency::{Consistency, Model};
+use crate::entries::read;
+use crate::explain::{Anomaly, capital, client, draw, seconds};
+use crate::objects::{judge_by, judge_paired};
+use crate::spec::counter::{Op, Ret};
+use crate::spec::erased::{Partition, reader, restore};
+use crate::spec::{Counter, Entry, Recorded as _};
+use crate::verdict::{JudgeError, Judgement, Options, keys};
+
+/// Steps of the search unless linearizability was requested by name: in all, and for each operation.
+const STEPS: [u64; 2] = [1 << 21, 33];
+
+/// Most operations for which that search is tried.
+const SEARCHED_MAX: usize = 200_000;
+
+/// Most operations in a history whose violation is also minimized by a search.
+const SHORT_MAX: usize = 500;
+
+/// Most additions that a finding shows.
+const SHOWN_MAX: usize = 6;
+
+/// Checks the bounds, and linearizability as far as the options ask for it.
+pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    if options
+        .consistency
+        .is_some_and(|model| model != Consistency::Linearizable)
+    {
+        return judge_by(reader::<Counter>(), events, options);
+    }
+    let operations = pair(events)?;
+    let mut bounded = within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
+    let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
+    let search = |steps| {
+        judge_paired(
+            reader::<Counter>(),
+            events,
+            &operations,
+            &Options {
+                steps,
+                ..options.clone()
+            },
+        )
+    };
+    if bounded.outcome == Outcome::Fail {
+        // In a short history, a search may find a few operations that show the violation by themselves.
+        if operations.len() <= SHORT_MAX {
+            for better in search(steps / 16)?.findings {
+                let is_small = better.minimised.proved_again && better.operations.len() <= SHOWN_MAX + 2;
+                if let Some(own) = bounded
+                    .findings
+                    .iter_mut()
+                    .find(|own| is_small && own.key == better.key)
+                {
+                    *own = Finding {
+                        class: own.class,
+                        ..better
+                    };
+                }
+            }
+        }
+        return Ok(bounded);
+    }
+    if options.consistency.is_some() {
+        return search(options.steps);
+    }
+    if operations.len() <= SEARCHED_MAX {
+        let searched = search(steps)?;
+        if searched.outcome != Outcome::Unknown {
+            return Ok(searched);
+        }
+    }
+    bounded.detail += "; linearizability itself was not decided: to search for longer, use --consistency linearizable";
+    Ok(bounded.under(Model::CounterBounds))
+}
+
+/// Checks only the bounds.
+pub(crate) fn judge_bounds(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    Ok(within_bounds(events, &pair(events)?, Model::CounterBounds, options)?.under(Model::CounterBounds))
+}
+
+fn within_bounds(
+    events: &[Event],
+    operations: &[Operation],
+    model: Model,
+    options: &Options,
+) -> Result<Judgement, JudgeError> {
+    let reader = reader::<Counter>();
+    let entries = read(reader, operations)?;
+    let partitions = entries.partitions();
+    let mut judgement = Judgement {
+        partitions: partitions.len(),
+        reads: entries
+            .done
+            .iter()
+            .filter(|entry| entry.class().observed().is_some())
+            .count(),
+        engine: "bounds".to_owned(),
+        ..Judgement::counted(Counter::NAME, model.nearest(), operations)
+    };
+    judgement.detail = judgement.counts();
+    let violations = partitions
+        .iter()
+        .filter_map(|partition| Some((partition, violation(partition, operations)?)));
+    let violations: Vec<_> = violations.collect();
+    let count = violations.len();
+    for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
+        let finding = anomaly.finding(model.name(), events, partition.entries.len(), |id| {
+            draw(reader, &operations[id])
+        });
+        judgement.findings.push(finding);
+    }
+    match count {
+        0 if judgement.reads == 0 => judgement.conclude(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
+        0 => judgement.conclude(
+            Outcome::Pass,
+            "every read is within the bounds that the additions allow",
+        ),
+        _ => judgement.conclude(Outcome::Fail, &format!("a read is out of bounds on {}", keys(count))),
+    }
+    Ok(judgement)
+}
+
+/// The least value that a read may return.
+#[derive(Clone, Copy, Default)]
+struct Floor {
+    value: i128,
+    /// The index of the earlier read that it follows from, if any.
+    after: Option<usize>,
+}
+
+/// Sums of the additions so far.
+#[derive(Clone, Copy, Default)]
+struct Sums {
+    /// Positive and negative additions that were acknowledged.
+    acknowledged: [i128; 2],
+    /// Positive and negative additions that began.
+    begun: [i128; 2],
+    /// The part of the additions that began and will be acknowledged.
+    certain: i128,
+}
+
+/// Returns the first read that is out of bounds.
+fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
+    let entries: Vec<Entry<Counter>> = partition.entries.iter().map(|entry| restore(entry)).collect();
+    let only_grows = entries.iter().all(|entry| !matches!(entry.op, Op::Add(..0)));
+    let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * entries.len());
+    for (index, entry) in entries.iter().enumerate() {
+        moments.push((entry.call, false, index));
+        moments.extend(entry.end.map(|end| (end, true, index)));
+    }
+    moments.sort_unstable();
+    let mut sums = Sums::default();
+    // The highest read, and the highest sum of indeterminate additions that a read needed.
+    let (mut highest, mut needed) = (Floor::default(), Floor::default());
+    let mut open = std::collections::BTreeMap::new();
+    for (_, is_end, index) in moments {
+        let entry = &entries[index];
+        match (entry.op, entry.ret, is_end) {
+            (Op::Add(amount), _, true) => sums.acknowledged[usize::from(amount < 0)] += i128::from(amount),
+            (Op::Add(amount), _, false) => {
+                sums.begun[usize::from(amount < 0)] += i128::from(amount);
+                sums.certain += if entry.is_required() { amount.into() } else { 0 };
+            }
+            (Op::Read, Some(_), false) => {
+                let value = sums.acknowledged[0] + needed.value;
+                let floor = if highest.value > value {
+                    highest
+                } else {
+                    Floor { value, ..needed }
+                };
+                open.insert(index, (sums.acknowledged, floor));
+            }
+            (Op::Read, Some(Ret::Sum(sum)), true) => {
+                let (acknowledged, floor) = open.remove(&index)?;
+                let (least, most) = (acknowledged[0] + sums.begun[1], acknowledged[1] + sums.begun[0]);
+                let floor = if sum < least || !only_grows {
+                    Floor {
+                        value: least,
+                        after: None,
+                    }
+                } else {
+                    floor
+                };
+                if !(floor.value..=most).contains(&sum) {
+                    let anomaly = describe(&entries, operations, index, (sum, floor, most));
+                    return Some(anomaly.on(partition.key.as_ref()));
+                }
+                for (floor, value) in [(&mut highest, sum), (&mut needed, sum - sums.certain)] {
+                    if value > floor.value {
+                        *floor = Floor {
+                            value,
+                            after: Some(index),
+                        };
+                    }
+                }
+            }
+            (Op::Read, ..) => {}
+        }
+    }
+    None
+}
+
+/// Describes the read at `index`, which returned `sum`.
+fn describe(
+    entries: &[Entry<Counter>],
+    operations: &[Operation],
+    index: usize,
+    (sum, floor, most): (i128, Floor, i128),
+) -> Anomaly {
+    let read = &entries[index];
+    let earlier = floor.after.filter(|_| sum < floor.value).map(|index| &entries[index]);
+    let is_relevant = |add: &&Entry<Counter>| add.op != Op::Read && !read.precedes(add);
+    let additions = entries.iter().filter(is_relevant).count();
+    let mut shown: Vec<usize> = entries
+        .iter()
+        .rev()
+        .filter(is_relevant)
+        .take(SHOWN_MAX)
+        .map(|add| add.id)
+        .collect();
+    shown.extend([read].into_iter().chain(earlier).map(|entry| entry.id));
+    let (class, why) = match earlier.map(|earlier| &operations[earlier.id]) {
+        Some(earlier) => {
+            let (who, at) = (client(earlier), seconds(earlier.completed_ns.unwrap_or_default()));
+            let why = format!(
+                "{who} had read {} at {at}, so it was at least {} by then",
+                earlier.output, floor.value
+            );
+            (AnomalyClass::StaleRead, why)
+        }
+        None if sum < floor.value => {
+            let why = format!(
+                "it was at least {}, given the additions acknowledged before the read began",
+                floor.value
+            );
+            // The additions are lost if no later read makes up for them.
+            let is_back = |later: &Entry<Counter>| matches!(later.ret, Some(Ret::Sum(sum)) if sum >= floor.value);
+            let mut later = entries[index + 1..]
+                .iter()
+                .filter(|later| later.op == Op::Read && later.is_required());
+            let is_lost = later.clone().next().is_some() && !later.any(is_back);
+            (
+                if is_lost {
+                    AnomalyClass::LostWrite
+                } else {
+                    AnomalyClass::StaleRead
+                },
+                why,
+            )
+        }
+        None => {
+            let why = format!("it was at most {most}, even if every increment that had begun took effect");
+            (AnomalyClass::PhantomValue, why)
+        }
+    };
+    let operation = &operations[read.id];
+    let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
+    Anomaly::new(
+        class,
+        shown,
+        format!("{who} read the counter as {sum} at {at}, but {why}."),
+    )
+    .proved(additions <= SHOWN_MAX)
+}

@@ -1,0 +1,49 @@
+//! Checks a set: first that no read has an element twice, then linearizability.
+
+use std::collections::HashSet;
+
+use tribunal_history::operation::pair;
+use tribunal_history::{AnomalyClass, Event, Outcome, Value};
+
+use crate::consistency::Consistency;
+use crate::explain::{Anomaly, capital, client, draw, seconds};
+use crate::objects::judge_by;
+use crate::spec::Set;
+use crate::spec::erased::reader;
+use crate::verdict::{JudgeError, Judgement, Options};
+
+/// Checks a history of sets. A duplicate violates every model, and comes first among the findings.
+pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    let mut judgement = judge_by(reader::<Set>(), events, options)?;
+    if judgement.outcome == Outcome::Pass {
+        return Ok(judgement);
+    }
+    let operations = pair(events)?;
+    let duplicate = operations.iter().enumerate().find_map(|(index, operation)| {
+        let mut seen = HashSet::new();
+        let mut elements = operation.output.as_elements()?.iter();
+        Some((index, operation, elements.find(|element| !seen.insert(*element))?))
+    });
+    let Some((index, operation, element)) = duplicate else {
+        return Ok(judgement);
+    };
+    let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
+    let sentence = format!("{who} read the set at {at} with {element} in it more than once.");
+    let key = operation.input.get("key").and_then(Value::as_text);
+    let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)
+        .on(key)
+        .proved(true);
+    let model = options.consistency.unwrap_or(Consistency::Linearizable);
+    let finding = anomaly.finding(model.name(), events, operations.len(), |id| {
+        draw(reader::<Set>(), &operations[id])
+    });
+    // The engines see the duplicate as an element that was never added.
+    judgement
+        .findings
+        .retain(|other| other.key != finding.key || other.class != AnomalyClass::PhantomValue);
+    judgement.findings.insert(0, finding);
+    judgement.findings.truncate(options.findings_max);
+    judgement.detail = judgement.counts();
+    judgement.conclude(Outcome::Fail, "a read has an element more than once");
+    Ok(judgement)
+}
