@@ -146,7 +146,10 @@ static ALL: &[Specification] = &[
         Consistency::SnapshotIsolation,
         transactions::judge_long_fork,
     ),
-    specification::<MultiRegister>(),
+    Specification {
+        judge: judge_multi_register,
+        ..specification::<MultiRegister>()
+    },
     specification::<Mutex>(),
     specification::<NamedMutex>(),
     guarantee::<PnCounter>(),
@@ -263,4 +266,15 @@ pub fn sensitivity(
         Some(known) => (known.sensitivity)(events, each, options),
         None => Ok(None),
     }
+}
+
+/// Checks a history of `multi-register`: a long one by its dependencies if they confirm it, any other by a search.
+fn judge_multi_register(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    const SEARCHED_MAX: usize = 200;
+    let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(Model::Basic));
+    let confirmed = long.filter(|_| events.len() > SEARCHED_MAX).and_then(|mut long| {
+        events.iter().try_for_each(|event| long.event(event)).ok()?;
+        long.finish(&[], options).ok()?
+    });
+    confirmed.map_or_else(|| judge_as::<MultiRegister>(events, options), Ok)
 }

@@ -221,16 +221,15 @@ pub fn judge_transactions<E>(
             marks.push(event.into_owned());
         }
     }
-    Ok(long
-        .finish(&marks, &Options::default())
-        .map_or(Followed::Open, |judgement| {
-            let counted = Counted::finish(counting, end_ns);
-            Followed::Holds(Box::new(Streamed {
-                marks,
-                counted,
-                judgement,
-            }))
-        }))
+    let Ok(Some(judgement)) = long.finish(&marks, &Options::default()) else {
+        return Ok(Followed::Open);
+    };
+    let counted = Counted::finish(counting, end_ns);
+    Ok(Followed::Holds(Box::new(Streamed {
+        marks,
+        counted,
+        judgement,
+    })))
 }
 
 #[cfg(test)]

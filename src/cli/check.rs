@@ -22,7 +22,7 @@ use super::exit::{Exit, Fatal, usage};
 use super::export::ExportArgs;
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
-use super::values::{positive_duration, size, value};
+use super::values::{consistency, positive_duration, size, value};
 use super::{output, say_if_slow};
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::judge::{counted, grouped};
@@ -442,12 +442,13 @@ fn read(
             };
             let specification = named.clone().or_else(|| certain().map(str::to_owned));
             let Some(specification) = specification else { continue };
-            if let Some(long) = LongHistory::new(&specification, model) {
+            if let Some(mut long) = LongHistory::new(&specification, model) {
+                long.reserve(stream.length().unwrap_or(0) as usize);
                 if let Followed::Holds(streamed) = streamed::judge_transactions(long, &events, &mut stream)? {
                     say_if_truncated(&stream, history, "is judged");
                     return Ok((Read::Judged(streamed, Some(events)), subject(specification), watched));
                 }
-                // Its events are out of order or malformed, which the check of the whole history deals with.
+                // It needs a search, or its events are out of order or malformed: the whole history is loaded.
                 (stream, events, can_stream) = (again(&stream)?, Vec::new(), false);
                 continue;
             }

@@ -70,9 +70,10 @@ impl<'a, 'p> Lists<'a, 'p> {
         for number in 0..lists.keys.len() {
             lists.look_up(number, directs);
         }
+        let mut views = vec![View::default(); lists.keys.len()];
         for operation in 0..parsed.operations.len() {
             if parsed.operations[operation].ending == Ending::Ok {
-                lists.transaction(operation as u32, directs);
+                lists.transaction(operation as u32, &mut views, directs);
             }
         }
         lists.own_order(directs);
@@ -126,16 +127,15 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
     }
 
-    /// Checks the reads of one transaction.
-    fn transaction(&mut self, operation: u32, directs: &mut Directs) {
+    /// Checks the reads of one transaction. `views` are by key, and empty before and after.
+    fn transaction(&mut self, operation: u32, views: &mut [View<'a>], directs: &mut Directs) {
         let parsed = self.parsed;
-        let mut views: BTreeMap<u32, View<'a>> = BTreeMap::new();
         for step in parsed.steps(operation as usize) {
             match *step {
-                Step::Write { key, value } => views.entry(key).or_default().appended.push(value),
+                Step::Write { key, value } => views[key as usize].appended.push(value),
                 Step::Read { key, value } => {
                     let list = value.map_or(&[][..], |read| read.elements);
-                    let view = views.entry(key).or_default();
+                    let view = &mut views[key as usize];
                     let is_outside = view.known.is_none() && view.appended.is_empty();
                     let disagrees = view.disagrees(list);
                     let is_new = view.known.is_none() || disagrees;
@@ -157,6 +157,11 @@ impl<'a, 'p> Lists<'a, 'p> {
                     }
                 }
             }
+        }
+        for step in parsed.steps(operation as usize) {
+            let view = &mut views[step.key() as usize];
+            view.known = None;
+            view.appended.clear();
         }
     }
 
@@ -478,7 +483,7 @@ fn cut(list: &[Value], length: usize) -> String {
 }
 
 /// The state of a key as a transaction knows it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct View<'a> {
     /// The list that the transaction read last.
     known: Option<&'a [Value]>,

@@ -1,18 +1,23 @@
 //! Checks transactions without holding their events.
 
 use tribunal_history::operation::{PairError, pair_without_values};
-use tribunal_history::{Ending, Event, Operation, ProcessId, Seq};
+use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq};
 
-use super::parse::Kind;
+use super::parse::{Kind, Step};
 use super::recording::Recording;
 use super::{LIST_APPEND, RW_REGISTER, judge_recording};
 use crate::consistency::{Consistency, Model};
 use crate::linearizability::QuickMap;
+use crate::spec::{MultiRegister, Recorded as _};
 use crate::verdict::{JudgeError, Judgement, Options};
 
 /// A history of transactions that is given event by event. It takes a fraction of the memory that the events would, and
 /// gets the same verdict.
+///
+/// A history of `multi-register` can only be confirmed: it is linearizable if its values are all different and its
+/// transactions are strict serializable.
 pub struct LongHistory {
+    is_multi_register: bool,
     model: Model,
     recording: Recording,
     /// The operations, without their inputs and outputs.
@@ -27,16 +32,29 @@ impl LongHistory {
         let kind = match specification {
             LIST_APPEND => Kind::Lists,
             RW_REGISTER => Kind::Registers,
+            MultiRegister::NAME if model.is_none_or(|model| model == Consistency::Linearizable.into()) => {
+                let is_multi_register = true;
+                return Self::new(RW_REGISTER, None).map(|long| Self {
+                    is_multi_register,
+                    ..long
+                });
+            }
             _ => return None,
         };
         let model = model.unwrap_or(Consistency::StrictSerializable.into());
         Consistency::OF_TRANSACTIONS.contains(&model.nearest()).then(|| Self {
+            is_multi_register: false,
             model,
             recording: Recording::new(kind),
             operations: Vec::new(),
             open: QuickMap::default(),
             previous: None,
         })
+    }
+
+    /// Makes room for this many events, which saves copying them later.
+    pub fn reserve(&mut self, events: usize) {
+        self.operations.reserve(events / 2 + events / 64);
     }
 
     /// Adds the next event.
@@ -76,8 +94,29 @@ impl LongHistory {
     }
 
     /// Checks the history. `marks` are its events that are not part of operations, from which findings take the faults
-    /// and leaders of their time.
-    pub fn finish(self, marks: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-        judge_recording(&self.recording, marks, (&self.operations, &[]), self.model, options)
+    /// and leaders of their time. Returns `None` if the events are needed after all.
+    pub fn finish(self, marks: &[Event], options: &Options) -> Result<Option<Judgement>, JudgeError> {
+        let check =
+            |options: &Options| judge_recording(&self.recording, marks, (&self.operations, &[]), self.model, options);
+        if !self.is_multi_register {
+            return check(options).map(Some);
+        }
+        let judgement = check(&Options {
+            findings_max: 0,
+            ..options.clone()
+        })
+        .ok();
+        // A read of null says nothing about such a register.
+        let has_values = self
+            .recording
+            .steps()
+            .any(|step| matches!(step, Step::Read { value: Some(read), .. } if !read.elements.is_empty()));
+        let passed = judgement.filter(|judgement| judgement.outcome == Outcome::Pass && has_values);
+        Ok(passed.map(|judgement| Judgement {
+            specification: MultiRegister::NAME.to_owned(),
+            consistency: Consistency::Linearizable,
+            partitions: self.recording.objects(),
+            ..judgement
+        }))
     }
 }

@@ -151,7 +151,8 @@ pub(super) struct Parsed<'a> {
     steps: Vec<Step<'a>>,
     /// The index of the first step of each operation, and the number of all steps.
     begins: &'a [u32],
-    writers: QuickMap<(u32, &'a Value), Origin>,
+    /// By key, so that the values of the keys in use stay in the cache.
+    writers: Vec<QuickMap<&'a Value, Origin>>,
 }
 
 /// The writer and the position of a value.
@@ -172,16 +173,14 @@ impl<'a> Parsed<'a> {
             keys: recording.keys.iter().map(|key| &key.name).collect(),
             steps: recording.steps().collect(),
             begins: &recording.begins,
-            writers: QuickMap::default(),
+            writers: Vec::new(),
         };
-        let mut writers = QuickMap::default();
-        writers.reserve(
-            parsed
-                .steps
-                .iter()
-                .filter(|step| matches!(step, Step::Write { .. }))
-                .count(),
-        );
+        let mut counts = vec![0; parsed.keys.len()];
+        for step in &parsed.steps {
+            counts[step.key() as usize] += usize::from(matches!(step, Step::Write { .. }));
+        }
+        let with_capacity = |count| QuickMap::with_capacity_and_hasher(count, Default::default());
+        let mut writers: Vec<_> = counts.into_iter().map(with_capacity).collect();
         // The last operation that wrote each key. Steps are visited backwards, so its first write is the final one.
         let mut last = vec![u32::MAX; parsed.keys.len()];
         for operation in 0..operations.len() as u32 {
@@ -192,7 +191,7 @@ impl<'a> Parsed<'a> {
                     writer: Writer { operation, is_final },
                     position: Cell::new(NOWHERE),
                 };
-                if writers.insert((key, value), origin).is_some() {
+                if writers[key as usize].insert(value, origin).is_some() {
                     let reader = Reader {
                         kind: parsed.kind,
                         operation: &operations[operation as usize],
@@ -243,19 +242,19 @@ impl<'a> Parsed<'a> {
 
     /// Returns the writer of `value` to `key`.
     pub(super) fn writer(&self, key: u32, value: &Value) -> Option<Writer> {
-        self.writers.get(&(key, value)).map(|known| known.writer)
+        self.writers[key as usize].get(value).map(|known| known.writer)
     }
 
     /// Records the position of a value in the reads of its key. Returns the previous position, if there is one.
     pub(super) fn note(&self, key: u32, value: &Value, position: usize) -> Option<usize> {
-        let known = self.writers.get(&(key, value))?;
+        let known = self.writers[key as usize].get(value)?;
         let before = known.position.replace(position as u32);
         (before != NOWHERE).then_some(before as usize)
     }
 
     /// Returns the position of a value in the reads of its key.
     pub(super) fn position(&self, key: u32, value: &Value) -> Option<usize> {
-        let position = self.writers.get(&(key, value))?.position.get();
+        let position = self.writers[key as usize].get(value)?.position.get();
         (position != NOWHERE).then_some(position as usize)
     }
 

@@ -146,6 +146,11 @@ impl Recording {
         Ok(())
     }
 
+    /// Returns the number of different `"key"` fields.
+    pub fn objects(&self) -> usize {
+        self.numbers.len()
+    }
+
     /// Returns the steps of all operations.
     pub fn steps(&self) -> impl Iterator<Item = Step<'_>> {
         self.steps.iter().map(|&Packed { key, content }| {
@@ -201,9 +206,12 @@ impl Reader<'_> {
             Kind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
             Kind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
         };
-        let parts = fields::step(step).filter(|(function, ..)| ["r", self.kind.writes()].contains(function));
-        let (function, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
-        let writes = function != "r";
+        let parts = fields::step(step).and_then(|(function, key, value)| match (self.kind, function) {
+            (_, "r") | (Kind::Registers, "read") => Some((false, key, value)),
+            (Kind::Lists, "append") | (Kind::Registers, "w" | "write") => Some((true, key, value)),
+            _ => None,
+        });
+        let (writes, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
         if writes && value.is_null() {
             return Err(self.wrong(is_output, "a value other than null to write", step));
         }

@@ -194,7 +194,7 @@ fn a_history_gets_the_same_verdict_event_by_event() {
                 Some(model) => judge_under("list-append", model, &events, &options),
                 None => judge("list-append", &events, &options),
             };
-            assert_eq!(long.finish(&[], &options), whole);
+            assert_eq!(long.finish(&[], &options).unwrap().as_ref(), whole.as_ref().ok());
             assert!(wrong != Wrong::Nothing || whole.unwrap().outcome == Outcome::Pass);
         }
     }
@@ -214,4 +214,18 @@ fn errors_in_a_long_history_are_injected_into_windows() {
         found.caught.iter().all(|kind| kind.tried == 20 && kind.caught >= 19),
         "{found:?}"
     );
+}
+
+#[test]
+fn a_long_multi_register_with_different_values_needs_no_search() {
+    for (last, outcome) in [(300, Outcome::Pass), (299, Outcome::Fail)] {
+        let mut texts = (1..=300).map(|value| format!("wx={value} wy={value}")).collect_vec();
+        texts.push(format!("rx=300 ry={last}"));
+        let events = events(&super::history::in_turn(
+            &texts.iter().map(String::as_str).collect_vec(),
+        ));
+        let judgement = judge("multi-register", &events, &Options::default()).unwrap();
+        assert_eq!(judgement.outcome, outcome);
+        assert_eq!(judgement.engine == "dependencies", outcome == Outcome::Pass);
+    }
 }
