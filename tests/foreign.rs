@@ -245,6 +245,8 @@ fn values_that_may_name_locks_need_a_specification_if_it_matters() {
     assert_eq!(printed(&["--spec", "named-mutex"], &locks(":b")).0, 0);
     assert_eq!(printed(&["--spec", "mutex"], &locks(":b")).0, 1);
     assert_eq!(printed(&[], &locks(":a")).0, 1);
+    let ids = "[0 :invoke :acquire :a] [0 :ok :acquire {:id :a}] [1 :invoke :acquire :b] [1 :ok :acquire {:id :b}]";
+    assert_eq!(printed(&[], ids).0, 1);
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
             ],
             Pass,
         ),
-        (&["write,k,5,201", "write,k,6,200", "read,k,5,200"], Fail),
+        (&["write,k,5,HTTP 201", "write,k,6,200", "read,k,5,200"], Fail),
         (&["write,k,5,acked", "write,k,6,DONE", "read,k,5,done"], Fail),
         // Here the column has what a read returned, and what a write returned is its version or its value.
         (&["write,k,5,1", "write,k,503,503", "read,k,,5"], Fail),

@@ -30,14 +30,14 @@ fn described(text: &str) -> Vec<String> {
 fn what_is_left_out_is_said() {
     let text = r#"{"event":"phase","name":"warm-up"}
 2024-05-01 10:00:00 INFO clients start
-2024-05-01 10:00:01 INFO {"client":1,"op":"write","value":1,"start":1,"end":2,"status":"HTTP 200","region":"eu"} done
+2024-05-01 10:00:01 INFO {"client":1,"op":"write","value":1,"start":1,"end":2,"status":"HTTP 503","region":"eu"} done
 {"client":1,"op":"read","value":1,"start":3,"end":4,"status":"ok"}"#;
     let stream = open(text).expect("reads");
     assert_eq!(
         stream.notes(),
         [
             "2 rows are no operations and are left out, the first in line 1",
-            "the operation in line 3 does not say whether it ended ok, fail or info: it counts as indeterminate",
+            "the operation in line 3 does not say whether it ended ok, fail or info: it counts as indeterminate (\"HTTP 503\")",
             "members that are not known and not read: \"region\"",
         ]
     );

@@ -49,7 +49,9 @@ impl Recorded for NamedMutex {
         })?;
         let fields = Fields::of::<Self>(operation);
         let value = fields.value()?;
-        if operation.input.get("key").is_some() || IDS.iter().any(|id| operation.output.get(id) == Some(value)) {
+        let is_id = |(name, member): (&str, &Value)| member == value && IDS.contains(&name.trim_start_matches(':'));
+        let has_id = matches!(&operation.output, Value::Map(members) if members.iter().any(is_id));
+        if has_id || operation.input.get("key").is_some() {
             return Err(fields.wrong_input("a value that names the lock, not a client or a request"));
         }
         let name = fields::list(value).and_then(<[Value]>::first).unwrap_or(value);

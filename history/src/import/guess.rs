@@ -169,7 +169,9 @@ impl Shape {
         if self.functions.len() > FUNCTIONS_MAX {
             return Ask(Vec::new());
         }
-        if self.is_of(&KAFKA) && (self.functions.contains("send") || self.functions.contains("poll")) {
+        if self.is_of(&KAFKA)
+            && (self.functions.contains("poll") || self.functions.contains("send") && self.writes_lists)
+        {
             return Certain("kafka");
         }
         if self.has_transactions {

@@ -56,13 +56,19 @@ const ERRORS: &str = "err fail exception timeout timed deadline exceeded unavail
 /// HTTP status codes of errors.
 const HTTP_ERRORS: [i64; 13] = [400, 401, 403, 404, 408, 409, 412, 429, 499, 500, 502, 503, 504];
 
+/// Returns the code in a lowercase status line such as `http 503` or `200 ok`.
+fn status(text: &str) -> Option<Edn> {
+    let code = text.split(' ').find(|word| !word.starts_with("http"))?;
+    code.parse().ok().map(Edn::Int)
+}
+
 /// Returns true if a value is a word for success, or a successful HTTP status code.
 pub(super) fn is_success(said: &Edn) -> bool {
     match said {
         Edn::Int(code) => (200..=204).contains(code),
         Edn::Keyword(word) | Edn::Text(word) => {
             let word = plain(word);
-            word == "200 ok" || SUCCESSES.split(' ').any(|known| known == word)
+            status(&word).is_some_and(|code| is_success(&code)) || SUCCESSES.split(' ').any(|known| known == word)
         }
         _ => false,
     }
@@ -74,7 +80,7 @@ pub(super) fn is_error(said: &Edn) -> bool {
         Edn::Int(code) => *code < 0 || HTTP_ERRORS.contains(code),
         Edn::Keyword(word) | Edn::Text(word) => {
             let word = plain(word);
-            ERRORS.split(' ').any(|part| word.contains(part))
+            status(&word).is_some_and(|code| is_error(&code)) || ERRORS.split(' ').any(|part| word.contains(part))
         }
         _ => false,
     }
