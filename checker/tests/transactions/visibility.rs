@@ -35,7 +35,8 @@ fn checked(steps: &[(u32, &str)], model: Model) -> Judgement {
 #[test]
 fn each_model_forbids_its_anomalies_and_no_others() {
     // For each of the models, P if it passes.
-    let cases: [(&str, &[(u32, &str)], &str); 13] = [
+    type Steps = &'static [(u32, &'static str)];
+    let cases: [(&str, Steps, &str); 13] = [
         ("whole read", &[(0, "wx=1 wy=2"), (1, "rx=1 ry=2")], "PPPP"),
         ("fractured read", &[(0, "wx=1 wy=2"), (1, "rx=1 ry=")], "FFFF"),
         (

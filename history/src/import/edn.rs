@@ -280,7 +280,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Skips the next bracket and returns true, if it is this one.
     pub(super) fn take_bracket(&mut self, bracket: u8) -> Result<bool, EdnError> {
-        self.skip()?;
+        self.skip_lines(false)?;
         let is_next = self.peek()? == Some(bracket);
         if is_next {
             self.next()?;

@@ -279,7 +279,9 @@ fn event(event: &Edn) -> Option<Step> {
         Edn::Nil if write.is_none() => None,
         _ => return None,
     };
-    let key = member(fields, "variable")?.clone();
+    let key = member(fields, "variable")
+        .filter(|key| matches!(key, Edn::Int(_) | Edn::Text(_)))?
+        .clone();
     Some(Step {
         writes: write.is_some(),
         key,
