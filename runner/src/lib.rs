@@ -27,6 +27,7 @@ mod check;
 mod client;
 mod compat;
 pub mod doctor;
+pub mod control;
 pub mod evidence;
 pub mod explore;
 mod extensions;

@@ -9,6 +9,9 @@ use tribunal_history::file;
 /// Format of the start time in the name of a run directory.
 pub const STAMP: &str = "%Y-%m-%dT%H-%M-%SZ";
 
+/// Name of the link to the newest run.
+pub(crate) const LATEST: &str = "latest";
+
 /// A run directory that this run made and owns. [`file::create_dir`] describes who can read it.
 #[derive(Clone, Debug)]
 pub struct RunDir {
@@ -44,6 +47,13 @@ impl RunDir {
     /// Makes `runs/<name>/<stamp>-<seed>`, with a number added if it exists already. Tests that the folder is writable,
     /// so that a run does not fail at its end.
     pub fn create(runs: &Path, name: &str, stamp: &str, seed: u64) -> Result<Self, RunDirError> {
+        let dir = Self::create_unlinked(runs, name, stamp, seed)?;
+        dir.link_latest()?;
+        Ok(dir)
+    }
+
+    /// Like [`RunDir::create`], but leaves `latest` as it is until [`RunDir::link_latest`].
+    pub fn create_unlinked(runs: &Path, name: &str, stamp: &str, seed: u64) -> Result<Self, RunDirError> {
         let above = runs.join(name);
         let failed = |path: &Path| {
             let path = path.to_owned();
@@ -60,7 +70,6 @@ impl RunDir {
             match file::create_dir(&path) {
                 Ok(()) => {
                     probe(&path).map_err(failed(&path))?;
-                    link_latest(&above, &own).map_err(failed(&above.join("latest")))?;
                     return Ok(Self { path, name: own });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -70,6 +79,14 @@ impl RunDir {
         Err(failed(&above)(io::Error::other(
             "a thousand runs of this name and second are there already",
         )))
+    }
+
+    /// Points `latest` at this run, atomically.
+    pub fn link_latest(&self) -> Result<(), RunDirError> {
+        let path = self.path.with_file_name(LATEST);
+        let temporary = self.path.with_file_name(format!(".latest-{}", self.name));
+        let linked = std::os::unix::fs::symlink(&self.name, &temporary).and_then(|()| fs::rename(&temporary, &path));
+        linked.map_err(|source| RunDirError { path, source })
     }
 
     /// Returns the path of the directory.
@@ -89,13 +106,6 @@ impl RunDir {
         found.sort();
         found
     }
-}
-
-/// Points `latest` at the newest run, atomically.
-fn link_latest(above: &Path, own: &str) -> io::Result<()> {
-    let beside = above.join(format!(".latest-{own}"));
-    std::os::unix::fs::symlink(own, &beside)?;
-    fs::rename(&beside, above.join("latest"))
 }
 
 fn collect(folder: &Path, prefix: &str, depth: usize, found: &mut Vec<String>) {

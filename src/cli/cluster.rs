@@ -20,6 +20,7 @@ use super::exit::{Exit, usage};
 use super::interrupt;
 use super::run::{draw_seed, interrupted};
 use super::values::{nodes, positive_duration};
+use tribunal_runner::control::ControlSocket;
 use tribunal_runner::run_dir::{RunDir, STAMP};
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
@@ -43,8 +44,8 @@ pub struct ClusterArgs {
     /// by 2, 4 and so on [default: a separate address for each node]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     base_port: Option<u16>,
-    /// Faults to inject continuously, as for `tribunal run`; with `none`, only faults that are requested, such as with
-    /// `tribunal cluster pause n1` [default: no faults, and links without a proxy]
+    /// Faults to inject continuously, as for `tribunal run` [default: only those that you request, such as with
+    /// `tribunal cluster pause n1`]
     #[arg(long, value_name = "KINDS")]
     nemesis: Option<String>,
     /// Mean time between the starts of two faults
@@ -110,11 +111,10 @@ fn needs_disk(kind: &FaultKind) -> bool {
 
 fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow::Result<()> {
     let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
-    let dir = RunDir::create(&args.runs_dir, "cluster", &stamp, u64::from(std::process::id()))?;
+    let dir = RunDir::create_unlinked(&args.runs_dir, "cluster", &stamp, u64::from(std::process::id()))?;
     let config = ClusterConfig {
         heartbeat: args.heartbeat_interval,
         election: args.election_timeout,
-        bypass_links: args.nemesis.is_none(),
         own_disks: kinds.iter().any(needs_disk),
         base_port: args.base_port,
         keep_data: true,
@@ -123,6 +123,9 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     interrupt::block_on(async {
         let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
+        // Only now, so that a cluster that fails to start does not hide one that is running.
+        let socket = ControlSocket::bind(dir.path());
+        dir.link_latest()?;
         let endpoints: Vec<String> = cluster.endpoints().iter().map(|(_, at)| at.to_string()).collect();
         answer!("endpoints: {}", endpoints.join(","));
         say!("logs and data: {}; Ctrl-C ends it", dir.path().display());
@@ -141,7 +144,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
         let ends = async {
             tokio::select! {
                 () = interrupted() => {}
-                Err(error) = control::serve(cluster.target(), dir.path()) => {
+                Err(error) = async { socket?.serve(cluster.target()).await } => {
                     say!("this cluster cannot receive commands: {error}");
                     interrupted().await;
                 }
@@ -149,7 +152,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
             stop.store(true, Ordering::SeqCst);
         };
         tokio::join!(faults, ends);
-        cluster.shutdown().await
+        anyhow::Ok(cluster.shutdown().await?)
     })
 }
 

@@ -11,6 +11,7 @@
 //! [`support::skip`].
 
 mod campaign;
+mod cluster;
 mod maelstrom;
 mod monitoring;
 mod own_store;

@@ -25,7 +25,7 @@ use super::links::LinkFault;
 use super::named::NamedLeaders;
 use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
 use super::restarts::{Renewed, Slowed};
-use super::status::{NodeStatus, ask, channel};
+use super::status::{NodeStatus, ask, channel, name_leaders};
 use super::target::PendingRequest;
 use crate::addresses::Addresses;
 use crate::children::{Launch, Spawner, Surroundings};
@@ -497,7 +497,8 @@ impl Shared {
         let mut answers = JoinSet::new();
         for (node, incarnation) in running {
             let channel = self.channels[&node].clone();
-            answers.spawn(async move { (node, incarnation, ask(channel).await) });
+            let client = self.addresses.client(node);
+            answers.spawn(async move { (node, incarnation, ask(channel, client).await) });
         }
         let mut statuses = BTreeMap::new();
         for (node, incarnation, answer) in answers.join_all().await {
@@ -523,6 +524,7 @@ impl Shared {
             }
             statuses.insert(id, answer);
         }
+        name_leaders(&mut statuses);
         self.note_leader(&statuses);
         statuses
     }

@@ -1,23 +1,41 @@
 //! The status of a node: `Maintenance.Status` of etcd's API.
+//!
+//! Once an application has enabled authentication, `Status` needs credentials that Tribunal does not have. The status is
+//! then put together from what a node tells everybody.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::stream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
-use tribunal_history::{MemberId, Revision, Term};
-use tribunal_proto::etcdserverpb::StatusRequest;
+use tribunal_history::{MemberId, NodeId, Revision, Term};
 use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use tribunal_proto::etcdserverpb::watch_client::WatchClient;
+use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
+use tribunal_proto::etcdserverpb::{ResponseHeader, StatusRequest, WatchCreateRequest, WatchRequest};
 
 /// Timeout of a status request. A node answers from memory, within a millisecond; a slower one counts as silent, and
 /// the nemesis must not wait for it.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The error for a request without credentials.
+const NO_CREDENTIALS: &str = "etcdserver: user name is empty";
+
+/// Stands for a leader that a node follows but does not name.
+const UNNAMED: MemberId = MemberId(0);
+
+/// Maximum size of the metrics page that is read; etcd's has about 200 kB.
+const METRICS_BYTES_MAX: u64 = 4 << 20;
 
 /// A node's response to `Status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The member id.
     pub member: MemberId,
-    /// The member that it considers the leader, if any.
+    /// The member that it considers the leader, if any. With authentication, a follower does not name it: the id is 0.
     pub leader: Option<MemberId>,
     /// The term; in etcd this is the term of the last applied entry, which lags behind an election.
     pub term: Term,
@@ -43,19 +61,82 @@ pub(super) fn channel(client: SocketAddr) -> Channel {
 }
 
 /// Requests the status of a node; the error is human-readable.
-pub(super) async fn ask(channel: Channel) -> Result<NodeStatus, String> {
-    let mut client = MaintenanceClient::new(channel);
-    let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest::default()))
+pub(super) async fn ask(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+    let status = tokio::time::timeout(STATUS_TIMEOUT, request(channel, client)).await;
+    status.map_err(|_| format!("no answer within {STATUS_TIMEOUT:?}"))?
+}
+
+/// Names the leader of each follower that has not done so: the node that leads the follower's term.
+pub(super) fn name_leaders(statuses: &mut BTreeMap<NodeId, Result<NodeStatus, String>>) {
+    let leaders = statuses.values().flatten().filter(|status| status.leads());
+    let leaders: BTreeMap<Term, MemberId> = leaders.map(|status| (status.term, status.member)).collect();
+    for status in statuses.values_mut().flatten() {
+        if status.leader == Some(UNNAMED) {
+            status.leader = leaders.get(&status.term).copied();
+        }
+    }
+}
+
+async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+    let response = match MaintenanceClient::new(channel.clone())
+        .status(StatusRequest::default())
         .await
-        .map_err(|_| format!("no answer within {STATUS_TIMEOUT:?}"))?
-        .map_err(|status| status.message().to_owned())?
-        .into_inner();
-    let header = answer.header.ok_or("an answer without a header")?;
+    {
+        Ok(response) => response.into_inner(),
+        Err(error) if error.message() == NO_CREDENTIALS => return request_anonymously(channel, client).await,
+        Err(error) => return Err(error.message().to_owned()),
+    };
+    let header = response.header.ok_or("a response without a header")?;
     Ok(NodeStatus {
         member: MemberId(header.member_id),
-        leader: Some(answer.leader).filter(|leader| *leader != 0).map(MemberId),
-        term: Term(answer.raft_term),
+        leader: Some(response.leader).filter(|leader| *leader != 0).map(MemberId),
+        term: Term(response.raft_term),
         revision: Revision(header.revision),
-        version: answer.version,
+        version: response.version,
     })
+}
+
+/// Takes the node's role from its metrics, and the rest from the header of a watch that it rejects.
+async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+    let (header, metrics) = tokio::join!(watch_header(channel), metrics(client));
+    let header = header.map_err(|error| error.message().to_owned())?;
+    let header = header.ok_or("a response without a header")?;
+    let metrics = metrics.map_err(|error| format!("/metrics: {error}"))?;
+    let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
+    let member = MemberId(header.member_id);
+    let leader = match (after("etcd_server_is_leader "), after("etcd_server_has_leader ")) {
+        (Some("1"), _) => Some(member),
+        (_, Some("1")) => Some(UNNAMED),
+        _ => None,
+    };
+    let version = after("etcd_server_version{server_version=\"").and_then(|rest| rest.split('"').next());
+    Ok(NodeStatus {
+        member,
+        leader,
+        term: Term(header.raft_term),
+        revision: Revision(header.revision),
+        version: version.unwrap_or_default().to_owned(),
+    })
+}
+
+async fn watch_header(channel: Channel) -> Result<Option<ResponseHeader>, tonic::Status> {
+    let create = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest::default())),
+    };
+    let mut responses = WatchClient::new(channel).watch(stream::iter([create])).await?;
+    Ok(responses
+        .get_mut()
+        .message()
+        .await?
+        .and_then(|response| response.header))
+}
+
+async fn metrics(client: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(client).await?;
+    // HTTP/1.0, so that the response is not split into chunks.
+    let request = format!("GET /metrics HTTP/1.0\r\nHost: {client}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut page = String::new();
+    stream.take(METRICS_BYTES_MAX).read_to_string(&mut page).await?;
+    Ok(page)
 }

@@ -54,7 +54,7 @@ impl ClusterTarget {
     /// Returns an error if it does not answer within 300 ms.
     pub async fn status(&self, node: NodeId) -> Result<NodeStatus, String> {
         let channel = self.shared.channel(node).ok_or_else(|| format!("there is no {node}"))?;
-        ask(channel).await
+        ask(channel, self.endpoint(node)).await
     }
 
     /// Returns the nodes that exited by themselves, in order of time.

@@ -1,0 +1,166 @@
+//! Control of a running cluster: `tribunal cluster pause n1` sends a request to the process that runs the cluster, over a
+//! socket in its directory.
+//!
+//! A request is one line, such as `pause n1 n2`. The response is one line for people, and begins with `ok` or `error`.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use itertools::Itertools as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixListener;
+use tribunal_history::{Direction, Fault, NodeId, Select};
+use tribunal_nemesis::Target as _;
+use tribunal_world_process::ClusterTarget;
+
+use crate::run_dir::LATEST;
+
+/// Name of the socket in the cluster's directory.
+const SOCKET: &str = "control";
+
+/// Largest size of a line: the names of all nodes that a cluster can have.
+const LINE_BYTES_MAX: u64 = 4 << 10;
+
+/// Time limit for the cluster to respond; a rolling restart of many nodes takes longest.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Sends a command (`kill`, `pause`, `isolate`, `restart`, `heal` or `status`) to the cluster in `dir`, and returns the
+/// response. A node is a name such as `n1`, or `leader`. The directory `latest` stands for the newest cluster that is
+/// still running.
+///
+/// # Errors
+/// No cluster runs there, or it cannot execute the command.
+pub fn send(dir: &Path, command: &str, nodes: &[String]) -> anyhow::Result<String> {
+    let stream = connect(dir).or_else(|error| connect_to_newest(dir).ok_or(error));
+    let mut stream = stream.with_context(|| {
+        format!(
+            "no cluster runs in {}; start one with `tribunal cluster`",
+            dir.display()
+        )
+    })?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    writeln!(stream, "{command} {}", nodes.join(" "))?;
+    let mut response = String::new();
+    BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut response)?;
+    match response.trim_end().split_once(' ') {
+        Some(("ok", result)) => Ok(result.to_owned()),
+        Some((_, reason)) => bail!("{reason}"),
+        None => bail!("the cluster stopped before it responded"),
+    }
+}
+
+fn connect(dir: &Path) -> io::Result<UnixStream> {
+    UnixStream::connect(socket_path(&File::open(dir)?))
+}
+
+/// Connects to the newest running cluster next to the link `latest`. Their names begin with their start times.
+fn connect_to_newest(dir: &Path) -> Option<UnixStream> {
+    let parent = dir.parent().filter(|_| dir.ends_with(LATEST))?;
+    let clusters = fs::read_dir(parent).ok()?.flatten().map(|entry| entry.path());
+    let mut clusters = clusters.filter(|path| path.is_dir()).sorted().rev();
+    clusters.find_map(|cluster| connect(&cluster).ok())
+}
+
+/// Returns the path of the socket in an open directory. Going through `/proc` keeps it within the 108 bytes that the
+/// path of a socket may have.
+fn socket_path(dir: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
+}
+
+/// The socket on which a cluster receives commands.
+#[derive(Debug)]
+pub struct ControlSocket {
+    listener: UnixListener,
+}
+
+impl ControlSocket {
+    /// Creates the socket in a cluster's directory. Commands wait until [`ControlSocket::serve`] runs.
+    ///
+    /// # Errors
+    /// The socket cannot be created.
+    pub fn bind(dir: &Path) -> io::Result<Self> {
+        let listener = UnixListener::bind(socket_path(&File::open(dir)?))?;
+        Ok(Self { listener })
+    }
+
+    /// Executes commands, one at a time, until the future is dropped.
+    ///
+    /// # Errors
+    /// A connection cannot be accepted.
+    pub async fn serve(self, mut target: ClusterTarget) -> io::Result<()> {
+        loop {
+            let (stream, _) = self.listener.accept().await?;
+            let (reader, mut writer) = stream.into_split();
+            let mut request = String::new();
+            let mut reader = tokio::io::BufReader::new(reader.take(LINE_BYTES_MAX));
+            let response = match reader.read_line(&mut request).await {
+                Ok(_) => match execute(&mut target, &request).await {
+                    Ok(result) => format!("ok {result}\n"),
+                    Err(reason) => format!("error {reason:#}\n"),
+                },
+                Err(error) => format!("error the request cannot be read: {error}\n"),
+            };
+            // The client may be gone.
+            let _ = writer.write_all(response.as_bytes()).await;
+        }
+    }
+}
+
+/// Executes a request, and describes the result in one line.
+async fn execute(target: &mut ClusterTarget, request: &str) -> anyhow::Result<String> {
+    let mut words = request.split_ascii_whitespace();
+    let command = words.next().unwrap_or_default();
+    let mut nodes = Vec::new();
+    for name in words {
+        nodes.push(node(target, name).await?);
+    }
+    nodes.sort_unstable();
+    nodes.dedup();
+    let select = Select::Nodes { nodes: nodes.clone() };
+    let fault = match command {
+        "kill" => Fault::Kill { select },
+        "pause" => Fault::Pause { select },
+        "isolate" => Fault::Isolate {
+            select,
+            direction: Direction::Both,
+        },
+        "restart" => Fault::Restart { select },
+        "heal" => {
+            target.heal().await?;
+            return Ok("everything is undone".to_owned());
+        }
+        "status" => return Ok(status(target).await),
+        other => bail!("unknown command {other:?}"),
+    };
+    let started = target.start(&fault, &nodes).await;
+    started.with_context(|| format!("{fault} could not be injected"))?;
+    Ok(format!("{fault}"))
+}
+
+async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> {
+    if name == "leader" {
+        return target.leader().await.context("there is no leader at present");
+    }
+    let nodes = target.nodes();
+    let found = nodes.iter().copied().find(|node| node.to_string() == name);
+    found.with_context(|| format!("there is no {name}; the nodes are {}", nodes.iter().join(" ")))
+}
+
+async fn status(target: &mut ClusterTarget) -> String {
+    let leader = target.leader().await;
+    let mut parts = Vec::new();
+    for node in target.nodes() {
+        let state = match target.status(node).await {
+            Ok(_) if leader == Some(node) => "leads",
+            Ok(_) => "answers",
+            Err(_) => "does not answer",
+        };
+        parts.push(format!("{node} ({}) {state}", target.endpoint(node)));
+    }
+    parts.join(", ")
+}
