@@ -13,6 +13,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use tribunal_proto::etcdserverpb::SnapshotRequest;
+use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
 /// The default address of a server.
 const DEFAULT: &str = "127.0.0.1:2379";
@@ -290,8 +292,8 @@ fn http_has_health_metrics_and_the_api_as_json() {
         wrong.contains("etcdserver: key is not provided") && wrong.contains(r#""code":3"#),
         "{wrong}"
     );
-    let unread = post(ADDRESS, "/v3/kv/range", r#"{"kye": ""}"#);
-    assert!(unread.starts_with("HTTP/1.1 400") && unread.contains("kye"), "{unread}");
+    let unread = post(ADDRESS, "/v3/kv/range", r#"{"key": 5}"#);
+    assert!(unread.starts_with("HTTP/1.1 400"), "{unread}");
     assert!(post(ADDRESS, "/v3/lease/grant", r#"{"TTL": "60"}"#).contains(r#""TTL":"60""#));
 
     let mut watch = TcpStream::connect(ADDRESS).expect("connected");
@@ -316,4 +318,143 @@ fn http_has_health_metrics_and_the_api_as_json() {
     post(ADDRESS, "/v3/kv/put", r#"{"key": "dw==", "value": "Mg=="}"#);
     until(r#""value":"Mg==""#);
     assert!(Path::new(&server.folder.path().join("D")).is_dir());
+}
+
+/// Waits until a condition holds.
+fn wait_for(server: &Server, condition: impl Fn(&str) -> bool) {
+    let deadline = Instant::now() + BOUND;
+    while !condition(&server.log()) {
+        assert!(Instant::now() < deadline, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Stops a server and returns its directory.
+fn stop(mut server: Server) -> TempDir {
+    std::mem::replace(&mut server.folder, folder())
+}
+
+#[test]
+fn ready_is_printed_only_once_a_leader_exists() {
+    const READY: &str = "is ready to serve client requests";
+    let start = |folder, number: u8| {
+        let words = format!(
+            "--data-dir D --name n{number} --listen-client-urls http://127.83.42.{number}:2379 \
+             --listen-peer-urls http://127.83.42.{number}:2380 --heartbeat-interval 50 --election-timeout 500 \
+             --initial-cluster n4=http://127.83.42.4:2380,n5=http://127.83.42.5:2380"
+        );
+        Server::start(folder, &words, &[])
+    };
+    let servers = [start(folder(), 4), start(folder(), 5)];
+    for server in &servers {
+        wait_for(server, |log| log.contains(READY));
+    }
+    let [first, second] = servers.map(stop);
+    let alone = start(first, 4);
+    wait_for(&alone, |_| ask("127.83.42.4:2379", "GET", "/livez", "").is_some());
+    assert!(!alone.log().contains(READY), "{}", alone.log());
+    let _second = start(second, 5);
+    wait_for(&alone, |log| log.contains(READY));
+}
+
+/// The flags of etcd 3.5.24, 3.6.5 and 3.7.4 that take a value, and then their switches. Each experimental flag is
+/// listed once, without its prefix.
+const ETCD_FLAGS: [&str; 2] = [
+    "advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention \
+     backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost \
+     bootstrap-defrag-threshold-megabytes cert-file cipher-suites client-cert-allowed-hostname client-cert-file \
+     client-crl-file client-key-file compact-hash-check-time compaction-batch-limit compaction-sleep-interval \
+     corrupt-check-time cors data-dir discovery discovery-cacert discovery-cert discovery-dial-timeout \
+     discovery-endpoints discovery-fallback discovery-keepalive-time discovery-keepalive-timeout discovery-key \
+     discovery-password discovery-proxy discovery-request-timeout discovery-srv discovery-srv-name discovery-token \
+     discovery-user distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate \
+     distributed-tracing-service-name downgrade-check-time election-timeout enable-v2v3 feature-gates \
+     grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout heartbeat-interval host-whitelist \
+     initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token key-file \
+     listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls log-format log-level log-outputs \
+     log-rotation-config-json logger max-concurrent-streams max-learners max-request-bytes max-snapshots max-txn-ops \
+     max-wals metrics name peer-cert-allowed-cn peer-cert-allowed-hostname peer-cert-file peer-client-cert-file \
+     peer-client-key-file peer-crl-file peer-key-file peer-trusted-ca-file proxy proxy-dial-timeout proxy-failure-wait \
+     proxy-read-timeout proxy-refresh-interval proxy-write-timeout quota-backend-bytes raft-read-timeout \
+     raft-write-timeout self-signed-cert-validity snapshot-catchup-entries snapshot-count tls-max-version \
+     tls-min-version trusted-ca-file v2-deprecation wal-dir warning-apply-duration warning-unary-request-duration \
+     watch-progress-notify-interval",
+    "auto-tls client-cert-auth compact-hash-check-enabled discovery-insecure-skip-tls-verify \
+     discovery-insecure-transport enable-distributed-tracing enable-grpc-gateway enable-lease-checkpoint \
+     enable-lease-checkpoint-persist enable-log-rotation enable-pprof enable-v2 force-new-cluster \
+     initial-corrupt-check initial-election-tick-advance memory-mlock peer-auto-tls peer-client-cert-auth \
+     peer-skip-client-san-verification pre-vote socket-reuse-address socket-reuse-port stop-grpc-service-on-defrag \
+     strict-reconfig-check txn-mode-write-with-shared-buffer unsafe-no-fsync",
+];
+
+#[test]
+fn every_flag_of_etcd_is_accepted() {
+    let value = |flag| match flag {
+        "auth-token" => "simple",
+        "auto-compaction-mode" => "revision",
+        "initial-cluster-state" => "new",
+        "log-format" => "json",
+        "log-level" => "warn",
+        "log-outputs" => "stderr",
+        "logger" => "zap",
+        "metrics" => "extensive",
+        "tls-max-version" | "tls-min-version" => "TLS1.2",
+        "watch-progress-notify-interval" => "1m0.5s",
+        _ => "10",
+    };
+    for prefix in ["--", "--experimental-"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+        command.args(["node", "--version"]);
+        for flag in ETCD_FLAGS[0].split(' ') {
+            command.args([&format!("{prefix}{flag}"), value(flag)]);
+        }
+        command.args(ETCD_FLAGS[1].split(' ').map(|flag| format!("{prefix}{flag}")));
+        let output = command.output().expect("it runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
+fn a_restore_can_bump_the_revision() {
+    const ADDRESS: &str = "127.83.42.6:2379";
+    let words =
+        format!("--data-dir D --listen-client-urls http://{ADDRESS} --listen-peer-urls http://127.83.42.6:2380");
+    let mut server = Server::start(folder(), &words, &[]);
+    server.wait(ADDRESS);
+    post(ADDRESS, "/v3/kv/put", r#"{"key": "Zm9v", "value": "YmFy"}"#);
+    let restored = folder();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(async {
+        let mut client = MaintenanceClient::connect(format!("http://{ADDRESS}"))
+            .await
+            .expect("connected");
+        let mut parts = client.snapshot(SnapshotRequest {}).await.expect("served").into_inner();
+        let mut file = fs::File::create(restored.path().join("db")).expect("created");
+        while let Some(part) = parts.message().await.expect("a part") {
+            file.write_all(&part.blob).expect("written");
+        }
+    });
+    drop(server);
+    let restore = |flags: &str| {
+        let words =
+            format!("snapshot restore db --data-dir D --initial-advertise-peer-urls http://127.83.42.6:2380 {flags}");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+        let output = command.args(words.split(' ')).current_dir(restored.path()).output();
+        output.expect("it runs").status.code()
+    };
+    assert_eq!(restore("--bump-revision 1000"), Some(64));
+    assert_eq!(restore("--mark-compacted"), Some(64));
+    assert_eq!(restore("--bump-revision 1000 --mark-compacted"), Some(0));
+
+    let mut server = Server::start(restored, &words, &[]);
+    server.wait(ADDRESS);
+    let current = post(ADDRESS, "/v3/kv/range", r#"{"key": "Zm9v"}"#);
+    assert!(
+        current.contains(r#""revision":"1002""#) && current.contains(r#""mod_revision":"2""#),
+        "{current}"
+    );
+    let earlier = post(ADDRESS, "/v3/kv/range", r#"{"key": "Zm9v", "revision": 1001}"#);
+    assert!(earlier.contains("has been compacted"), "{earlier}");
+    let next = post(ADDRESS, "/v3/kv/put", r#"{"key": "Zm9v"}"#);
+    assert!(next.contains(r#""revision":"1003""#), "{next}");
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::{Arg, Args, Command};
+use clap::{Arg, ArgAction, Args, Command};
 use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
 use tribunal_store::defect::Defect;
@@ -37,6 +37,15 @@ pub struct NodeArgs {
         value_name = "URLS"
     )]
     listen_client_urls: Vec<String>,
+    /// URLs to serve HTTP pages and the JSON gateway on; the client URLs then serve only gRPC
+    #[arg(long, value_delimiter = ',', value_name = "URLS")]
+    listen_client_http_urls: Vec<String>,
+    /// Serve the API as JSON too, below /v3/
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", value_name = "BOOL")]
+    enable_grpc_gateway: bool,
+    /// Hosts that an HTTP request without TLS may name in its Host header [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
+    host_whitelist: Vec<String>,
     /// URLs to advertise to clients [default: --listen-client-urls]
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     advertise_client_urls: Vec<String>,
@@ -157,7 +166,11 @@ pub(super) fn translator() -> Translator {
 }
 
 fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
-    Ok(args.monitoring.apply(NodeOptions::from(upkeep(args)?)))
+    let options = NodeOptions::from(upkeep(args)?)
+        .listen_client_http_urls(args.listen_client_http_urls.clone())
+        .enable_grpc_gateway(args.enable_grpc_gateway)
+        .host_whitelist(args.host_whitelist.clone());
+    args.security.add_to(args.monitoring.apply(options))
 }
 
 fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {
@@ -169,7 +182,8 @@ fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {
         token_ttl: Some(token_ttl),
         bcrypt_cost: Some(bcrypt_cost),
         metrics_urls: args.listen_metrics_urls.clone(),
-        progress_period: Some(args.watch_progress_notify_interval),
+        // As in etcd, 0 selects the default.
+        progress_period: Some(args.watch_progress_notify_interval).filter(|period| !period.is_zero()),
         retention: retention(&args.auto_compaction_mode, &args.auto_compaction_retention)?,
     })
 }

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use tribunal_store::real::{RestoreConfig, RestoreError, restore};
+use anyhow::anyhow;
+use clap::{ArgAction, Args, Subcommand};
+use tribunal_store::real::{RestoreConfig, RestoreError, restore_with_bump};
 
 use super::exit::{Exit, usage};
 use super::interrupt::block_on;
@@ -50,11 +51,22 @@ pub struct RestoreArgs {
     /// Accept a file without a hash, such as one copied from the data folder of etcd
     #[arg(long)]
     skip_hash_check: bool,
+    /// Amount to add to the revision, the same on every member, so that it is above any that clients have seen
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1 << 62), value_name = "AMOUNT")]
+    bump_revision: u64,
+    /// Compact all revisions before the bumped one, so that watchers discard their caches; required with --bump-revision
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", value_name = "BOOL")]
+    mark_compacted: bool,
 }
 
 /// Runs `tribunal snapshot`.
 pub fn run(verb: SnapshotVerb) -> Exit {
     let SnapshotVerb::Restore(args) = verb;
+    if args.mark_compacted != (args.bump_revision > 0) {
+        return Err(usage(anyhow!(
+            "--mark-compacted and a --bump-revision above 0 must be given together"
+        )));
+    }
     let cluster = initial_cluster(&args.initial_cluster, &args.name, &args.initial_advertise_peer_urls);
     let config = RestoreConfig {
         data_dir: args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into()),
@@ -66,10 +78,11 @@ pub fn run(verb: SnapshotVerb) -> Exit {
         skips_hash_check: args.skip_hash_check,
     };
     tribunal_store::real::Logging::default().install()?;
-    let restored = block_on(restore(&config)).map_err(|error| match error.downcast_ref() {
-        None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
-        Some(_) => usage(error),
-    })?;
+    let restored =
+        block_on(restore_with_bump(&config, args.bump_revision)).map_err(|error| match error.downcast_ref() {
+            None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
+            Some(_) => usage(error),
+        })?;
     answer!(
         "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
         restored.keys,

@@ -90,7 +90,10 @@ fn step(kv: &mut Kv, model: &mut Model, call: Call) -> Result<(), TestCaseError>
         }
         command::Request::Txn(request) => model.txn(request).map(command_reply::Response::Txn),
         command::Request::Compact(request) => model.compact(request.revision).map(command_reply::Response::Compact),
-        command::Request::LeaseGrant(_) | command::Request::LeaseRevoke(_) | command::Request::Auth(_) => {
+        command::Request::LeaseGrant(_)
+        | command::Request::LeaseRevoke(_)
+        | command::Request::Auth(_)
+        | command::Request::Alarm(_) => {
             unreachable!("no call is one")
         }
     };

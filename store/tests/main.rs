@@ -2,6 +2,7 @@
 
 mod against_etcd;
 mod agreement;
+mod alarms;
 mod cluster;
 mod defects_log;
 mod defects_service;

@@ -532,7 +532,7 @@ fn members_status_and_alarms() {
             .into_inner();
         assert_eq!(
             (status.header, status.version.as_str(), status.leader),
-            (header(2), "3.5.1", MEMBER.0)
+            (header(2), "3.5.24", MEMBER.0)
         );
         assert_eq!(
             (status.raft_index, status.raft_applied_index, status.raft_term),
@@ -617,14 +617,8 @@ fn what_is_missing_says_so() {
     block_on(async {
         let single = Single::default();
         let mut maintenance = MaintenanceClient::new(single.routes());
-        let raise = pb::AlarmRequest {
-            action: 1,
-            ..pb::AlarmRequest::default()
-        };
-        assert_eq!(
-            maintenance.alarm(raise).await.expect_err("unimplemented").code(),
-            Code::Unimplemented
-        );
+        let downgrade = maintenance.downgrade(pb::DowngradeRequest::default()).await;
+        assert_eq!(downgrade.expect_err("unimplemented").code(), Code::Unimplemented);
         let mut any = Grpc::new(single.routes());
         any.ready().await.expect("ready");
         let absent = PathAndQuery::from_static("/etcdserverpb.Absent/Method");

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
 use tribunal_store::api::TOKEN_TTL;
-use tribunal_store::real::{BCRYPT_COST, TlsFiles, TlsLimits};
+use tribunal_store::real::{BCRYPT_COST, NodeOptions, TlsFiles, TlsLimits, TokenKind};
 
 /// Certificates for clients and members, and users, with the names of etcd's flags.
 #[derive(Clone, Debug, Args)]
@@ -14,7 +15,7 @@ pub(super) struct Security {
     /// PEM file with the certificate for clients on https URLs; it is read again when it changes
     #[arg(long, value_name = "FILE")]
     cert_file: Option<PathBuf>,
-    /// Private key of that certificate, which only this user may read
+    /// Private key of that certificate
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Require a certificate from clients; its common name is their user
@@ -35,6 +36,15 @@ pub(super) struct Security {
     /// Private key of that certificate
     #[arg(long, value_name = "FILE")]
     peer_key_file: Option<PathBuf>,
+    /// Certificate for connections to other members [default: --peer-cert-file]
+    #[arg(long, requires = "peer_client_key_file", value_name = "FILE")]
+    peer_client_cert_file: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, requires = "peer_client_cert_file", value_name = "FILE")]
+    peer_client_key_file: Option<PathBuf>,
+    /// Accept a member that connects from an address that its certificate does not name
+    #[arg(long)]
+    peer_skip_client_san_verification: bool,
     /// Require a certificate from other members
     #[arg(long)]
     peer_client_cert_auth: bool,
@@ -53,6 +63,9 @@ pub(super) struct Security {
     /// Hosts that are allowed in certificates of members [default: all]
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     peer_cert_allowed_hostname: Vec<String>,
+    /// Common names that are allowed in certificates of clients [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    client_cert_allowed_cn: Vec<String>,
     /// Hosts that are allowed in certificates of clients [default: all]
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     client_cert_allowed_hostname: Vec<String>,
@@ -62,10 +75,13 @@ pub(super) struct Security {
     /// Oldest version of TLS to allow
     #[arg(long, default_value = "TLS1.2", value_parser = ["TLS1.2", "TLS1.3"], value_name = "VERSION")]
     tls_min_version: String,
-    /// Kind of the tokens that users get for their passwords
-    #[arg(long, default_value = "simple", value_parser = ["simple"], value_name = "KIND")]
+    /// Newest version of TLS to allow
+    #[arg(long, default_value = "TLS1.3", value_parser = ["TLS1.2", "TLS1.3"], value_name = "VERSION")]
+    tls_max_version: String,
+    /// Kind of token that users get for their passwords: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,ttl=10m`
+    #[arg(long, default_value = "simple", value_name = "KIND")]
     auth_token: String,
-    /// Seconds after its last use at which a token expires
+    /// Seconds after its last use at which a simple token expires
     #[arg(long, default_value_t = TOKEN_TTL.as_secs(), value_parser = clap::value_parser!(u64).range(1..), value_name = "SECONDS")]
     auth_token_ttl: u64,
     /// Cost of hashing a password; each increment doubles the time
@@ -74,6 +90,25 @@ pub(super) struct Security {
 }
 
 impl Security {
+    /// Adds the settings that are not part of [`Security::files`] and [`Security::of_users`].
+    pub fn add_to(&self, mut options: NodeOptions) -> anyhow::Result<NodeOptions> {
+        ensure!(
+            self.tls_min_version <= self.tls_max_version,
+            "--tls-min-version is newer than --tls-max-version"
+        );
+        if let Some((cert, key)) = self
+            .peer_client_cert_file
+            .clone()
+            .zip(self.peer_client_key_file.clone())
+        {
+            options = options.peer_client_certificate(cert, key);
+        }
+        Ok(options
+            .auth_token(TokenKind::open(&self.auth_token)?)
+            .peer_skip_client_san_verification(self.peer_skip_client_san_verification)
+            .only_tls12(self.tls_max_version == "TLS1.2"))
+    }
+
     /// Returns the lifetime of a token and the cost of a hash.
     pub fn of_users(&self) -> (Duration, u32) {
         (Duration::from_secs(self.auth_token_ttl), self.bcrypt_cost)
@@ -88,7 +123,7 @@ impl Security {
             crl_file: self.client_crl_file.clone(),
             client_cert_auth: self.client_cert_auth,
             auto: self.auto_tls,
-            limits: self.limits(&[], &self.client_cert_allowed_hostname),
+            limits: self.limits(&self.client_cert_allowed_cn, &self.client_cert_allowed_hostname),
         };
         let peers = TlsFiles {
             cert_file: self.peer_cert_file.clone(),

@@ -172,6 +172,10 @@ errors! {
     auth_not_enabled: FailedPrecondition, "etcdserver: authentication is not enabled";
     /// A token that is invalid or has expired.
     invalid_auth_token: Unauthenticated, "etcdserver: invalid auth token";
+    /// A token that was issued before a change of users or roles.
+    auth_old_revision: InvalidArgument, "etcdserver: revision of auth store is old";
+    /// The alarm `CORRUPT` is active.
+    corrupt: DataLoss, "etcdserver: corrupt cluster";
     /// There is no user `root`.
     root_user_not_found: FailedPrecondition, "etcdserver: root user does not exist";
     /// The user `root` lacks the role `root`.

@@ -67,6 +67,18 @@ pub mod v3electionpb {
     include!("generated/v3electionpb.rs");
 }
 
+/// gRPC's health checking service (package `grpc.health.v1`).
+pub mod health {
+    #![allow(
+        missing_docs,
+        unused_qualifications,
+        clippy::all,
+        clippy::allow_attributes_without_reason,
+        reason = "generated"
+    )]
+    include!("generated/grpc.health.v1.rs");
+}
+
 /// Tribunal's own packages, nested as the generated code expects.
 pub mod tribunal {
     /// Messages between members, and contents of log entries (package `tribunal.peer`).

@@ -8,8 +8,8 @@ use tribunal_proto::etcdserverpb::auth_server::Auth;
 use tribunal_proto::peer::auth_change::Change;
 
 use super::adapter::{Adapter, Reply};
-use super::status;
 use super::users::Credentials;
+use super::{jwt, status};
 use crate::auth::Caller;
 use crate::service::{ApiError, AuthService, Code, Consensus, Context};
 
@@ -43,9 +43,9 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
     async fn token(&self, context: Context, name: &str, password: String) -> Result<String, ApiError> {
         let consensus = &self.gate.consensus;
         consensus.read_barrier(context).await?;
-        let (is_enabled, user) = consensus.with_state(|kv| {
+        let (is_enabled, revision, user) = consensus.with_state(|kv| {
             let user = kv.auth().user(name).map(|(number, user)| (number, user.clone()));
-            (kv.auth().is_enabled(), user)
+            (kv.auth().is_enabled(), kv.auth().revision(), user)
         });
         if !is_enabled {
             return Err(ApiError::auth_not_enabled());
@@ -66,6 +66,9 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
         let Some((number, user)) = user.filter(|_| is_right) else {
             return Err(ApiError::authentication_failed());
         };
+        if let Some(key) = &self.gate.users.jwt {
+            return jwt::issue(&**key, name, &user.password, revision, credentials.now());
+        }
         let mut key = consensus.with_state(|kv| kv.auth().key().clone());
         if key.is_empty() {
             // The state was imported from etcd.

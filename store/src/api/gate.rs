@@ -7,7 +7,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::status;
-use super::users::{Claims, UserSettings, Users};
+use super::users::{Claims, Users};
 use crate::auth::Caller;
 use crate::service::{ApiError, Code, Consensus, Context};
 
@@ -30,43 +30,47 @@ pub(super) struct Gate<C> {
 }
 
 impl<C: Consensus> Gate<C> {
-    pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: UserSettings) -> Self {
+    pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: Users) -> Self {
         Self {
             consensus,
-            users: Arc::new(Users::new(users)),
+            users: Arc::new(users),
             now: Arc::new(now),
         }
     }
 
     /// Returns the request and its context.
     pub async fn enter<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
-        let (mut context, request, caller) = self.admit(request).await?;
-        context.caller = caller.map_err(status)?;
-        Ok((context, request))
-    }
-
-    /// Like [`Gate::enter`], for a stream of watches, which everybody may open: an invalid token yields no caller and
-    /// ends each of the stream's watches, as in etcd.
-    pub async fn enter_watches<T>(&self, request: Request<T>) -> Result<(Option<Caller>, T), Status> {
-        let (_, request, caller) = self.admit(request).await?;
-        match caller {
-            Err(error) if error != ApiError::invalid_auth_token() => Err(status(error)),
-            caller => Ok((caller.ok(), request)),
+        let mut context = self.context(request.metadata()).map_err(status)?;
+        if self.is_auth_enabled() {
+            let claims = self.users.claims(request.metadata(), request.extensions().get());
+            context.caller = self.caller(context, &claims).await.map_err(status)?;
         }
+        Ok((context, request.into_inner()))
     }
 
-    /// Returns the request, its context, and its caller.
-    async fn admit<T>(&self, request: Request<T>) -> Result<(Context, T, Result<Caller, ApiError>), Status> {
-        let claims = self
-            .consensus
-            .with_state(|kv| kv.auth().is_enabled())
-            .then(|| self.users.claims(request.metadata(), request.extensions().get()));
-        let (context, request) = self.enter_unknown(request)?;
-        let caller = match claims {
-            None => Ok(context.caller),
-            Some(claims) => self.caller(context, &claims).await,
-        };
-        Ok((context, request, caller))
+    /// Like [`Gate::enter`], for a stream of requests. Everybody may open one. It can outlast a token or a password, so
+    /// its credentials are checked for each request, with [`Gate::caller_on_stream`].
+    pub fn enter_stream<T>(&self, request: Request<T>) -> Result<(Claims, T), Status> {
+        self.context(request.metadata()).map_err(status)?;
+        let claims = self.users.claims(request.metadata(), request.extensions().get());
+        Ok((claims, request.into_inner()))
+    }
+
+    /// Returns the user of a stream's next request.
+    pub async fn caller_on_stream(&self, claims: &Claims) -> Result<Caller, ApiError> {
+        if !self.is_auth_enabled() {
+            return Ok(Caller::Nobody);
+        }
+        self.caller(Context::default(), claims).await
+    }
+
+    /// Returns true if the name in a client's certificate identifies a user at present.
+    pub fn uses_certificate_names(&self) -> bool {
+        self.users.settings.by_certificate && self.is_auth_enabled()
+    }
+
+    fn is_auth_enabled(&self) -> bool {
+        self.consensus.with_state(|kv| kv.auth().is_enabled())
     }
 
     /// Like [`Gate::enter`], without checking the caller.
@@ -83,11 +87,14 @@ impl<C: Consensus> Gate<C> {
             self.consensus
                 .with_state(|kv| self.users.caller(kv.auth(), claims, now))
         };
-        if let Some(caller) = known() {
-            return Ok(caller);
-        }
-        self.consensus.read_barrier(context).await?;
-        known().map_or_else(|| Users::unknown(claims), Ok)
+        let caller = match known() {
+            Some(caller) => caller,
+            None => {
+                self.consensus.read_barrier(context).await?;
+                known().unwrap_or_else(|| Users::unknown(claims))
+            }
+        };
+        caller.inspect_err(|error| tracing::warn!(reason = error.text, "rejected a token"))
     }
 
     /// Returns true if the client requires a leader for as long as a stream lasts.

@@ -29,18 +29,17 @@ impl<C: Consensus> Lease for Adapter<C, LeaseService<C>> {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Reply<Self::LeaseKeepAliveStream> {
-        let (Context { caller, .. }, requests) = self.gate.enter(request).await?;
-        let responses = stream::try_unfold(
-            (self.service.clone(), requests),
-            move |(service, mut requests)| async move {
-                let Some(request) = requests.message().await? else {
-                    return Ok(None);
-                };
-                // The stream has no deadline, but each answer does.
-                let response = service.keep_alive(Context::of(caller), request).await.map_err(status)?;
-                Ok(Some((response, (service, requests))))
-            },
-        );
+        let (claims, requests) = self.gate.enter_stream(request)?;
+        let stream = (self.service.clone(), self.gate.clone(), claims, requests);
+        let responses = stream::try_unfold(stream, |(service, gate, claims, mut requests)| async move {
+            let Some(request) = requests.message().await? else {
+                return Ok(None);
+            };
+            let caller = gate.caller_on_stream(&claims).await.map_err(status)?;
+            // The stream has no deadline, but each response does.
+            let response = service.keep_alive(Context::of(caller), request).await.map_err(status)?;
+            Ok(Some((response, (service, gate, claims, requests))))
+        });
         Ok(Response::new(Box::pin(responses)))
     }
 

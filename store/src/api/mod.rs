@@ -12,20 +12,24 @@ mod claim;
 mod cluster;
 mod depth;
 mod gate;
+mod health;
 mod http;
+mod jwt;
 mod kv;
 mod large;
 mod lease;
+mod listener;
 mod maintenance;
 mod observed;
 mod users;
 mod watch;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
-use tonic::codegen::http::header::CONTENT_TYPE;
-use tonic::codegen::http::{HeaderMap, HeaderValue, Response, Uri};
+use tonic::codegen::http::{Response, Uri};
 use tonic::service::Routes;
 use tribunal_proto::etcdserverpb::auth_server::AuthServer;
 use tribunal_proto::etcdserverpb::cluster_server::ClusterServer;
@@ -33,6 +37,7 @@ use tribunal_proto::etcdserverpb::kv_server::KvServer;
 use tribunal_proto::etcdserverpb::lease_server::LeaseServer;
 use tribunal_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use tribunal_proto::etcdserverpb::watch_server::WatchServer;
+use tribunal_proto::health::health_server::HealthServer;
 use tribunal_proto::v3electionpb::election_server::ElectionServer;
 use tribunal_proto::v3lockpb::lock_server::LockServer;
 
@@ -42,14 +47,20 @@ use crate::service::{
 };
 
 pub use gate::{CertificateName, OPERATION_KEY};
+#[cfg(test)]
+pub(crate) use http::gateway::{PATHS, PREFIXES};
+pub(crate) use jwt::JwtKey;
+pub(crate) use listener::ListenerService;
 pub use users::{Credentials, Later, TOKEN_TTL, UserSettings};
 
 use adapter::Adapter;
 use depth::Bounded;
 use gate::Gate;
+use health::HealthService;
 use large::Offloaded;
 pub(crate) use observed::GrpcMetrics;
 use observed::Observed;
+use users::Users;
 
 /// Maximum size in bytes of a message from a client: etcd's limit of a request and its allowance for overhead, so that
 /// a request slightly above the limit gets etcd's own error.
@@ -67,7 +78,32 @@ pub fn router_with<C: Consensus>(
     watches: WatchSettings,
     users: UserSettings,
 ) -> Routes {
-    let gate = Gate::new(consensus.clone(), now, users);
+    let settings = ApiSettings {
+        watches,
+        users,
+        jwt: None,
+        has_gateway: true,
+    };
+    Routes::from(Router::new().fallback_service(client_service(consensus, now, settings)))
+}
+
+/// Settings of the API on a member's client URLs.
+pub(crate) struct ApiSettings {
+    pub watches: WatchSettings,
+    pub users: UserSettings,
+    /// The key of JSON Web Tokens; tokens are simple ones without it.
+    pub jwt: Option<Arc<dyn JwtKey>>,
+    /// True if the API is also served as JSON.
+    pub has_gateway: bool,
+}
+
+/// Creates the service of the client URLs. Its clones share the times at which tokens were last used.
+pub(crate) fn client_service<C: Consensus>(
+    consensus: C,
+    now: impl Fn() -> Duration + Send + Sync + 'static,
+    settings: ApiSettings,
+) -> ListenerService {
+    let gate = Gate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
     let kv = KvServer::new(Adapter::new(&gate, KvService::new));
     let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
     let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
@@ -75,12 +111,13 @@ pub fn router_with<C: Consensus>(
     let election = ElectionServer::new(Adapter::new(&gate, ClaimService::new));
     let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
     let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
-    let watch = WatchServer::new(watch::Adapter::new(gate.clone(), watches));
+    let watch = WatchServer::new(watch::Adapter::new(gate.clone(), settings.watches));
     let kv = Offloaded(
         consensus.clone(),
         Bounded(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)),
     );
     let routes = Routes::new(Observed::new(&gate, kv))
+        .add_service(HealthServer::new(HealthService))
         .add_service(Observed::new(&gate, auth.max_decoding_message_size(MESSAGE_BYTES_MAX)))
         .add_service(Observed::new(
             &gate,
@@ -97,22 +134,32 @@ pub fn router_with<C: Consensus>(
             maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX),
         ))
         .add_service(Observed::new(&gate, watch.max_decoding_message_size(MESSAGE_BYTES_MAX)));
-    Routes::from(http::add_to(routes.into_axum_router(), consensus).fallback(unknown))
-}
-
-/// Creates the routes of a `--listen-metrics-urls` listener: health checks and metrics only. Operators leave this
-/// listener open to probes and scrapers that have no credentials, so it must never reach the API.
-pub(crate) fn monitoring_router<C: Consensus>(consensus: C) -> Routes {
-    Routes::from(http::monitoring(consensus).fallback(|| std::future::ready(http::no_page())))
-}
-
-/// Answers a method of an unknown service with its name, which tonic's own answer lacks. A request that is not gRPC
-/// gets a 404 page.
-async fn unknown(uri: Uri, headers: HeaderMap) -> Response<Body> {
-    let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(b"application/grpc");
-    if !headers.get(CONTENT_TYPE).is_some_and(is_grpc) {
-        return http::no_page();
+    let grpc = routes.into_axum_router().fallback(unknown).with_state(());
+    let mut pages = http::client_pages(consensus);
+    if settings.has_gateway {
+        pages = pages.merge(http::gateway::router(grpc.clone(), move || {
+            gate.uses_certificate_names()
+        }));
     }
+    ListenerService {
+        grpc: Some(grpc),
+        pages: Some(http::finish(pages)),
+        hosts: None,
+    }
+}
+
+/// Creates the service of a `--listen-metrics-urls` listener: health checks and metrics only. Operators leave this
+/// listener open to probes and scrapers that have no credentials, so it must never reach the API.
+pub(crate) fn monitoring_service<C: Consensus>(consensus: C) -> ListenerService {
+    ListenerService {
+        grpc: None,
+        pages: Some(http::finish(http::monitoring(consensus))),
+        hosts: None,
+    }
+}
+
+/// Answers a method of an unknown service with its name, which tonic's own response lacks.
+async fn unknown(uri: Uri) -> Response<Body> {
     let path = uri.path().trim_start_matches('/').replace('/', ".");
     let method = path.strip_prefix("etcdserverpb.").unwrap_or(&path);
     status(ApiError::unimplemented(method)).into_http()

@@ -1,6 +1,6 @@
 //! Identification of the user who sends a request, by a token or a certificate.
 //!
-//! A token contains its user and its time of issue, and is signed with a key that all members share. So every member
+//! [JSON Web Tokens](super::jwt) are optional. A simple token contains its user and its time of issue, and is signed with a key that all members share. So every member
 //! accepts the others' tokens, even after a restart, and none of them is stored. The signature covers the hash of the
 //! user's password: with another password, or for another user of the same name, old tokens are invalid.
 //!
@@ -18,6 +18,7 @@ use ring::hmac;
 use tonic::metadata::MetadataMap;
 
 use super::gate::CertificateName;
+use super::jwt::{JwtClaims, JwtKey};
 use crate::auth::{Auth, Caller};
 use crate::service::ApiError;
 
@@ -70,14 +71,20 @@ impl Default for UserSettings {
 }
 
 /// The credentials in a request.
-pub(super) struct Claims {
-    token: Option<String>,
-    name: Option<Arc<str>>,
+pub(super) enum Claims {
+    Anonymous,
+    SimpleToken(String),
+    Jwt(JwtClaims),
+    /// A JSON Web Token that is malformed or has a wrong signature.
+    InvalidJwt,
+    /// The common name of the client's certificate.
+    Certificate(Arc<str>),
 }
 
 /// Identifies the users who send requests.
 pub(super) struct Users {
     pub settings: UserSettings,
+    pub jwt: Option<Arc<dyn JwtKey>>,
     used: Mutex<Used>,
 }
 
@@ -91,9 +98,10 @@ struct Used {
 }
 
 impl Users {
-    pub fn new(settings: UserSettings) -> Self {
+    pub fn new(settings: UserSettings, jwt: Option<Arc<dyn JwtKey>>) -> Self {
         Self {
             settings,
+            jwt,
             used: Mutex::default(),
         }
     }
@@ -102,26 +110,38 @@ impl Users {
         let mut tokens = TOKEN_KEYS.into_iter().filter_map(|key| metadata.get(key));
         let token = tokens.next().and_then(|token| token.to_str().ok());
         let name = certificate.filter(|_| self.settings.by_certificate);
-        Claims {
-            token: token.map(|token| token.trim_start_matches("Bearer ").to_owned()),
-            name: name.and_then(|name| name.0.clone()),
+        match (token.map(|token| token.trim_start_matches("Bearer ")), &self.jwt) {
+            (Some(token), Some(key)) => JwtClaims::verify(&**key, token).map_or(Claims::InvalidJwt, Claims::Jwt),
+            (Some(token), None) => Claims::SimpleToken(token.to_owned()),
+            (None, _) => name
+                .and_then(|name| name.0.clone())
+                .map_or(Claims::Anonymous, Claims::Certificate),
         }
     }
 
     /// Returns the caller, or `None` if the state does not know the user: it may be outdated.
-    pub fn caller(&self, auth: &Auth, claims: &Claims, now: Duration) -> Option<Caller> {
-        match (&claims.token, &claims.name) {
-            (Some(token), _) => self.user_of(auth, token, now).map(Caller::User),
-            (None, Some(name)) => auth.user(name).map(|(number, _)| Caller::User(number)),
-            (None, None) => Some(Caller::Nobody),
-        }
+    pub fn caller(&self, auth: &Auth, claims: &Claims, now: Duration) -> Option<Result<Caller, ApiError>> {
+        let number = match claims {
+            Claims::Anonymous => return Some(Ok(Caller::Nobody)),
+            Claims::SimpleToken(token) => self.user_of(auth, token, now)?,
+            Claims::Certificate(name) => auth.user(name)?.0,
+            Claims::Jwt(claims) if claims.is_valid_at(self.settings.credentials.as_ref()?.now()) => {
+                let (number, user) = auth.user(&claims.username)?;
+                if !claims.is_current(auth.revision(), &user.password) {
+                    return Some(Err(ApiError::auth_old_revision()));
+                }
+                number
+            }
+            Claims::Jwt(_) | Claims::InvalidJwt => return Some(Err(ApiError::invalid_auth_token())),
+        };
+        Some(Ok(Caller::User(number)))
     }
 
     /// Returns the result for credentials that no state knows.
     pub fn unknown(claims: &Claims) -> Result<Caller, ApiError> {
-        match claims.token {
-            Some(_) => Err(ApiError::invalid_auth_token()),
-            None => Ok(Caller::STRANGER),
+        match claims {
+            Claims::Anonymous | Claims::Certificate(_) => Ok(Caller::STRANGER),
+            Claims::SimpleToken(_) | Claims::Jwt(_) | Claims::InvalidJwt => Err(ApiError::invalid_auth_token()),
         }
     }
 

@@ -1,14 +1,17 @@
 //! `etcdserverpb.Watch`.
 
-use futures_util::StreamExt as _;
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
+use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::etcdserverpb::watch_server::Watch;
 use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
 use super::gate::Gate;
 use super::status;
-use crate::service::{Consensus, WatchService, WatchSettings};
+use crate::service::{ApiError, Code, Consensus, WatchService, WatchSettings};
 
 pub(super) struct Adapter<C> {
     gate: Gate<C>,
@@ -32,15 +35,37 @@ impl<C: Consensus> Watch for Adapter<C> {
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let requires_leader = Gate::<C>::requires_leader(request.metadata());
-        let (caller, requests) = self.gate.enter_watches(request).await?;
+        let (claims, requests) = self.gate.enter_stream(request)?;
+        let session = Arc::new((self.gate.clone(), claims));
+        let requests = requests.and_then(move |request| {
+            let session = Arc::clone(&session);
+            async move {
+                let (gate, claims) = &*session;
+                let caller = match request.request_union {
+                    Some(RequestUnion::CreateRequest(_)) => {
+                        Some(gate.caller_on_stream(claims).await.map_err(retryable))
+                    }
+                    _ => None,
+                };
+                Ok((request, caller))
+            }
+        });
         let settings = WatchSettings {
             requires_leader,
-            caller,
             ..self.settings
         };
-        let responses = self.service.watch(requests, settings);
+        let responses = self.service.watch_with_callers(Box::pin(requests), settings);
         Ok(Response::new(Box::pin(
             responses.map(|response| response.map_err(status)),
         )))
+    }
+}
+
+/// Reports a token that cannot be confirmed without a leader as invalid. etcd's client then logs in and creates the watch
+/// again, whereas it would give up after any other reason.
+fn retryable(error: ApiError) -> ApiError {
+    match error.code {
+        Code::Unavailable => ApiError::invalid_auth_token(),
+        _ => error,
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! An entry that a member does not know changes nothing there, so its state would no longer be that of the others. The
 //! first entry of a new kind therefore waits until every member has reported that it knows the kind. Members report it
-//! when they meet, which happens after each start. Once such an entry is in the log, nobody is asked again.
+//! when they meet, which happens after each start. While the state holds the effect of such an entry,
+//! nobody is asked again.
 
 use tribunal_env::Env;
 
@@ -10,28 +11,45 @@ use super::node::Node;
 use crate::service::{ApiError, Code, Consensus as _, Context};
 
 /// The capability level of this version. Earlier versions report none, which counts as 0.
-pub(super) const CAPABILITY: u32 = USERS;
+pub(super) const CAPABILITY: u32 = ALARMS.level;
 
-/// The level from which a member applies changes of users and roles.
-const USERS: u32 = 1;
+/// A kind of log entry that earlier versions cannot apply.
+pub(super) struct Feature {
+    /// The level from which a member applies it.
+    level: u32,
+    name: &'static str,
+}
+
+/// Changes of users and roles.
+pub(super) const USERS: Feature = Feature {
+    level: 1,
+    name: "users",
+};
+
+/// Alarms that clients raise.
+pub(super) const ALARMS: Feature = Feature {
+    level: 2,
+    name: "raised alarms",
+};
 
 impl<E: Env> Node<E> {
-    /// Waits until every member is known to support users. A member that does not answer may run any version, and one
-    /// that was just upgraded may not have reported its level yet.
-    pub(super) async fn await_users(&self, context: Context) -> Result<(), ApiError> {
+    /// Waits until every member is known to support a feature. A member that does not answer may run any version, and
+    /// one that was just upgraded may not have reported its level yet.
+    pub(super) async fn await_feature(&self, context: Context, feature: Feature) -> Result<(), ApiError> {
         let now = self.now();
         // Before the client's deadline, so that it learns the reason.
         let latest = now + self.deadline(context).saturating_sub(now) * 3 / 4;
         loop {
-            let Some((name, level)) = self.least_capable(USERS) else {
+            let Some((name, level)) = self.least_capable(feature.level) else {
                 return Ok(());
             };
             if self.pause(latest).await {
                 continue;
             }
+            let feature = feature.name;
             let why = match level {
-                Some(_) => format!("member {name} runs a version without users: upgrade it first"),
-                None => format!("member {name} may run a version without users: start it first, or remove it"),
+                Some(_) => format!("member {name} runs a version without {feature}: upgrade it first"),
+                None => format!("member {name} may run a version without {feature}: start it first, or remove it"),
             };
             return Err(ApiError::new(Code::FailedPrecondition, why));
         }

@@ -17,6 +17,7 @@ use tribunal_proto::peer;
 
 use super::admission::{Gate, ask_all, began_anew, lacks};
 use super::alone::go_on_alone;
+use super::capability;
 use super::identity::{Identity, Peer, member_id};
 use super::lease::{Deadlines, Question};
 use super::limits::Waiting;
@@ -498,7 +499,11 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn can_have_users(&self, context: Context) -> impl Future<Output = Result<(), ApiError>> + Send {
-        self.await_users(context)
+        self.await_feature(context, capability::USERS)
+    }
+
+    fn can_raise_alarms(&self, context: Context) -> impl Future<Output = Result<(), ApiError>> + Send {
+        self.await_feature(context, capability::ALARMS)
     }
 
     fn read_barrier(&self, context: Context) -> impl Future<Output = Result<Barrier, ApiError>> + Send {

@@ -112,7 +112,14 @@ fn cost(command: &Command) -> u64 {
         Some(Request::Put(put)) => put_cost(put),
         Some(Request::Txn(txn)) => txn_cost(txn),
         Some(Request::LeaseGrant(_)) => LEASE_BYTES,
-        Some(Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) | Request::Auth(_)) | None => 0,
+        Some(
+            Request::DeleteRange(_)
+            | Request::Compact(_)
+            | Request::LeaseRevoke(_)
+            | Request::Auth(_)
+            | Request::Alarm(_),
+        )
+        | None => 0,
     }
 }
 

@@ -338,6 +338,7 @@ fn acknowledged(reply: &peer::CommandReply) -> Option<Revision> {
         command_reply::Response::LeaseGrant(grant) => &grant.header,
         command_reply::Response::LeaseRevoke(revoke) => &revoke.header,
         command_reply::Response::Auth(changed) => &changed.header,
+        command_reply::Response::Alarm(alarm) => &alarm.header,
     };
     let revision = |header: &ResponseHeader| Revision(header.revision);
     Some(header.as_ref().map(revision).unwrap_or_default())

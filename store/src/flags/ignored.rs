@@ -94,11 +94,6 @@ const GROUPS: &[Group] = &[
         switches: "",
     },
     Group {
-        reason: "it is not needed here",
-        with_value: "host-whitelist",
-        switches: "",
-    },
-    Group {
         reason: "the JSON gateway opens no connection of its own",
         with_value: "client-cert-file client-key-file",
         switches: "",

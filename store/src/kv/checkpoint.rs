@@ -14,6 +14,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use prost::Message as _;
 use tribunal_proto::checkpoint::{self as pb, Chunk, Head, Keys, Tail, chunk::Content};
+use tribunal_proto::etcdserverpb::AlarmMember;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::history::{History, Version};
@@ -26,8 +27,10 @@ use crate::auth::Auth;
 /// be held many times over. It can exceed this by one version.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
-const FORMAT: u32 = 3;
-/// The previous version, for a state without users or roles: earlier versions of this program can read it.
+const FORMAT: u32 = 4;
+/// The previous version, for a state without alarms: earlier versions of this program can read it.
+const FORMAT_WITHOUT_ALARMS: u32 = 3;
+/// The one before, for a state without users or roles.
 const FORMAT_WITHOUT_USERS: u32 = 2;
 /// The one before, for a state that has no leases either.
 const FORMAT_WITHOUT_LEASES: u32 = 1;
@@ -114,6 +117,7 @@ pub struct Frozen {
     digest: u128,
     leases: Vec<pb::Lease>,
     auth: Option<pb::Auth>,
+    alarms: Vec<AlarmMember>,
     hash: Xxh3,
     chunks: u64,
     next: Next,
@@ -153,6 +157,7 @@ impl Frozen {
             digest: kv.digest,
             leases: kv.leases().map(|(id, ttl)| pb::Lease { id, ttl }).collect(),
             auth: kv.auth.to_stored(),
+            alarms: kv.alarms.clone(),
             hash: Xxh3::new(),
             chunks: 0,
             next: Next::Head,
@@ -167,7 +172,8 @@ impl Frozen {
                 self.next = Next::First;
                 let (leases, auth) = (std::mem::take(&mut self.leases), self.auth.take());
                 let format = match (&auth, &leases[..]) {
-                    (Some(_), _) => FORMAT,
+                    _ if !self.alarms.is_empty() => FORMAT,
+                    (Some(_), _) => FORMAT_WITHOUT_ALARMS,
                     (None, []) => FORMAT_WITHOUT_LEASES,
                     (None, _) => FORMAT_WITHOUT_USERS,
                 };
@@ -175,6 +181,7 @@ impl Frozen {
                     format,
                     leases,
                     auth,
+                    alarms: std::mem::take(&mut self.alarms),
                     revision: self.view.revision,
                     compacted: self.view.compacted,
                     digest: Bytes::copy_from_slice(&self.digest.to_le_bytes()),
@@ -336,6 +343,7 @@ impl Decoder {
                 None => Auth::default(),
                 Some(auth) => Auth::from_stored(auth).map_err(|what| self.damaged(what))?,
             },
+            alarms: head.alarms.clone(),
             ..Kv::new()
         })
     }

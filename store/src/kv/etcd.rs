@@ -361,6 +361,15 @@ impl Kv {
         Ok(kv)
     }
 
+    /// Raises the revision and compacts everything before it. After a restore, this makes clients discard what they have
+    /// cached from the revisions that were lost.
+    pub(crate) fn bump_revision(&mut self, amount: u64) {
+        self.revision = self.revision.saturating_add_unsigned(amount);
+        self.compacted = self.revision;
+        // Members that were restored with different amounts must not accept each other.
+        self.digest = xxh3_128(&[self.digest, amount.into()].map(u128::to_le_bytes).concat());
+    }
+
     /// Adds a change from the database; changes must come in the order of their revisions.
     fn restore(&mut self, revision: &[u8], value: Bytes) -> Result<(), ImportError> {
         let Some((main, sub, is_deleted)) = Revision::read(revision) else {

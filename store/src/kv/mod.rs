@@ -18,6 +18,7 @@
 //!
 //! Source: etcd, `server/storage/mvcc` and `server/etcdserver/apply`; its documentation, "Data model".
 
+mod alarms;
 mod changes;
 mod checkpoint;
 mod compaction;
@@ -41,7 +42,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use tribunal_history::Revision;
 use tribunal_proto::etcdserverpb::{
-    PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+    AlarmMember, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
 use tribunal_proto::peer::{AuthChange, AuthChanged, Command, CommandReply, command, command_reply};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -84,6 +85,7 @@ pub struct Kv {
     changes: Changes,
     leases: Leases,
     auth: Auth,
+    alarms: Vec<AlarmMember>,
     garbage: Garbage,
     views: Views,
 }
@@ -117,6 +119,7 @@ impl Kv {
             changes: Changes::default(),
             leases: Leases::new(),
             auth: Auth::default(),
+            alarms: Vec::new(),
             garbage: Garbage::default(),
             views: Views::default(),
         }
@@ -270,7 +273,9 @@ async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<com
     use command::Request;
     use command_reply::Response;
 
-    access.read(|kv| kv.check_command(command))?;
+    if let Some(error) = access.read(|kv| kv.check_command(command).map(|()| kv.alarm_against(command)))? {
+        return Ok(Response::Error(error.into()));
+    }
     Ok(match command.request.as_ref().ok_or(KvError::EmptyCommand)? {
         Request::Put(request) => Response::Put(access.write(|kv| kv.put(request))?),
         Request::DeleteRange(request) => Response::DeleteRange(Transaction::begin(access).delete_alone(request).await),
@@ -279,6 +284,7 @@ async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<com
         Request::LeaseGrant(request) => Response::LeaseGrant(access.write(|kv| kv.grant(request))?),
         Request::LeaseRevoke(request) => Response::LeaseRevoke(Transaction::begin(access).revoke(request).await?),
         Request::Auth(change) => Response::Auth(access.write(|kv| kv.change_auth(change))?),
+        Request::Alarm(request) => Response::Alarm(access.write(|kv| kv.change_alarm(request))),
     })
 }
 

@@ -27,7 +27,9 @@ impl Kv {
             Some(command::Request::Txn(request)) => self.check_txn(caller, request),
             Some(command::Request::LeaseGrant(_)) => Ok(self.auth.check_known(caller)?),
             Some(command::Request::LeaseRevoke(request)) => self.check_lease_of(caller, Access::Write, request.id),
-            Some(command::Request::Compact(_) | command::Request::Auth(_)) => Ok(self.auth.check_admin(caller)?),
+            Some(command::Request::Compact(_) | command::Request::Auth(_) | command::Request::Alarm(_)) => {
+                Ok(self.auth.check_admin(caller)?)
+            }
             None => Ok(()),
         }
     }

@@ -70,6 +70,8 @@ fn migration_steps(config: &NodeConfig) -> String {
          Stop etcd, and restore that file into a new directory on every member:\n  \
          tribunal snapshot restore etcd.db --data-dir NEW_DIR --name {} --initial-advertise-peer-urls {} \
          --initial-cluster {} --initial-cluster-token {}\n\
+         If clients wrote after the snapshot, add --bump-revision 1000000000 --mark-compacted, so that caches such as \
+         those of Kubernetes are discarded.\n\
          Then start each member with --data-dir NEW_DIR.",
         quoted(&config.name),
         quoted(&config.advertise_peer_urls.join(",")),

@@ -26,7 +26,10 @@ mod privacy;
 mod restore;
 mod run;
 mod server;
+#[cfg(test)]
+mod tests;
 mod tls;
+mod token_kind;
 mod transport;
 mod volatile;
 
@@ -39,8 +42,9 @@ pub use env::RealEnv;
 pub use evidence::EvidenceFile;
 pub use log::{LogFormat, LogLevel, Logging};
 pub use options::NodeOptions;
-pub use restore::{RestoreConfig, RestoreError, Restored, restore};
+pub use restore::{RestoreConfig, RestoreError, Restored, restore, restore_with_bump};
 pub use run::{run, run_with, run_with_options};
 pub use server::{AcceptedStream, Answers, serve_peers};
 pub use tls::{TlsError, TlsFiles, TlsLimits};
+pub use token_kind::{TokenKind, TokenKindError};
 pub use transport::{GrpcStream, GrpcTransport};

@@ -1,20 +1,23 @@
 //! Optional settings of a member.
 
-use super::config::Upkeep;
+use std::path::PathBuf;
 
-/// The settings of a member that have defaults. [`Upkeep`] holds some of them, and methods set the others.
+use super::config::Upkeep;
+use super::tls::TlsPolicy;
+use super::token_kind::TokenKind;
+
+/// The settings of a member that have defaults. [`Upkeep`] holds some of them, and methods set the others. The methods
+/// are named after etcd's flags.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
     pub(super) upkeep: Upkeep,
     pub(super) basic_metrics: bool,
-}
-
-impl NodeOptions {
-    /// Leaves the durations of gRPC requests out of the metrics, as etcd's `--metrics basic` does.
-    #[must_use]
-    pub fn basic_metrics(self, basic_metrics: bool) -> Self {
-        Self { basic_metrics, ..self }
-    }
+    pub(super) client_http_urls: Vec<String>,
+    pub(super) host_whitelist: Vec<String>,
+    pub(super) disables_gateway: bool,
+    pub(super) tokens: TokenKind,
+    pub(super) peer_client_identity: Option<(PathBuf, PathBuf)>,
+    pub(super) tls_policy: TlsPolicy,
 }
 
 impl From<Upkeep> for NodeOptions {
@@ -23,5 +26,62 @@ impl From<Upkeep> for NodeOptions {
             upkeep,
             ..Self::default()
         }
+    }
+}
+
+impl NodeOptions {
+    /// Leaves the durations of gRPC requests out of the metrics, as etcd's `--metrics basic` does.
+    #[must_use]
+    pub fn basic_metrics(self, basic_metrics: bool) -> Self {
+        Self { basic_metrics, ..self }
+    }
+
+    /// Moves the HTTP pages and the JSON gateway to these URLs. If there are any, the client URLs serve only gRPC.
+    #[must_use]
+    pub fn listen_client_http_urls(mut self, urls: Vec<String>) -> Self {
+        self.client_http_urls = urls;
+        self
+    }
+
+    /// Limits the hosts that HTTP requests without TLS may name. An empty list and `*` allow all, which is the default.
+    #[must_use]
+    pub fn host_whitelist(mut self, hosts: Vec<String>) -> Self {
+        self.host_whitelist = hosts;
+        self
+    }
+
+    /// Sets whether the API is served as JSON too, which is the default.
+    #[must_use]
+    pub fn enable_grpc_gateway(mut self, enable: bool) -> Self {
+        self.disables_gateway = !enable;
+        self
+    }
+
+    /// Sets the kind of token that a user gets for a password.
+    #[must_use]
+    pub fn auth_token(mut self, kind: TokenKind) -> Self {
+        self.tokens = kind;
+        self
+    }
+
+    /// Sets the certificate and key for connections to other members. The default is those of the peer listener.
+    #[must_use]
+    pub fn peer_client_certificate(mut self, cert_file: PathBuf, key_file: PathBuf) -> Self {
+        self.peer_client_identity = Some((cert_file, key_file));
+        self
+    }
+
+    /// Sets whether a member may connect from an address that its certificate does not name. By default it may not.
+    #[must_use]
+    pub fn peer_skip_client_san_verification(mut self, skip: bool) -> Self {
+        self.tls_policy.skips_address_check = skip;
+        self
+    }
+
+    /// Sets whether TLS 1.3 is disabled, as with `--tls-max-version TLS1.2`.
+    #[must_use]
+    pub fn only_tls12(mut self, only: bool) -> Self {
+        self.tls_policy.only_tls12 = only;
+        self
     }
 }

@@ -134,12 +134,24 @@ pub enum RestoreError {
 /// The snapshot is damaged or holds data that this store does not support, the folder is not empty, or the flags
 /// contradict each other.
 pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
+    restore_with_bump(config, 0).await
+}
+
+/// Like [`restore`], with etcd's `--bump-revision` and `--mark-compacted`: unless `bump` is 0, it is added to the
+/// revision, and all earlier revisions are compacted. Every member needs the same amount.
+///
+/// # Errors
+/// As for [`restore`].
+pub async fn restore_with_bump(config: &RestoreConfig, bump: u64) -> Result<Restored, RestoreError> {
     let (peers, index) = peers(config)?;
     if fs::read_dir(&config.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let path = config.data_dir.clone();
         return Err(RestoreError::NotEmpty { path });
     }
-    let state = load(&config.snapshot, config.skips_hash_check)?;
+    let mut state = load(&config.snapshot, config.skips_hash_check)?;
+    if bump > 0 {
+        state.bump_revision(bump);
+    }
     let restored = Restored {
         revision: state.revision(),
         keys: state.count_keys(),

@@ -28,11 +28,11 @@ use super::privacy;
 use super::server::serve_peers_with;
 use super::tls::{Acceptor, Dialler, Side, TlsFiles, incoming};
 use super::transport::{GrpcTransport, Neighbours, ask_to_join};
-use crate::api::{self, TOKEN_TTL, UserSettings};
+use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
 use crate::consensus::wire::Welcome;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
 use crate::folder::manifest;
-use crate::service::WatchSettings;
+use crate::service::{Consensus as _, Context, WatchSettings};
 use crate::wal::recovery::segment_number;
 use crate::wal::snapshot::{UNFINISHED, entry_of};
 use crate::wal::{self, WalError};
@@ -40,7 +40,7 @@ use crate::wal::{self, WalError};
 /// Interval at which evidence is written for which no reply waits.
 const FLUSH_PERIOD: Duration = Duration::from_millis(50);
 
-/// Pause between rounds in which a joining member asks for its id.
+/// Pause between rounds in which a joining member asks for its id, or a starting one looks for a leader.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Time after which a member with an empty folder reports that it waits for the others.
@@ -83,9 +83,10 @@ async fn serve_until(
     let upkeep = &options.upkeep;
     etcd_data::reject(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
-    let tls = Tls::open(&config, upkeep)?;
+    let tls = Tls::open(&config, &options)?;
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
+    let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref()).await?;
     let metrics_listeners = listen(&upkeep.metrics_urls, tls.clients.as_ref()).await?;
     let evidence = match &config.evidence {
         None => None,
@@ -138,14 +139,34 @@ async fn serve_until(
         token_ttl: upkeep.token_ttl.unwrap_or(TOKEN_TTL),
     };
     let clock = *env.clock();
-    let client_routes = || api::router_with(node.clone(), move || clock.monotonic(), watches, users.clone());
-    let clients = client_listeners.into_iter().map(|listener| (listener, client_routes()));
-    let monitors = metrics_listeners
-        .into_iter()
-        .map(|listener| (listener, api::monitoring_router(node.clone())));
-    for ((listener, acceptor), routes) in clients.chain(monitors) {
-        let server = Server::builder().accept_http1(true).add_routes(routes);
-        servers.spawn(server.serve_with_incoming(incoming(listener, Side::Client, acceptor)));
+    let settings = ApiSettings {
+        watches,
+        users,
+        jwt: options.tokens.jwt.clone(),
+        has_gateway: !options.disables_gateway,
+    };
+    let api = api::client_service(node.clone(), move || clock.monotonic(), settings);
+    let on_client_urls = match http_listeners[..] {
+        [] => api.clone(),
+        _ => api.clone().without_pages(),
+    };
+    for (listeners, service, hosts) in [
+        (client_listeners, on_client_urls, &options.host_whitelist[..]),
+        (http_listeners, api.without_grpc(), &options.host_whitelist),
+        (metrics_listeners, api::monitoring_service(node.clone()), &[]),
+    ] {
+        for (listener, acceptor) in listeners {
+            // With TLS, the client checks the server's name itself.
+            let service = service
+                .clone()
+                .with_host_whitelist(if acceptor.is_some() { &[] } else { hosts });
+            let connections = incoming(listener, Side::Client, acceptor);
+            servers.spawn(
+                Server::builder()
+                    .accept_http1(true)
+                    .serve_with_incoming(service, connections),
+            );
+        }
     }
     let flusher = env.clone();
     let flushing = async move {
@@ -206,13 +227,19 @@ async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
             reported = waits;
         }
     }
-    tracing::info!(
-        "{} (member {}) is ready to serve client requests on {}",
-        config.name,
-        node.id(),
-        config.listen_client_urls.join(",")
-    );
-    node.follow(|line| tracing::info!("{line}")).await;
+    let ready = async {
+        // A member remembers its last leader across a restart. Only a read proves that a leader has a quorum now.
+        while node.read_barrier(Context::default()).await.is_err() {
+            tokio::time::sleep(JOIN_PAUSE).await;
+        }
+        tracing::info!(
+            "{} (member {}) is ready to serve client requests on {}",
+            config.name,
+            node.id(),
+            config.listen_client_urls.join(",")
+        );
+    };
+    tokio::join!(node.follow(|line| tracing::info!("{line}")), ready);
     std::future::pending().await
 }
 
@@ -379,7 +406,8 @@ struct Tls {
 }
 
 impl Tls {
-    fn open(config: &NodeConfig, upkeep: &Upkeep) -> Result<Self, NodeError> {
+    fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, NodeError> {
+        let (upkeep, policy) = (&options.upkeep, options.tls_policy);
         let made = config.data_dir.join("fixtures");
         let acceptor = |side: Side, files: &TlsFiles, folder: &str, listen: &[&[String]], advertised: &[String]| {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
@@ -391,14 +419,19 @@ impl Tls {
                 );
             }
             let names = [&urls[..], advertised].concat();
-            let acceptor = (!secure.is_empty()).then(|| Acceptor::open(side, files, &made.join(folder), &names));
+            let acceptor =
+                (!secure.is_empty()).then(|| Acceptor::open(side, files, policy, &made.join(folder), &names));
             acceptor.transpose()
         };
         let clients = acceptor(
             Side::Client,
             &upkeep.client_tls,
             "client",
-            &[&config.listen_client_urls, &upkeep.metrics_urls],
+            &[
+                &config.listen_client_urls,
+                &options.client_http_urls,
+                &upkeep.metrics_urls,
+            ],
             &config.advertise_client_urls,
         )?;
         let peers = acceptor(
@@ -410,7 +443,11 @@ impl Tls {
         )?;
         let members = config.initial_cluster.iter().flat_map(|(_, urls)| urls);
         let dials = config.listen_peer_urls.iter().chain(members).any(|url| is_secure(url));
-        let dialler = dials.then(|| Dialler::open(&upkeep.peer_tls)).transpose()?;
+        let mut outgoing = upkeep.peer_tls.clone();
+        if let Some((cert, key)) = options.peer_client_identity.clone() {
+            (outgoing.cert_file, outgoing.key_file) = (Some(cert), Some(key));
+        }
+        let dialler = dials.then(|| Dialler::open(&outgoing, policy)).transpose()?;
         Ok(Self {
             clients,
             peers,

@@ -156,6 +156,11 @@ pub trait Consensus: Clone + Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Rejects raising an alarm while a member cannot apply that. Allows it by default.
+    fn can_raise_alarms(&self, _context: Context) -> impl Future<Output = Result<(), ApiError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Waits until everything that was acknowledged before this call is applied in the local state machine: on the
     /// leader by ReadIndex, on a follower by asking the leader for the index.
     fn read_barrier(&self, context: Context) -> impl Future<Output = Result<Barrier, ApiError>> + Send;

@@ -194,6 +194,7 @@ pub(super) fn unexpected(response: &Response) -> ApiError {
         Response::LeaseGrant(_) => "a lease",
         Response::LeaseRevoke(_) => "a revocation",
         Response::Auth(_) => "a change of users",
+        Response::Alarm(_) => "an alarm",
     };
     ApiError::new(
         Code::Internal,

@@ -7,15 +7,19 @@ use tribunal_proto::etcdserverpb::{
     HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, StatusRequest,
     StatusResponse,
 };
+use tribunal_proto::peer::{command, command_reply};
 
 use super::consensus::{Consensus, Context, LocalState, MemberInfo};
-use super::error::ApiError;
-use super::header;
+use super::error::{ApiError, Code};
 use super::snapshot::SnapshotFile;
+use super::{KvService, header};
 use crate::kv::{KvError, KvHash, Session};
 
-/// The version of etcd whose API this store implements. etcd's clients request it and refuse servers that are too old.
-pub const ETCD_VERSION: &str = "3.5.1";
+/// The version of etcd whose API this store implements. etcd's clients request it and reject servers that are too old.
+///
+/// Kubernetes relies on watch progress requests only from 3.5.13 on. Version 3.6 would promise downgrades and a versioned
+/// storage format, which this store does not have.
+pub const ETCD_VERSION: &str = "3.5.24";
 
 /// etcd's service `Maintenance`, except for methods that this store lacks.
 #[derive(Clone, Debug)]
@@ -137,35 +141,52 @@ impl<C: Consensus> MaintenanceService<C> {
         })
     }
 
-    /// Lists alarms, or ends one. `CORRUPT` is raised for a member whose state differs from the others', `NOSPACE` for
-    /// a member that has reached its quota. Both end by themselves with their cause, and are raised again as long as it
-    /// lasts.
+    /// Lists alarms, raises one, or ends one.
+    ///
+    /// The store itself raises `CORRUPT` for a member whose state differs from the others', and `NOSPACE` for a
+    /// member that has reached its quota. These end with their cause, and are raised again as long as it lasts. An alarm that
+    /// a client raises restricts all members until a client ends it.
     ///
     /// # Errors
-    /// The request is to raise an alarm, which is not implemented.
+    /// The user lacks the permission; a member's version cannot apply an alarm; see also [`Consensus::propose`].
     pub async fn alarm(&self, context: Context, request: AlarmRequest) -> Result<AlarmResponse, ApiError> {
-        if request.action == AlarmAction::Get as i32 {
+        let action = AlarmAction::try_from(request.action)
+            .map_err(|_| ApiError::new(Code::InvalidArgument, "etcdserver: unknown alarm action"))?;
+        if action == AlarmAction::Get {
             self.consensus.with_state(|kv| kv.auth().check_known(context.caller))?;
         } else {
             self.check_admin(context)?;
         }
+        if self.consensus.status().leader.is_some() {
+            // An alarm may have been raised through another member. Without a quorum, the local ones are still useful.
+            let _ = self.consensus.read_barrier(context).await;
+        }
         let is_requested = |alarm: &AlarmMember| {
             let is_of_kind = request.alarm == AlarmType::None as i32 || request.alarm == alarm.alarm;
-            let is_of_member = request.member_id == 0 || request.member_id == alarm.member_id;
+            // As in etcd, a list has the alarms of all members.
+            let is_of_member =
+                action == AlarmAction::Get || request.member_id == 0 || request.member_id == alarm.member_id;
             is_of_kind && is_of_member
         };
-        let alarms: Vec<AlarmMember> = self.alarms().into_iter().filter(is_requested).collect();
-        match AlarmAction::try_from(request.action) {
-            Ok(AlarmAction::Get) => {}
-            Ok(AlarmAction::Deactivate) => {
-                for alarm in alarms.iter().filter(|alarm| alarm.alarm == AlarmType::Corrupt as i32) {
-                    self.consensus.end_corrupt_alarm(MemberId(alarm.member_id)).await;
+        let mut alarms: Vec<AlarmMember> = self.alarms().into_iter().filter(is_requested).collect();
+        match action {
+            AlarmAction::Get => {}
+            AlarmAction::Activate if request.alarm() == AlarmType::None => alarms.clear(),
+            AlarmAction::Activate => {
+                if self.consensus.with_state(|kv| kv.alarms().is_empty()) {
+                    self.consensus.can_raise_alarms(context).await?;
+                }
+                alarms = self.change_alarm(context, request).await?;
+                tracing::warn!(alarm = request.alarm().as_str_name(), "a client raised an alarm");
+            }
+            AlarmAction::Deactivate => {
+                for alarm in &alarms {
+                    self.end_alarm(context, *alarm).await?;
                 }
                 if alarms.iter().any(|alarm| alarm.alarm == AlarmType::Nospace as i32) {
                     self.consensus.end_space_alarm().await;
                 }
             }
-            Ok(AlarmAction::Activate) | Err(_) => return Err(ApiError::unimplemented("raising an alarm")),
         }
         Ok(AlarmResponse {
             header: Some(header::of_state(&self.consensus)),
@@ -183,11 +204,37 @@ impl<C: Consensus> MaintenanceService<C> {
         }
     }
 
+    async fn end_alarm(&self, context: Context, alarm: AlarmMember) -> Result<(), ApiError> {
+        // Only an alarm in the state needs an entry, and all members can apply that one.
+        if self.consensus.with_state(|kv| kv.alarms().contains(&alarm)) {
+            let request = AlarmRequest {
+                action: AlarmAction::Deactivate.into(),
+                member_id: alarm.member_id,
+                alarm: alarm.alarm,
+            };
+            self.change_alarm(context, request).await?;
+            tracing::info!(alarm = alarm.alarm().as_str_name(), "a client ended an alarm");
+        }
+        if alarm.alarm() == AlarmType::Corrupt {
+            self.consensus.end_corrupt_alarm(MemberId(alarm.member_id)).await;
+        }
+        Ok(())
+    }
+
+    async fn change_alarm(&self, context: Context, request: AlarmRequest) -> Result<Vec<AlarmMember>, ApiError> {
+        let kv = KvService::new(self.consensus.clone());
+        match kv.propose(context, command::Request::Alarm(request)).await? {
+            command_reply::Response::Alarm(response) => Ok(response.alarms),
+            other => Err(super::kv::unexpected(&other)),
+        }
+    }
+
     fn check_admin(&self, context: Context) -> Result<(), ApiError> {
         Ok(self.consensus.with_state(|kv| kv.auth().check_admin(context.caller))?)
     }
 
-    fn alarms(&self) -> Vec<AlarmMember> {
+    /// Returns the active alarms that this member knows, without asking others.
+    pub(crate) fn alarms(&self) -> Vec<AlarmMember> {
         let alarm = |member: MemberId, alarm: AlarmType| AlarmMember {
             member_id: member.0,
             alarm: alarm as i32,
@@ -196,6 +243,9 @@ impl<C: Consensus> MaintenanceService<C> {
         let mut alarms: Vec<AlarmMember> = corrupt.map(|member| alarm(member, AlarmType::Corrupt)).collect();
         let full = self.consensus.space_alarm_member();
         alarms.extend(full.map(|member| alarm(member, AlarmType::Nospace)));
+        let raised = self.consensus.with_state(|kv| kv.alarms().to_vec());
+        alarms.retain(|alarm| !raised.contains(alarm));
+        alarms.extend(raised);
         alarms
     }
 }

@@ -70,6 +70,9 @@ impl Default for WatchSettings {
     }
 }
 
+/// A request, and the result of checking its credentials if that was done.
+type CheckedRequest = (WatchRequest, Option<Result<Caller, ApiError>>);
+
 struct Watch {
     key: Bytes,
     range_end: Bytes,
@@ -117,6 +120,20 @@ impl<C: Consensus> WatchService<C> {
     ) -> impl Stream<Item = Result<WatchResponse, ApiError>> + Send + use<C, R, E>
     where
         R: Stream<Item = Result<WatchRequest, E>> + Send + Unpin,
+        E: Send,
+    {
+        let requests = requests.map(|request| request.map(|request| (request, None)));
+        self.watch_with_callers(requests, settings)
+    }
+
+    /// Like [`WatchService::watch`], for requests whose credentials are checked one by one.
+    pub(crate) fn watch_with_callers<R, E>(
+        &self,
+        requests: R,
+        settings: WatchSettings,
+    ) -> impl Stream<Item = Result<WatchResponse, ApiError>> + Send + use<C, R, E>
+    where
+        R: Stream<Item = Result<CheckedRequest, E>> + Send + Unpin,
         E: Send,
     {
         let consensus = self.consensus.clone();
@@ -187,6 +204,11 @@ struct Watches<C> {
     ready: VecDeque<WatchResponse>,
 }
 
+/// Returns etcd's reason for canceling a watch: gRPC's text for the whole error.
+fn cancel_reason(ApiError { code, text }: ApiError) -> String {
+    format!("rpc error: code = {code:?} desc = {text}")
+}
+
 fn sleep<C: Consensus>(consensus: &C, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let consensus = consensus.clone();
     Box::pin(async move { consensus.sleep(duration).await })
@@ -204,7 +226,7 @@ impl<C: Consensus> Watches<C> {
     /// Returns the next message, or `None` once the client is gone.
     async fn next<R, E>(&mut self, requests: &mut Option<R>) -> Option<Result<WatchResponse, ApiError>>
     where
-        R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+        R: Stream<Item = Result<CheckedRequest, E>> + Unpin,
     {
         let mut lags = self.consensus.has_defect(Defect::ProgressAhead);
         loop {
@@ -280,9 +302,9 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
-    fn answer(&mut self, request: WatchRequest) {
+    fn answer(&mut self, (request, caller): CheckedRequest) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => self.create(request),
+            Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) if self.remove(request.watch_id) => {
                 let response = WatchResponse {
                     canceled: true,
@@ -299,8 +321,8 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
-    fn create(&mut self, request: WatchCreateRequest) {
-        let id = match self.check(&request) {
+    fn create(&mut self, request: WatchCreateRequest, caller: Option<Result<Caller, ApiError>>) {
+        let id = match self.check(&request, caller) {
             Ok(id) => id,
             Err(why) => {
                 let response = WatchResponse {
@@ -353,9 +375,12 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Returns the id of a new watch, or the reason for its refusal.
-    fn check(&mut self, request: &WatchCreateRequest) -> Result<i64, String> {
+    fn check(&mut self, request: &WatchCreateRequest, caller: Option<Result<Caller, ApiError>>) -> Result<i64, String> {
         if request.start_revision < 0 {
             return Err(ApiError::compacted().text);
+        }
+        if let Some(caller) = caller {
+            self.settings.caller = Some(caller.map_err(cancel_reason)?);
         }
         let key = if request.key.is_empty() {
             &[0_u8][..]
@@ -381,7 +406,7 @@ impl<C: Consensus> Watches<C> {
         Ok(self.next_id - 1)
     }
 
-    /// Refuses keys that the user may not read. The message is etcd's: gRPC's text for the whole error.
+    /// Refuses keys that the user may not read.
     fn check_permission(&self, kv: &Kv, key: &[u8], range_end: &[u8]) -> Result<(), String> {
         let permitted = match self.settings.caller {
             Some(caller) => kv
@@ -391,7 +416,7 @@ impl<C: Consensus> Watches<C> {
             None if kv.auth().is_enabled() => Err(ApiError::invalid_auth_token()),
             None => Ok(()),
         };
-        permitted.map_err(|ApiError { code, text }| format!("rpc error: code = {code:?} desc = {text}"))
+        permitted.map_err(cancel_reason)
     }
 
     /// Cancels the watches of keys that the user may not read any more.

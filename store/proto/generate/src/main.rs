@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "etcd/rpc.proto",
         "etcd/lock.proto",
         "etcd/election.proto",
+        "grpc/health.proto",
         "tribunal/peer.proto",
         "tribunal/checkpoint.proto",
     ];

@@ -34,6 +34,9 @@ pub struct Head {
     /// Since format 3, which is written only where there were any.
     #[prost(message, optional, tag = "6")]
     pub auth: ::core::option::Option<Auth>,
+    /// Since format 4, which is written only while a client's alarm is active.
+    #[prost(message, repeated, tag = "7")]
+    pub alarms: ::prost::alloc::vec::Vec<super::super::etcdserverpb::AlarmMember>,
 }
 /// Users, roles and what they may do.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -48,7 +48,7 @@ pub struct Command {
     /// while users are not in force.
     #[prost(uint64, tag = "15")]
     pub caller: u64,
-    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub request: ::core::option::Option<command::Request>,
 }
 /// Nested message and enum types in `Command`.
@@ -69,6 +69,8 @@ pub mod command {
         LeaseRevoke(super::super::super::etcdserverpb::LeaseRevokeRequest),
         #[prost(message, tag = "8")]
         Auth(super::AuthChange),
+        #[prost(message, tag = "9")]
+        Alarm(super::super::super::etcdserverpb::AlarmRequest),
     }
 }
 /// A change of users and roles. Passwords are hashed.
@@ -120,7 +122,7 @@ pub mod auth_change {
 /// What a command did. Of the headers only the revision is set: the rest depends on who answers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommandReply {
-    #[prost(oneof = "command_reply::Response", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "command_reply::Response", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub response: ::core::option::Option<command_reply::Response>,
 }
 /// Nested message and enum types in `CommandReply`.
@@ -143,6 +145,8 @@ pub mod command_reply {
         LeaseRevoke(super::super::super::etcdserverpb::LeaseRevokeResponse),
         #[prost(message, tag = "8")]
         Auth(super::AuthChanged),
+        #[prost(message, tag = "9")]
+        Alarm(super::super::super::etcdserverpb::AlarmResponse),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

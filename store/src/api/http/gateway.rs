@@ -2,7 +2,8 @@
 //!
 //! A request is converted to the corresponding gRPC call, and answered by the same services. Bytes are base64, 64-bit
 //! numbers are strings, fields have the names of the `.proto` files, and a stream is answered with one line per
-//! message.
+//! message. Unknown fields are ignored. The end of the request body ends the client's side of a stream: a lease
+//! renewal is then complete, and a watch lasts until the client disconnects.
 //!
 //! Source: etcd's documentation, "gRPC gateway"; `api/etcdserverpb/rpc.proto`, the options `google.api.http`; gRPC over
 //! HTTP/2, "Length-Prefixed-Message".
@@ -11,25 +12,33 @@ use std::sync::LazyLock;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::http::header::{CONTENT_TYPE, HeaderMap, TE};
-use axum::http::{HeaderName, Request, Response, StatusCode};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, TE};
+use axum::http::{HeaderValue, Request, Response, StatusCode};
 use axum::routing::post;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Limited};
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
+};
 use serde::Serialize;
 use tower::ServiceExt as _;
 
 use super::page;
-use crate::api::MESSAGE_BYTES_MAX;
+use crate::api::{CertificateName, MESSAGE_BYTES_MAX};
 use crate::service::Code;
 
 /// Maximum size of a request: base64 makes it a third larger.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 3 * 4 + 1024;
 
-/// Paths below `/v3/`, each with its gRPC service and method.
-const PATHS: [(&str, &str, &str); 54] = [
+/// The API's prefix, and those that clients of etcd 3.3 and 3.2 use.
+pub(crate) const PREFIXES: [&str; 3] = ["v3", "v3beta", "v3alpha"];
+
+/// Metadata that is taken from a header of the same name, or of that name after `Grpc-Metadata-`.
+const METADATA: [&str; 4] = ["authorization", "token", "hasleader", "grpc-timeout"];
+
+/// Paths below each prefix, each with its gRPC service and method.
+pub(crate) const PATHS: [(&str, &str, &str); 54] = [
     ("kv/range", "etcdserverpb.KV", "Range"),
     ("kv/put", "etcdserverpb.KV", "Put"),
     ("kv/deleterange", "etcdserverpb.KV", "DeleteRange"),
@@ -95,17 +104,40 @@ static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(tribunal_proto::DESCRIPTORS).expect("the descriptors are generated with the messages")
 });
 
-/// Creates routes for all paths, which call `grpc`.
-pub(super) fn router(grpc: Router) -> Router {
-    let add = |router: Router, (path, service, method): (&str, &'static str, &'static str)| {
-        let grpc = grpc.clone();
-        let answer = post(move |request: Request<Body>| async move {
+/// Creates routes for all paths, which call `grpc`. `uses_certificate_names` returns true while the name in a
+/// certificate identifies the user of a gRPC call.
+pub(in crate::api) fn router(
+    grpc: Router,
+    uses_certificate_names: impl Fn() -> bool + Clone + Send + Sync + 'static,
+) -> Router {
+    let mut router = Router::new();
+    for (path, service, method) in PATHS {
+        let (grpc, uses_certificate_names) = (grpc.clone(), uses_certificate_names.clone());
+        let handler = post(move |request: Request<Body>| async move {
+            if method != "Authenticate" && relies_on_certificate(&request) && uses_certificate_names() {
+                let text =
+                    "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+                return page(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text);
+            }
             let called = call(grpc, service, method, request).await;
             called.unwrap_or_else(|error| error.into_page())
         });
-        router.route(&format!("/v3/{path}"), answer)
-    };
-    PATHS.into_iter().fold(Router::new(), add)
+        for prefix in PREFIXES {
+            router = router.route(&format!("/{prefix}/{path}"), handler.clone());
+        }
+    }
+    router
+}
+
+/// Returns true if a request has no token, but a name in its certificate. As in etcd, that name is not a user here.
+fn relies_on_certificate(request: &Request<Body>) -> bool {
+    let name = request.extensions().get::<CertificateName>();
+    let has_token = [AUTHORIZATION.as_str(), "token"].map(|key| metadata(request.headers(), key).is_some());
+    name.is_some_and(|name| name.0.is_some()) && !has_token.contains(&true)
+}
+
+fn metadata<'a>(headers: &'a HeaderMap, key: &str) -> Option<&'a HeaderValue> {
+    headers.get(key).or_else(|| headers.get(format!("grpc-metadata-{key}")))
 }
 
 /// An error in the gateway's format.
@@ -146,8 +178,8 @@ impl GatewayError {
         (code != 0).then(|| Self::new(code, unescaped(&message)))
     }
 
-    fn into_page(self) -> Response<Body> {
-        let status = match Code::from_number(self.code) {
+    fn http_status(&self) -> StatusCode {
+        match Code::from_number(self.code) {
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
@@ -159,8 +191,24 @@ impl GatewayError {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        page(status, "application/json", json(&self))
+        }
+    }
+
+    fn into_page(self) -> Response<Body> {
+        page(self.http_status(), "application/json", json(&self))
+    }
+
+    /// Returns the last line of a stream. etcd 3.5 calls the code `grpc_code` there, and later versions `code`.
+    fn to_line(&self) -> String {
+        let status = self.http_status();
+        let error = serde_json::json!({ "error": {
+            "grpc_code": self.code,
+            "code": self.code,
+            "http_code": status.as_u16(),
+            "message": self.message,
+            "http_status": status.canonical_reason(),
+        }});
+        format!("{error}\n")
     }
 }
 
@@ -195,30 +243,21 @@ async fn call(
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
     let body = body.map_err(|_| GatewayError::invalid("the request is too large or was broken off"))?;
     let frames = frames(&found.input(), &body.to_bytes())?;
-    // A streaming client keeps its connection open: its watches end with the connection.
-    let stays = found.is_client_streaming();
-    let messages = stream::iter([Ok::<_, std::convert::Infallible>(frames)]);
-    let body = if stays {
-        Body::from_stream(messages.chain(stream::pending()))
-    } else {
-        Body::from_stream(messages)
-    };
     let mut request = Request::post(format!("/{service}/{method}"))
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers");
-    // The gateway takes from headers what gRPC clients send as metadata.
-    for name in ["authorization", "hasleader"].map(HeaderName::from_static) {
-        if let Some(value) = parts.headers.get(&name) {
-            request = request.header(name, value);
+    for key in METADATA {
+        if let Some(value) = metadata(&parts.headers, key) {
+            request = request.header(key, value);
         }
     }
-    let request = request.body(body).map_err(GatewayError::internal)?;
+    let request = request.body(Body::from(frames)).map_err(GatewayError::internal)?;
     let answer = grpc.oneshot(request).await.unwrap_or_else(|never| match never {});
     if let Some(error) = GatewayError::of(answer.headers()) {
         return Err(error);
     }
     if found.is_server_streaming() {
-        return Ok(lines(found.output(), answer.into_body()));
+        return Ok(lines(found.output(), answer.into_body()).await);
     }
     let collected = answer.into_body().collect().await;
     let collected = collected.map_err(GatewayError::internal)?;
@@ -243,10 +282,11 @@ fn frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
         frames.extend(length.to_be_bytes());
         frames.extend(message.encode_to_vec());
     };
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut is_empty = true;
     for value in serde_json::Deserializer::from_slice(body).into_iter::<serde_json::Value>() {
         let value = value.map_err(GatewayError::invalid)?;
-        let message = DynamicMessage::deserialize(of.clone(), value);
+        let message = DynamicMessage::deserialize_with_options(of.clone(), value, &options);
         add(message.map_err(GatewayError::invalid)?);
         is_empty = false;
     }
@@ -276,8 +316,9 @@ fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> 
     String::from_utf8(text).map_err(GatewayError::internal)
 }
 
-/// Answers with one line per message, as it arrives: `{"result":…}`, and possibly `{"error":…}` at the end.
-fn lines(of: MessageDescriptor, body: Body) -> Response<Body> {
+/// Answers with one line per message, as it arrives: `{"result":…}`, and possibly `{"error":…}` at the end. An
+/// error before the first message also sets the HTTP status.
+async fn lines(of: MessageDescriptor, body: Body) -> Response<Body> {
     let state = (body, Bytes::new());
     let lines = stream::unfold(Some(state), move |state| {
         let of = of.clone();
@@ -286,30 +327,33 @@ fn lines(of: MessageDescriptor, body: Body) -> Response<Body> {
             loop {
                 if let Some(message) = next(&mut arrived) {
                     return Some(match text(&of, message) {
-                        Ok(text) => (format!("{{\"result\":{text}}}\n"), Some((body, arrived))),
-                        Err(error) => (last(&error), None),
+                        Ok(text) => (Ok(format!("{{\"result\":{text}}}\n")), Some((body, arrived))),
+                        Err(error) => (Err(error), None),
                     });
                 }
                 let frame = match body.frame().await? {
                     Ok(frame) => frame,
-                    Err(error) => return Some((last(&GatewayError::internal(error)), None)),
+                    Err(error) => return Some((Err(GatewayError::internal(error)), None)),
                 };
                 match frame.into_data() {
                     Ok(data) => arrived = [arrived, data].concat().into(),
                     Err(frame) => {
                         let error = frame.trailers_ref().and_then(GatewayError::of)?;
-                        return Some((last(&error), None));
+                        return Some((Err(error), None));
                     }
                 }
             }
         }
     });
-    let lines = lines.map(|line| Ok::<_, std::convert::Infallible>(Bytes::from(line)));
-    page(StatusCode::OK, "application/json", Body::from_stream(lines))
-}
-
-fn last(error: &GatewayError) -> String {
-    format!("{{\"error\":{}}}\n", json(error))
+    let mut lines = Box::pin(lines.fuse());
+    let first = lines.next().await;
+    let status = match &first {
+        Some(Err(error)) => error.http_status(),
+        _ => StatusCode::OK,
+    };
+    let lines = stream::iter(first).chain(lines);
+    let lines = lines.map(|line| Ok::<_, std::convert::Infallible>(line.unwrap_or_else(|error| error.to_line())));
+    page(status, "application/json", Body::from_stream(lines))
 }
 
 #[cfg(test)]

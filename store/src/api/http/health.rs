@@ -6,8 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Response, StatusCode, Uri};
 use axum::routing::get;
-use tribunal_proto::etcdserverpb::alarm_request::AlarmAction;
-use tribunal_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use tribunal_proto::etcdserverpb::{AlarmType, RangeRequest};
 
 use super::page;
 use crate::auth::Caller;
@@ -37,7 +36,7 @@ impl Check {
     async fn fails(self, consensus: &impl Consensus) -> Option<String> {
         match self {
             Self::DataCorruption => {
-                let alarms = alarms(consensus).await;
+                let alarms = alarms(consensus);
                 let is_corrupt = alarms.contains(&AlarmType::Corrupt);
                 is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())
             }
@@ -102,7 +101,7 @@ async fn all(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri
 /// The older form: alarms, a leader, a read.
 async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
     let excluded = values(uri, "exclude");
-    let alarms = alarms(consensus).await;
+    let alarms = alarms(consensus);
     let alarm = alarms
         .into_iter()
         .map(|alarm| alarm.as_str_name())
@@ -134,14 +133,8 @@ fn values<'a>(uri: &'a Uri, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-async fn alarms(consensus: &impl Consensus) -> Vec<AlarmType> {
-    let every = AlarmRequest {
-        action: AlarmAction::Get as i32,
-        ..AlarmRequest::default()
-    };
-    let maintenance = MaintenanceService::new(consensus.clone());
-    let alarms = maintenance.alarm(Context::of(Caller::Member), every).await;
-    let alarms = alarms.map(|answer| answer.alarms).unwrap_or_default();
+fn alarms(consensus: &impl Consensus) -> Vec<AlarmType> {
+    let alarms = MaintenanceService::new(consensus.clone()).alarms();
     alarms.into_iter().map(|alarm| alarm.alarm()).collect()
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Source: etcd, `server/etcdserver/api/etcdhttp/`; its documentation, "Monitoring etcd" and "gRPC gateway".
 
-mod gateway;
+pub(super) mod gateway;
 mod health;
 mod metrics;
 
@@ -14,11 +14,14 @@ use axum::routing::get;
 
 use crate::service::{Consensus, ETCD_VERSION};
 
-/// Adds these pages to the gRPC services.
-pub(super) fn add_to<C: Consensus>(grpc: Router, consensus: C) -> Router {
-    let gateway = gateway::router(grpc.clone());
-    let pages = monitoring(consensus).route("/version", get(version));
-    grpc.merge(pages).merge(gateway)
+/// Returns the pages of a client URL, except for the gateway.
+pub(super) fn client_pages<C: Consensus>(consensus: C) -> Router {
+    monitoring(consensus).route("/version", get(version))
+}
+
+/// Adds the page for all other paths.
+pub(super) fn finish(pages: Router) -> Router {
+    pages.fallback(|| std::future::ready(no_page())).with_state(())
 }
 
 /// Returns the health checks and `/metrics`. These pages expose no keys and change nothing.
@@ -41,7 +44,7 @@ async fn version() -> Response<Body> {
     page(StatusCode::OK, "application/json", text)
 }
 
-fn page(status: StatusCode, content_type: &str, text: impl Into<Body>) -> Response<Body> {
+pub(super) fn page(status: StatusCode, content_type: &str, text: impl Into<Body>) -> Response<Body> {
     let answer = Response::builder().status(status).header(CONTENT_TYPE, content_type);
     answer
         .body(text.into())

@@ -17,7 +17,7 @@ use super::files::{self, Reread, TlsError};
 use super::name::host_of;
 use super::refusal::Refusals;
 use super::trusted::{AnyCertificate, OrTrusted};
-use super::{Side, TlsFiles, TlsLimits, own_files, roots};
+use super::{Side, TlsFiles, TlsLimits, TlsPolicy, own_files, roots};
 
 /// Opens connections to members with `https` URLs.
 #[derive(Clone)]
@@ -28,11 +28,11 @@ pub struct Dialler {
 }
 
 impl Dialler {
-    /// Reads the files, which are the same as for the listener for members: its certificate is shown to the others.
+    /// Reads the files, whose certificate is shown to the other members.
     ///
     /// # Errors
-    /// A file is missing, unusable, or holds a key that others can read; no authority is given.
-    pub fn open(files: &TlsFiles) -> Result<Self, TlsError> {
+    /// A file is missing or unusable; no authority is given.
+    pub fn open(files: &TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
         let own = own_files(Side::Peer, files)?;
         let authorities = files.trusted_ca_file.clone();
         // As in etcd: self-signed certificates protect against eavesdroppers, not against active attackers.
@@ -49,7 +49,7 @@ impl Dialler {
             .collect();
         let limits = Arc::new(files.limits.clone());
         let chosen = Arc::clone(&limits);
-        let read = move || config(own.as_ref(), authorities.as_deref(), &chosen);
+        let read = move || config(own.as_ref(), authorities.as_deref(), &chosen, policy);
         Ok(Self {
             limits,
             config: Arc::new(Reread::new(paths, read)?),
@@ -88,9 +88,10 @@ fn config(
     own: Option<&(PathBuf, PathBuf)>,
     authorities: Option<&Path>,
     limits: &TlsLimits,
+    policy: TlsPolicy,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(limits.provider()?)
-        .with_protocol_versions(limits.versions())
+        .with_protocol_versions(limits.versions(policy))
         .map_err(|error| files::unusable(Path::new("TLS"), &error))?;
     let verifier: Arc<dyn ServerCertVerifier> = match authorities {
         Some(path) => {

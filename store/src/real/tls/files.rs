@@ -10,6 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
+use super::refusal::{VERSION_1, is_version_1};
+
 /// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -45,9 +47,9 @@ pub enum TlsError {
         /// The system's error.
         source: io::Error,
     },
-    /// Others can read a private key.
+    /// All users can read a private key. This is logged as a warning.
     #[error(
-        "the key in {} can be read by others (mode {mode:o}): chmod 600 {}",
+        "the key in {} can be read by all users (mode {mode:o}): chmod o-r {}",
         path.display(),
         path.display()
     )]
@@ -81,6 +83,7 @@ pub(super) fn unfit(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError 
             key,
             &format_args!("it is not the key of the certificate in {}", cert.display()),
         ),
+        error if is_version_1(error) => unusable(cert, &format_args!("it is {VERSION_1}")),
         error => unusable(cert, error),
     }
 }
@@ -113,7 +116,9 @@ pub(super) fn identity(
     key: &Path,
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
     let chain = certificates(cert)?;
-    check_private(key)?;
+    if let Some(warning) = exposure(key) {
+        tracing::warn!("{warning}");
+    }
     let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unusable(key, &error))?;
     Ok((chain, private))
 }
@@ -129,19 +134,13 @@ pub(super) fn unreadable(path: &Path, source: io::Error) -> TlsError {
     }
 }
 
-/// Refuses a key that others can read. A key of root may be readable by its group, so that several services can share
-/// it: this is the rule of PostgreSQL for `ssl_key_file`.
-fn check_private(key: &Path) -> Result<(), TlsError> {
-    let metadata = fs::metadata(key).map_err(|source| unreadable(key, source))?;
-    let mode = metadata.mode() & 0o777;
-    let forbidden = if metadata.uid() == 0 { 0o027 } else { 0o077 };
-    if mode & forbidden != 0 {
-        return Err(TlsError::OpenToOthers {
-            path: key.to_owned(),
-            mode,
-        });
-    }
-    Ok(())
+/// Returns a warning if every user can read a key. Its group may: Kubernetes mounts secrets that way.
+pub(super) fn exposure(key: &Path) -> Option<TlsError> {
+    let mode = fs::metadata(key).ok()?.mode() & 0o777;
+    (mode & 0o004 != 0).then(|| TlsError::OpenToOthers {
+        path: key.to_owned(),
+        mode,
+    })
 }
 
 /// A value that is read from files, and again when they have changed.

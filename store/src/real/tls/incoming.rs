@@ -17,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::refusal::Refusals;
-use super::{Acceptor, Connection, Side};
+use super::{Acceptor, Connection, Side, address};
 
 /// Maximum time of a handshake: more than one across the world takes.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -80,7 +80,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 }
 
 async fn shake(acceptor: Acceptor, tcp: TcpStream, from: SocketAddr) -> (SocketAddr, io::Result<Connection>) {
-    let connection = match timeout(HANDSHAKE_MAX, greet(&acceptor, tcp)).await {
+    let connection = match timeout(HANDSHAKE_MAX, greet(&acceptor, tcp, from)).await {
         Ok(Ok(stream)) => Ok(Connection::Secure(Box::new(stream))),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -90,7 +90,7 @@ async fn shake(acceptor: Acceptor, tcp: TcpStream, from: SocketAddr) -> (SocketA
 
 /// Performs the handshake. A connection that begins with a letter is HTTP, and gets an answer in HTTP, as from a server
 /// in Go.
-async fn greet(acceptor: &Acceptor, mut tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+async fn greet(acceptor: &Acceptor, mut tcp: TcpStream, from: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
     let mut first = [0];
     tcp.peek(&mut first).await?;
     if first[0].is_ascii_uppercase() {
@@ -102,5 +102,8 @@ async fn greet(acceptor: &Acceptor, mut tcp: TcpStream) -> io::Result<TlsStream<
     let stream = TlsAcceptor::from(acceptor.config()).accept(tcp).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     acceptor.limits.admit(shown).map_err(io::Error::other)?;
+    if let Some(certificate) = shown.filter(|_| acceptor.checks_address) {
+        address::check(certificate, from.ip()).await?;
+    }
     Ok(stream)
 }

@@ -28,9 +28,18 @@ pub struct TlsLimits {
     pub allowed_hosts: Vec<String>,
 }
 
+/// Settings for all TLS connections of a member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TlsPolicy {
+    /// True if TLS 1.3 is not allowed.
+    pub only_tls12: bool,
+    /// True if a member may connect from an address that its certificate does not name.
+    pub skips_address_check: bool,
+}
+
 impl TlsLimits {
-    pub(super) fn versions(&self) -> &'static [&'static SupportedProtocolVersion] {
-        &VERSIONS[..if self.only_tls13 { 1 } else { 2 }]
+    pub(super) fn versions(&self, policy: TlsPolicy) -> &'static [&'static SupportedProtocolVersion] {
+        &VERSIONS[usize::from(policy.only_tls12)..if self.only_tls13 { 1 } else { 2 }]
     }
 
     /// Returns the cryptography to use. Unknown names of cipher suites are ignored, as long as one is known.

@@ -6,6 +6,7 @@
 //!
 //! Source: etcd's documentation, "Transport security model"; `client/pkg/transport/listener.go`.
 
+mod address;
 mod connection;
 mod dial;
 mod files;
@@ -32,7 +33,7 @@ pub use connection::Connection;
 pub use dial::Dialler;
 pub use files::TlsError;
 pub use incoming::incoming;
-pub use limits::TlsLimits;
+pub use limits::{TlsLimits, TlsPolicy};
 
 /// The certificates of one side; the fields have the meaning of etcd's flags, which have the prefix `peer-` between
 /// members.
@@ -40,7 +41,7 @@ pub use limits::TlsLimits;
 pub struct TlsFiles {
     /// The certificate and its chain, as PEM.
     pub cert_file: Option<PathBuf>,
-    /// Its private key, as PEM. Nobody else may read the file.
+    /// Its private key, as PEM. The member warns if all users can read the file.
     pub key_file: Option<PathBuf>,
     /// Authorities that sign the certificates of the other side, as PEM.
     pub trusted_ca_file: Option<PathBuf>,
@@ -85,6 +86,8 @@ impl Side {
 pub struct Acceptor {
     config: Arc<Reread<Arc<rustls::ServerConfig>>>,
     limits: Arc<TlsLimits>,
+    /// True if a certificate must name the address that its connection comes from.
+    checks_address: bool,
 }
 
 /// Protocols that both servers support.
@@ -94,8 +97,14 @@ impl Acceptor {
     /// Reads the files. A generated certificate is kept in `folder`, and is valid for the hosts of `urls`.
     ///
     /// # Errors
-    /// A file is missing, unusable, or holds a key that others can read.
-    pub fn open(side: Side, files: &TlsFiles, folder: &Path, urls: &[String]) -> Result<Self, TlsError> {
+    /// A file is missing or unusable.
+    pub fn open(
+        side: Side,
+        files: &TlsFiles,
+        policy: TlsPolicy,
+        folder: &Path,
+        urls: &[String],
+    ) -> Result<Self, TlsError> {
         let (cert, key) = match own_files(side, files)? {
             Some(own) => own,
             None if files.auto => {
@@ -112,7 +121,7 @@ impl Acceptor {
         let paths = [Some(&cert), Some(&key), authorities.as_ref(), revoked.as_ref()];
         let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
         let limits = Arc::new(files.limits.clone());
-        let (provider, versions) = (limits.provider()?, limits.versions());
+        let (provider, versions) = (limits.provider()?, limits.versions(policy));
         let read = move || {
             let (chain, private) = files::identity(&cert, &key)?;
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -148,6 +157,7 @@ impl Acceptor {
         Ok(Self {
             config: Arc::new(Reread::new(paths, read)?),
             limits,
+            checks_address: side == Side::Peer && !policy.skips_address_check,
         })
     }
 

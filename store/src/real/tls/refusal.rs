@@ -17,6 +17,16 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of remembered reasons. Beyond that, reasons are logged again.
 const REASONS_MAX: usize = 1_000;
 
+/// Describes a certificate that rustls cannot parse. `openssl x509 -req` creates one if it is given no extensions.
+pub(super) const VERSION_1: &str = "an X.509 version 1 certificate, which is not supported. Reissue it with an extension, \
+    which makes it version 3: openssl x509 -req -in NAME.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 365 -out NAME.pem \
+    -extfile <(echo subjectAltName=DNS:HOST,IP:ADDRESS)";
+
+/// Returns true if a certificate was rejected for its version. The error has no public type.
+pub(super) fn is_version_1(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(_)) && format!("{error:?}").contains("UnsupportedCertVersion")
+}
+
 /// Logs the reasons of refused connections.
 pub(super) struct Refusals {
     side: Side,
@@ -108,6 +118,7 @@ fn date(time: UnixTime) -> String {
 fn why(cause: &Error, side: Side) -> String {
     let flags = side.prefix();
     match cause {
+        _ if is_version_1(cause) => format!("it shows {VERSION_1}"),
         Error::NoCertificatesPresented => {
             format!("it shows no certificate, and {flags}trusted-ca-file asks for one")
         }

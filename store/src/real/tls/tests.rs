@@ -121,8 +121,12 @@ async fn meet(acceptor: &Acceptor, dialler: &Dialler) -> Result<CertificateName,
     }
 }
 
+fn open_dialler(files: &TlsFiles) -> Result<Dialler, TlsError> {
+    Dialler::open(files, TlsPolicy::default())
+}
+
 fn open(files: &TlsFiles) -> Result<Acceptor, TlsError> {
-    Acceptor::open(Side::Peer, files, Path::new("/nowhere"), &[])
+    Acceptor::open(Side::Peer, files, TlsPolicy::default(), Path::new("/nowhere"), &[])
 }
 
 #[tokio::test]
@@ -132,7 +136,7 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         authority.sign(name, until);
     }
     let server = open(&authority.files("server")).expect("good files");
-    let dialler = |files: TlsFiles| Dialler::open(&files).expect("good files");
+    let dialler = |files: TlsFiles| open_dialler(&files).expect("good files");
 
     let met = meet(&server, &dialler(authority.files("alice"))).await;
     assert_eq!(met, Ok(CertificateName(Some("alice".into()))));
@@ -203,7 +207,7 @@ async fn changed_files_are_read_again_and_wrong_ones_are_not_used() {
     authority.sign("server", 2001);
     authority.sign("alice", 2999);
     let server = open(&authority.files("server")).expect("good files");
-    let dialler = Dialler::open(&authority.files("alice")).expect("good files");
+    let dialler = open_dialler(&authority.files("alice")).expect("good files");
     meet(&server, &dialler).await.expect_err("it has expired");
 
     authority.sign("server", 2999);
@@ -219,13 +223,6 @@ fn what_cannot_protect_anybody_is_refused_with_its_remedy() {
     authority.sign("server", 2999);
     let good = authority.files("server");
     let refused = |files: &TlsFiles| open(files).map(drop).expect_err("refused").to_string();
-
-    let key = authority.path("server.key");
-    fs::set_permissions(&key, Permissions::from_mode(0o644)).expect("opened");
-    let open_key = refused(&good);
-    assert!(open_key.contains("chmod 600") && open_key.contains("644"), "{open_key}");
-    fs::set_permissions(&key, Permissions::from_mode(0o600)).expect("closed");
-    open(&good).expect("it is private again");
 
     let no_key = TlsFiles {
         key_file: None,
@@ -266,7 +263,7 @@ async fn a_certificate_can_be_its_own_authority() {
         }
     };
     let (all, other, late) = (make("all", 2999), make("other", 2999), make("late", 2001));
-    let dialler = |files: &TlsFiles| Dialler::open(files).expect("good files");
+    let dialler = |files: &TlsFiles| open_dialler(files).expect("good files");
     let server = open(&all).expect("good files");
     assert_eq!(
         meet(&server, &dialler(&all)).await,
@@ -297,7 +294,7 @@ async fn versions_and_cipher_suites_can_be_chosen() {
     let suite = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
     for only_tls13 in [true, false] {
         let files = with(only_tls13, suite);
-        let dialler = Dialler::open(&files).expect("good files");
+        let dialler = open_dialler(&files).expect("good files");
         meet(&open(&files).expect("good files"), &dialler)
             .await
             .expect("they agree");
@@ -316,19 +313,19 @@ async fn a_certificate_is_made_once() {
     };
     let urls = ["https://127.0.0.1:2379".to_owned()];
     let folder = folder.path().join("made");
-    let server = Acceptor::open(Side::Client, &files, &folder, &urls).expect("made");
+    let server = Acceptor::open(Side::Client, &files, TlsPolicy::default(), &folder, &urls).expect("made");
     let first = fs::read(folder.join("cert.pem")).expect("kept");
-    let dialler = Dialler::open(&files).expect("it trusts all");
+    let dialler = open_dialler(&files).expect("it trusts all");
     assert_eq!(meet(&server, &dialler).await, Ok(CertificateName(None)));
     // A client that has the certificate can check it.
     let knows = TlsFiles {
         trusted_ca_file: Some(folder.join("cert.pem")),
         ..TlsFiles::default()
     };
-    meet(&server, &Dialler::open(&knows).expect("good"))
+    meet(&server, &open_dialler(&knows).expect("good"))
         .await
         .expect("it names its address");
-    Acceptor::open(Side::Client, &files, &folder, &urls).expect("there");
+    Acceptor::open(Side::Client, &files, TlsPolicy::default(), &folder, &urls).expect("there");
     assert_eq!(fs::read(folder.join("cert.pem")).expect("kept"), first);
 }
 
@@ -340,4 +337,63 @@ fn the_common_name_is_read_from_the_subject_alone() {
     assert_eq!(common_name(b"nonsense"), None);
     let ca = CertificateDer::from_pem_file(authority.path("ca.pem")).expect("a certificate");
     assert_eq!(common_name(&ca).as_deref(), Some("an authority"));
+}
+
+#[test]
+fn a_key_that_all_users_can_read_is_only_a_warning() {
+    let authority = Authority::new();
+    authority.sign("server", 2999);
+    let key = authority.path("server.key");
+    for (mode, is_exposed) in [(0o600, false), (0o640, false), (0o660, false), (0o644, true)] {
+        fs::set_permissions(&key, Permissions::from_mode(mode)).expect("set");
+        open(&authority.files("server")).expect("accepted");
+        assert_eq!(files::exposure(&key).is_some(), is_exposed, "{mode:o}");
+    }
+}
+
+#[test]
+fn a_version_1_certificate_is_rejected_with_the_command_that_reissues_it() {
+    use base64::Engine as _;
+
+    let authority = Authority::new();
+    let parts = |der: &[u8]| yasna::parse_der(der, |all| all.collect_sequence_of(|part| part.read_der())).expect("DER");
+    let sequence = |parts: &[Vec<u8>]| {
+        yasna::construct_der(|all| all.write_sequence(|all| parts.iter().for_each(|part| all.next().write_der(part))))
+    };
+    let mut certificate = parts(authority.sign("old", 2999).der());
+    // Version 1 has neither the field for the version nor extensions.
+    certificate[0] = sequence(&parts(&certificate[0])[1..7]);
+    let certificate = CertificateDer::from(sequence(&certificate));
+    let text = base64::engine::general_purpose::STANDARD.encode(&certificate);
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
+    fs::write(authority.path("old.pem"), pem).expect("written");
+
+    let own = open(&authority.files("old")).map(drop).expect_err("version 1");
+    let shown = rustls::server::ParsedCertificate::try_from(&certificate).map(drop);
+    let shown = refusal::of(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
+    for message in [own.to_string(), shown] {
+        assert!(
+            message.contains("version 1") && message.contains("-extfile"),
+            "{message}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_newest_version_can_be_limited() {
+    let authority = Authority::new();
+    authority.sign("server", 2999);
+    let mut files = authority.files("server");
+    let policy = TlsPolicy {
+        only_tls12: true,
+        ..TlsPolicy::default()
+    };
+    let server = Acceptor::open(Side::Peer, &files, policy, Path::new("/nowhere"), &[]).expect("good files");
+    meet(&server, &open_dialler(&files).expect("good files"))
+        .await
+        .expect("TLS 1.2");
+    files.limits.only_tls13 = true;
+    meet(&server, &open_dialler(&files).expect("good files"))
+        .await
+        .expect_err("no common version");
 }

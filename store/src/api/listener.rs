@@ -1,0 +1,107 @@
+//! The service of a listener, which decides whether a request is gRPC or plain HTTP.
+//!
+//! Source: etcd, `server/embed/serve.go`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::http::header::{CONTENT_TYPE, HOST};
+use axum::http::uri::Authority;
+use axum::http::{Request, Response, StatusCode, Version};
+use axum::routing::future::RouteFuture;
+use axum::{BoxError, Router};
+use futures_util::future::{Either, Ready, ready};
+use tower::Service;
+
+use super::http;
+
+/// Serves gRPC, HTTP pages, or both. A request of a kind that is not served gets a 404 page.
+#[derive(Clone)]
+pub(crate) struct ListenerService {
+    pub(super) grpc: Option<Router>,
+    pub(super) pages: Option<Router>,
+    /// The hosts that an HTTP request may name; all if `None`.
+    pub(super) hosts: Option<Arc<[String]>>,
+}
+
+impl ListenerService {
+    /// Stops serving gRPC.
+    pub fn without_grpc(self) -> Self {
+        Self { grpc: None, ..self }
+    }
+
+    /// Stops serving HTTP pages.
+    pub fn without_pages(self) -> Self {
+        Self { pages: None, ..self }
+    }
+
+    /// Rejects HTTP requests for other hosts, which protects a listener without TLS against DNS rebinding. An empty list
+    /// and `*` allow all hosts.
+    pub fn with_host_whitelist(self, hosts: &[String]) -> Self {
+        let allows_all = hosts.is_empty() || hosts.iter().any(|host| host == "*");
+        Self {
+            hosts: (!allows_all).then(|| hosts.into()),
+            ..self
+        }
+    }
+
+    /// Returns the response to a request for a host that is not on the whitelist.
+    fn check_host<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+        let allowed = self.hosts.as_ref()?;
+        let header = || Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok();
+        let authority = request.uri().authority().cloned().or_else(header);
+        let host = authority.as_ref().map_or("", Authority::host).trim_matches(['[', ']']);
+        if allowed.iter().any(|known| known.eq_ignore_ascii_case(host)) {
+            return None;
+        }
+        tracing::warn!(
+            ?host,
+            "rejected an HTTP request for a host that is not in --host-whitelist"
+        );
+        let text = format!(
+            "The Host header was unrecognized, so the request was rejected to prevent DNS rebinding attacks.\n\
+             Use TLS, or start the server with --host-whitelist {host:?}.\n"
+        );
+        Some(http::page(
+            StatusCode::MISDIRECTED_REQUEST,
+            "text/plain; charset=utf-8",
+            text,
+        ))
+    }
+}
+
+impl<B> Service<Request<B>> for ListenerService
+where
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response<Body>, Infallible>>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let router = if is_grpc(&request) {
+            &mut self.grpc
+        } else if let Some(rejection) = self.check_host(&request) {
+            return Either::Right(ready(Ok(rejection)));
+        } else {
+            &mut self.pages
+        };
+        match router {
+            Some(router) => Either::Left(router.call(request)),
+            None => Either::Right(ready(Ok(http::no_page()))),
+        }
+    }
+}
+
+/// Returns true for a gRPC call. Anything over HTTP/1 is not one, so it cannot bypass the checks of HTTP requests.
+fn is_grpc<B>(request: &Request<B>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
