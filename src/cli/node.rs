@@ -138,10 +138,10 @@ pub fn run(args: NodeArgs) -> Exit {
         return Ok(0);
     }
     let threads = args.threads.get();
-    let options = options(&args).map_err(usage)?;
     let logging = args.monitoring.logging();
-    let config = config(args).map_err(usage)?;
+    let config = config(args.clone()).map_err(usage)?;
     logging.install().map_err(usage)?;
+    let options = options(&args).map_err(usage)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
