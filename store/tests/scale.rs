@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use http_body_util::BodyExt as _;
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::mpsc;
 use tokio_test::block_on;
+use tower::ServiceExt as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -129,15 +131,46 @@ fn writes_are_committed_in_the_middle_of_large_reads() {
 }
 
 #[test]
-fn a_large_response_arrives_whole_and_a_physical_compaction_waits_for_the_memory() {
+fn large_responses_are_built_on_another_thread() {
     block_on(async {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];
         fill(node).await;
-        let mut client = KvClient::new(api::router(node.clone(), || Duration::ZERO));
+        let routes = api::router(node.clone(), || Duration::ZERO);
+        let mut client = KvClient::new(routes.clone());
+        let few = pb::RangeRequest {
+            limit: 10,
+            ..all_keys()
+        };
+        client.range(few).await.expect("reads");
+        assert_eq!(group.take_offloads(), 0);
+
         let response = client.range(all_keys()).await.expect("reads").into_inner();
         assert_eq!((response.count, response.kvs.len() as i64), (KEYS, KEYS));
+        assert_eq!(group.take_offloads(), 2, "joining the slices, and encoding");
 
+        let body = axum::body::Body::from(r#"{"key":"aw==","range_end":"bA=="}"#);
+        let request = axum::http::Request::post("/v3/kv/range").body(body).expect("a request");
+        let response = routes.oneshot(request).await.expect("is served");
+        let json = response.into_body().collect().await.expect("is whole").to_bytes();
+        assert!(json.ends_with(format!(r#""count":"{KEYS}"}}"#).as_bytes()));
+        assert_eq!(group.take_offloads(), 3, "also converting to JSON");
+
+        let service = MaintenanceService::new(node.clone());
+        service
+            .snapshot(Context::default(), pb::SnapshotRequest {})
+            .await
+            .expect("exports");
+        assert_eq!(group.take_offloads(), 1, "laying out the database");
+    });
+}
+
+#[test]
+fn a_physical_compaction_responds_after_the_memory_is_freed() {
+    block_on(async {
+        let group = Group::steady(1, Options::default()).await;
+        let node = &group.nodes[0];
+        fill(node).await;
         delete_all(node).await;
         group.put(node, LONG, "k", "").await.expect("puts");
         compact(node, true).await;

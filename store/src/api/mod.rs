@@ -135,9 +135,9 @@ pub(crate) fn client_service<C: Consensus>(
         ))
         .add_service(Observed::new(&gate, watch.max_decoding_message_size(MESSAGE_BYTES_MAX)));
     let grpc = routes.into_axum_router().fallback(unknown).with_state(());
-    let mut pages = http::client_pages(consensus);
+    let mut pages = http::client_pages(consensus.clone());
     if settings.has_gateway {
-        pages = pages.merge(http::gateway::router(grpc.clone(), move || {
+        pages = pages.merge(http::gateway::router(consensus, grpc.clone(), move || {
             gate.uses_certificate_names()
         }));
     }

@@ -169,11 +169,8 @@ impl Logging {
         if raft > Level::WARN {
             return targets;
         }
-        targets
-            .with_target("openraft::engine::handler::vote_handler", own)
-            .with_target("openraft::engine::handler::server_state_handler", own)
-            // These warn whenever a client has stopped waiting.
-            .with_target("openraft::raft::responder", LevelFilter::OFF)
+        // These warn whenever a client has stopped waiting.
+        targets.with_target("openraft::raft::responder", LevelFilter::OFF)
     }
 }
 

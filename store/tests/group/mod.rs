@@ -102,6 +102,8 @@ pub struct Network {
     withheld: Mutex<BTreeSet<(Method, MemberId)>>,
     /// Points at which all members linger.
     slow_points: Mutex<BTreeSet<&'static str>>,
+    /// Number of computations that the members have offloaded.
+    offloads: Mutex<usize>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -206,6 +208,11 @@ impl Env for MemberEnv {
     }
 
     fn record(&self, _evidence: Evidence) {}
+
+    async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        *lock(&self.network.offloads) += 1;
+        TokioRuntime::spawn_blocking(work).await.expect("does not panic")
+    }
 
     fn settle(&self) -> impl Future<Output = io::Result<()>> + Send {
         std::future::ready(Ok(()))
@@ -487,6 +494,11 @@ impl Group {
     /// Paths of the files on a member's disk.
     pub fn files(&self, place: usize) -> Vec<String> {
         self.envs[place].disk.paths()
+    }
+
+    /// Returns the number of offloaded computations since the last call.
+    pub fn take_offloads(&self) -> usize {
+        std::mem::take(&mut lock(&self.network.offloads))
     }
 
     /// Size of all files on a member's disk.

@@ -26,10 +26,13 @@ use tower::ServiceExt as _;
 
 use super::page;
 use crate::api::{CertificateName, MESSAGE_BYTES_MAX};
-use crate::service::Code;
+use crate::service::{Code, Consensus};
 
 /// Maximum size of a request: base64 makes it a third larger.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 3 * 4 + 1024;
+
+/// Size from which a message is converted to JSON on another thread. Reflection makes that far slower than encoding it.
+const OFFLOAD_BYTES: usize = 64 << 10;
 
 /// The API's prefix, and those that clients of etcd 3.3 and 3.2 use.
 pub(crate) const PREFIXES: [&str; 3] = ["v3", "v3beta", "v3alpha"];
@@ -107,19 +110,21 @@ static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
 /// Creates routes for all paths, which call `grpc`. `uses_certificate_names` returns true while the name in a
 /// certificate identifies the user of a gRPC call.
 pub(in crate::api) fn router(
+    consensus: impl Consensus,
     grpc: Router,
     uses_certificate_names: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> Router {
     let mut router = Router::new();
     for (path, service, method) in PATHS {
         let (grpc, uses_certificate_names) = (grpc.clone(), uses_certificate_names.clone());
+        let consensus = consensus.clone();
         let handler = post(move |request: Request<Body>| async move {
             if method != "Authenticate" && relies_on_certificate(&request) && uses_certificate_names() {
                 let text =
                     "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
                 return page(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text);
             }
-            let called = call(grpc, service, method, request).await;
+            let called = call(consensus, grpc, service, method, request).await;
             called.unwrap_or_else(|error| error.into_page())
         });
         for prefix in PREFIXES {
@@ -230,6 +235,7 @@ fn json(value: &impl Serialize) -> String {
 }
 
 async fn call(
+    consensus: impl Consensus,
     grpc: Router,
     service: &str,
     method: &str,
@@ -257,7 +263,7 @@ async fn call(
         return Err(error);
     }
     if found.is_server_streaming() {
-        return Ok(lines(found.output(), answer.into_body()).await);
+        return Ok(lines(consensus, found.output(), answer.into_body()).await);
     }
     let collected = answer.into_body().collect().await;
     let collected = collected.map_err(GatewayError::internal)?;
@@ -269,7 +275,7 @@ async fn call(
     Ok(page(
         StatusCode::OK,
         "application/json",
-        text(&found.output(), message)?,
+        to_json(&consensus, found.output(), message).await?,
     ))
 }
 
@@ -306,6 +312,13 @@ fn next(bytes: &mut Bytes) -> Option<Bytes> {
     Some(message.split_off(5))
 }
 
+async fn to_json(consensus: &impl Consensus, of: MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
+    if message.len() < OFFLOAD_BYTES {
+        return text(&of, message);
+    }
+    consensus.offload(move || text(&of, message)).await
+}
+
 fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
     let message = DynamicMessage::decode(of.clone(), message).map_err(GatewayError::internal)?;
     let options = SerializeOptions::new().use_proto_field_name(true);
@@ -318,15 +331,15 @@ fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> 
 
 /// Answers with one line per message, as it arrives: `{"result":…}`, and possibly `{"error":…}` at the end. An
 /// error before the first message also sets the HTTP status.
-async fn lines(of: MessageDescriptor, body: Body) -> Response<Body> {
+async fn lines(consensus: impl Consensus, of: MessageDescriptor, body: Body) -> Response<Body> {
     let state = (body, Bytes::new());
     let lines = stream::unfold(Some(state), move |state| {
-        let of = of.clone();
+        let (consensus, of) = (consensus.clone(), of.clone());
         async move {
             let (mut body, mut arrived) = state?;
             loop {
                 if let Some(message) = next(&mut arrived) {
-                    return Some(match text(&of, message) {
+                    return Some(match to_json(&consensus, of, message).await {
                         Ok(text) => (Ok(format!("{{\"result\":{text}}}\n")), Some((body, arrived))),
                         Err(error) => (Err(error), None),
                     });
