@@ -211,7 +211,8 @@ impl Env for MemberEnv {
 
     async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         *lock(&self.network.offloads) += 1;
-        TokioRuntime::spawn_blocking(work).await.expect("does not panic")
+        // Virtual time would jump to the next timeout while another thread works.
+        work()
     }
 
     fn settle(&self) -> impl Future<Output = io::Result<()>> + Send {
