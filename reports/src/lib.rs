@@ -23,8 +23,9 @@ mod summary;
 mod svg;
 mod terminal;
 mod text;
-mod words;
 mod write;
+
+use tribunal_drawing::words;
 
 pub use collect::{Counting, fault_summaries, function_counts, leader_spans};
 pub use html::{html, html_with};

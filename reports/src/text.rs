@@ -6,33 +6,11 @@
 
 use std::fmt::Write as _;
 
-use crate::words::clip;
+pub use crate::words::visible;
+use crate::words::{clip, is_hidden};
 
 /// Maximum length of a text in Markdown, in characters.
 const MARKDOWN_CHARS_MAX: usize = 2_000;
-
-/// Returns the text on one line, with control characters and characters that change the writing direction made visible.
-/// Text from a system under test must not control a terminal, break a line, or make one value look like another.
-pub fn visible(text: &str) -> String {
-    let mut clean = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '\n' | '\r' | '\t' => clean.push(' '),
-            // XML does not allow these characters, not even escaped.
-            '\u{fffe}' | '\u{ffff}' => clean.push('\u{fffd}'),
-            c if is_hidden(c) => {
-                let _ = write!(clean, "\\u{{{:x}}}", u32::from(c));
-            }
-            c => clean.push(c),
-        }
-    }
-    clean
-}
-
-fn is_hidden(c: char) -> bool {
-    let turns = matches!(c, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    turns || c.is_control()
-}
 
 /// Returns lines for a terminal or the log of a CI service. Each is [`visible`] and contains no command for the
 /// service: GitHub Actions obeys lines that begin with `::`, and several services obey `##[…]`, `##vso[…]` and

@@ -32,6 +32,11 @@ impl Rows {
     pub fn len(&self) -> usize {
         self.ends.len()
     }
+
+    /// Returns true if no row is taken.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
 }
 
 #[cfg(test)]

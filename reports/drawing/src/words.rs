@@ -8,7 +8,29 @@ use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, 
 
 pub use tribunal_history::time::moment;
 
-pub use crate::text::visible;
+/// Returns the text on one line, with control characters and characters that change the writing direction made visible.
+/// Text from a system under test must not control a terminal, break a line, or make one value look like another.
+pub fn visible(text: &str) -> String {
+    let mut clean = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' | '\r' | '\t' => clean.push(' '),
+            // XML does not allow these characters, not even escaped.
+            '\u{fffe}' | '\u{ffff}' => clean.push('\u{fffd}'),
+            c if is_hidden(c) => {
+                let _ = write!(clean, "\\u{{{:x}}}", u32::from(c));
+            }
+            c => clean.push(c),
+        }
+    }
+    clean
+}
+
+/// Returns whether a character is a control character or changes the writing direction.
+pub fn is_hidden(c: char) -> bool {
+    let turns = matches!(c, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    turns || c.is_control()
+}
 
 /// Returns the time between two moments, or the number of events if the history has no times.
 pub fn length(from_ns: u64, to_ns: u64) -> String {
