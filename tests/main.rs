@@ -7,6 +7,7 @@ mod cli;
 mod conformance;
 mod durable;
 mod foreign;
+mod model;
 mod process_world;
 mod released;
 mod smoke;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 18] = [
+const ARROWS: [(&str, &[&str]); 19] = [
     ("testing", &[]),
     (
         "runner",
@@ -40,8 +40,9 @@ const ARROWS: [(&str, &[&str]); 18] = [
     ("simulation", &["env", "history"]),
     ("workload", &["env", "maelstrom", "proto", "history"]),
     ("nemesis", &["env", "history"]),
-    ("checker", &["history"]),
-    ("reports", &["history"]),
+    ("drawing", &["history"]),
+    ("checker", &["drawing", "history"]),
+    ("reports", &["drawing", "history"]),
     ("exploration", &["history"]),
     ("world", &["env", "history", "nemesis", "proto", "workload"]),
     (
@@ -104,6 +105,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/shrink/processes.rs",
     "runner/src/sweep/",
     "runner/src/threads.rs",
+    "runner/src/model/process.rs",
     "runner/src/user_program.rs",
     "checker/src/budget.rs",
     "benches/",

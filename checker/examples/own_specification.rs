@@ -41,10 +41,6 @@ impl Recorded for Tickets {
         }
     }
 
-    fn observes(_: &(), _: &i64) -> bool {
-        true
-    }
-
     fn label(operation: &Operation) -> String {
         format!("ticket {}", operation.output)
     }

@@ -1,5 +1,42 @@
 //! Decides whether a recorded history is linearizable, and proves it either way.
 //!
+//! Describe your object as a [`model::Model`], record concurrent calls, and check them:
+//!
+//! ```
+//! use std::{sync::Mutex, thread};
+//! use tribunal_checker::model::{Model, Recorder, check};
+//!
+//! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+//! enum Op { Push(u32), Pop }
+//!
+//! #[derive(Clone)]
+//! struct Stack;
+//!
+//! impl Model for Stack {
+//!     type State = Vec<u32>;
+//!     type Op = Op;
+//!     type Ret = Option<u32>;
+//!     fn initial(&self) -> Vec<u32> { Vec::new() }
+//!     fn step(&self, stack: &mut Vec<u32>, op: &Op) -> Option<u32> {
+//!         match op {
+//!             Op::Push(value) => { stack.push(*value); None }
+//!             Op::Pop => stack.pop(),
+//!         }
+//!     }
+//! }
+//!
+//! let (stack, recorder) = (&Mutex::new(Vec::new()), &Recorder::new()); // Your stack goes here.
+//! thread::scope(|scope| for value in 0..4 {
+//!     scope.spawn(move || {
+//!         recorder.record(Op::Push(value), || { stack.lock().unwrap().push(value); None });
+//!         recorder.record(Op::Pop, || stack.lock().unwrap().pop());
+//!     });
+//! });
+//! let verdict = check(&Stack, &recorder.history());
+//! verdict.write_page(std::env::temp_dir().join("stack.html")).unwrap();
+//! verdict.assert_linearizable();
+//! ```
+//!
 //! A history records the operations of a store's clients with their results, in the order in which they were invoked
 //! and completed. It is *linearizable* (Herlihy and Wing 1990) if each operation can be thought to take effect at one
 //! moment between its invocation and its completion, such that every result is right. This crate searches for those
@@ -13,6 +50,8 @@
 //!
 //! An indeterminate operation (the client timed out) may have taken effect at any time after its invocation, or never.
 //! A definite failure had no effect; if its value is read all the same, the finding says so.
+//!
+//! Registers, sets, queues and other common objects are built in. [`judge`](fn@judge) checks recorded events against one:
 //!
 //! ```
 //! use tribunal_checker::{Options, judge};
@@ -33,28 +72,11 @@
 //! println!("{}", judgement.findings[0].sentence);
 //! ```
 //!
-//! In a test of your own store it takes ten lines, without a runtime, threads or files:
-//!
-//! ```
-//! use tribunal_checker::{linearizability::{Entry, Partition, rounds}, spec::{Register, register::{Op, Ret}}};
-//!
-//! // Each operation with its result and its times, from any clock or counter that all clients share.
-//! let entry = |op, ret, call, end| Entry::<Register> { id: 0, op, ret: Some(ret), call, end: Some(end) };
-//! let history = vec![
-//!     entry(Op::write("x", 1), Ret::Written, 0, 3),
-//!     entry(Op::read("x"), Ret::Value(1.into()), 1, 2),
-//!     entry(Op::read("x"), Ret::Value(None::<i64>.into()), 4, 5),
-//! ];
-//! let object = Partition::new(None, &history);
-//! let decided = rounds::decide(&[object], &mut tribunal_checker::budget::Budget::new(1_000_000, None, 1 << 30));
-//! assert_eq!(decided.decisions, [rounds::Decision::NotLinearizable]);
-//! ```
-//!
 //! [`online`] follows a history while it is recorded, and reports a violation with the event that completes it.
 //!
-//! To check another kind of store, implement [`spec::Spec`] for the state of one object (a few lines) and
-//! [`spec::Recorded`] to read its operations, then call [`judge_as`], as `examples/own_specification.rs` does. An
-//! engine is a type that implements [`linearizability::Search`].
+//! A [`spec::Spec`] is the lower-level form of a model. It can describe the effects of its operations to the
+//! specialized engines, which decide much longer histories; see `examples/own_specification.rs`. An engine is a type
+//! that implements [`linearizability::Search`].
 
 pub mod budget;
 pub mod consistency;
@@ -70,6 +92,7 @@ pub mod linearizability;
 pub mod locks;
 mod maelstrom;
 pub mod minimise;
+pub mod model;
 mod objects;
 pub mod online;
 pub mod raft;

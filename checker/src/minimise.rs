@@ -282,7 +282,7 @@ fn cut(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
 }
 
 /// Returns the history as it was known right after the completion at `end`.
-fn prefix(entries: &[Entry], end: u64) -> Vec<Entry> {
+pub(crate) fn prefix(entries: &[Entry], end: u64) -> Vec<Entry> {
     entries
         .iter()
         .filter(|entry| entry.call < end)

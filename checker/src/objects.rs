@@ -14,10 +14,10 @@ use crate::entries::{Entries, entries, read};
 use crate::explain::{self, Facts, if_any};
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::linearizability::{HardSpot, Partition};
-use crate::minimise::minimise_erased;
+use crate::minimise::{Minimal, minimise_erased};
 use crate::sort::sort_by_number;
 use crate::spec::erased::{self, Reader, erase};
-use crate::spec::{CasRegister, Kv, ParseOperation, Recorded, Register, Spec};
+use crate::spec::{CasRegister, Erased, Kv, ParseOperation, Recorded, Register, Spec};
 use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, keys, only};
 use crate::weaker;
 
@@ -42,9 +42,33 @@ pub(crate) fn judge_paired(
         Some((_, decide)) => decide(operations, clock.clone())?,
         None => {
             let observes = |op: &erased::Op, ret: &erased::Ret| reader.observes(op, ret);
-            Judged::new(&read(reader, operations)?, observes, clock.clone())
+            Judged::new(&read(reader, operations)?, observes, decide, clock.clone())
         }
     };
+    Ok(explained(
+        reader,
+        events,
+        operations,
+        options,
+        &judged,
+        &clock,
+        &minimise_erased,
+    ))
+}
+
+/// Shrinks the operations on one object that is not linearizable, within a number of steps and a time limit.
+pub(crate) type Minimise<'a> = dyn Fn(&[erased::Entry], u64, Duration) -> Minimal<Erased> + 'a;
+
+/// Turns decisions into a judgement, with a finding for each object that is not linearizable.
+pub(crate) fn explained(
+    reader: &dyn Reader,
+    events: &[Event],
+    operations: &[Operation],
+    options: &Options,
+    judged: &Judged,
+    clock: &Budget,
+    minimise: &Minimise<'_>,
+) -> Judgement {
     let mut judgement = Judgement {
         partitions: judged.objects.len(),
         reads: judged.reads,
@@ -75,7 +99,7 @@ pub(crate) fn judge_paired(
             (Some(time), Some(left)) => (left / (shown - index) as u32).max(time / 20),
             _ => Duration::MAX,
         };
-        let minimal = minimise_erased(&object.entries, options.minimise_steps, time);
+        let minimal = minimise(&object.entries, options.minimise_steps, time);
         judgement.steps += minimal.steps;
         if minimal.proved_again == Some(false) {
             errors.push(format!(
@@ -99,11 +123,11 @@ pub(crate) fn judge_paired(
         u64::from(finding.class == AnomalyClass::NotLinearizable)
     });
     conclude(&mut judgement, illegal.len(), &open, &errors);
-    Ok(judgement)
+    judgement
 }
 
 /// The decisions on a history, before they are explained.
-struct Judged {
+pub(crate) struct Judged {
     objects: Vec<Object>,
     /// Operations that ended ok and observed a value.
     reads: usize,
@@ -129,12 +153,17 @@ static COMPILED: [(fn() -> TypeId, Decide); 3] = [
 type Decide = fn(&[Operation], Budget) -> Result<Judged, ParseOperation>;
 
 fn decide_as<S: Recorded>(operations: &[Operation], budget: Budget) -> Result<Judged, ParseOperation> {
-    Ok(Judged::new(&entries::<S>(operations)?, S::observes, budget))
+    Ok(Judged::new(&entries::<S>(operations)?, S::observes, decide, budget))
 }
 
 impl Judged {
     /// Decides all partitions within `budget`, whose time began before the operations were read.
-    fn new<S: Spec>(entries: &Entries<S>, observes: impl Fn(&S::Op, &S::Ret) -> bool, mut budget: Budget) -> Self {
+    pub(crate) fn new<S: Spec>(
+        entries: &Entries<S>,
+        observes: impl Fn(&S::Op, &S::Ret) -> bool,
+        decide: impl FnOnce(&[Partition<'_, S>], &mut Budget) -> Decisions,
+        mut budget: Budget,
+    ) -> Self {
         let partitions = entries.partitions();
         let Decisions { decisions, engines } = decide(&partitions, &mut budget);
         let reads = entries.done.iter().filter(|entry| {

@@ -116,7 +116,7 @@ pub(crate) fn of_etcd(events: &[Event], each: usize, options: &Options) -> Resul
 /// Decides partitions within a budget.
 type Decide<'a> = dyn Fn(&[Partition<'_>], &mut Budget) -> Vec<Decision> + 'a;
 
-fn of_decided(
+pub(crate) fn of_decided(
     reader: &dyn Reader,
     events: &[Event],
     each: usize,

@@ -11,6 +11,7 @@ use tribunal_history::{Event, Manifest, Outcome, Report, Value};
 use tribunal_reports::plural;
 
 use super::judge::{consistent, counted, grouped, tested, unseen};
+use super::model::ModelResult;
 use super::outcome::ExitPolicy;
 use super::plan::shell_word;
 use super::program::program;
@@ -58,7 +59,39 @@ pub fn write_sampled(
     judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let mut judged = judged.into().into_iter();
+    write_report(runs_dir, source, (events, counts), sample, judged.into(), None, policy)
+}
+
+/// Like [`write`], for a history that was checked against the model that `source` names as its specification.
+pub fn write_for_model(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    events: &[Event],
+    result: ModelResult,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    let history = (events, Counted::of(events));
+    write_report(
+        runs_dir,
+        source,
+        history,
+        events,
+        vec![result.judgement.clone()],
+        Some(result),
+        policy,
+    )
+}
+
+fn write_report(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    (events, counts): (&[Event], Counted),
+    sample: &[Event],
+    judged: Vec<Judgement>,
+    of_model: Option<ModelResult>,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    let mut judged = judged.into_iter();
     let judgement = judged.next().context("nothing was judged")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
@@ -86,6 +119,10 @@ pub fn write_sampled(
     }
     if is_requested {
         command += &format!(" --consistency {model}");
+    }
+    if let Some(result) = of_model {
+        command = format!("{} check --model {}", program(), shell_word(source.specification));
+        properties.extend(result.sensitivity);
     }
     let run = RunSummary {
         name: source.history.display().to_string(),

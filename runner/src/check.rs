@@ -36,7 +36,7 @@ pub struct History<'a> {
     events: &'a [Event],
     operations: OnceCell<Vec<Operation>>,
     options: &'a Options,
-    measures_sensitivity: bool,
+    pub(crate) measures_sensitivity: bool,
 }
 
 impl<'a> History<'a> {

@@ -19,6 +19,17 @@ const OPERATIONS_MAX: usize = 200_000;
 
 /// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
 pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
+    measured(judgement, check_time, |each, options| {
+        sensitivity(&judgement.specification, events, each, options).ok()?
+    })
+}
+
+/// Like [`property`], with a function that injects a number of errors of each kind.
+pub(crate) fn measured(
+    judgement: &Judgement,
+    check_time: Option<Duration>,
+    inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
+) -> Option<Property> {
     // The cost for transactions is fixed, since their errors are checked in short windows.
     let each = match judgement.consistency.is_of_transactions() {
         true => EACH,
@@ -33,8 +44,7 @@ pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Dura
         time: Some(check_time.map_or(TIME_MAX, |time| TIME_MAX.min(time / 4))),
         ..Options::default()
     };
-    let found = sensitivity(&judgement.specification, events, each, &options).ok()??;
-    Some(of(&found))
+    Some(of(&inject(each, &options)?))
 }
 
 /// If fewer than one in this many errors of a kind are detected, the history could hardly have shown one.

@@ -24,6 +24,7 @@ use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
 use super::{output, say_if_slow};
+use tribunal_runner::ExternalModel;
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::judge::{counted, grouped};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
@@ -34,6 +35,7 @@ use tribunal_runner::run_dir::STAMP;
 use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 
 mod foreign;
+mod model;
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
@@ -46,6 +48,9 @@ pub struct CheckArgs {
     /// [default: that of the run, or inferred from the operations]
     #[arg(long, value_name = "NAME")]
     spec: Option<String>,
+    /// Check against your own model: a program, or a command line, that exchanges JSON lines; `tribunal init` writes one
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["spec", "initial", "consistency", "follow", "export"])]
+    model: Option<String>,
     /// Initial value of each object, for registers, kv and counters; for etcd-kv, the initial revision of the store
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
@@ -108,6 +113,8 @@ pub fn run(args: CheckArgs) -> Exit {
         };
         return follow.run(&history).map_err(usage);
     }
+    let own_model = args.model.as_deref().map(ExternalModel::parse).transpose();
+    let own_model = own_model.map_err(|error| usage(anyhow!("--model: {error}")))?;
     let (judged, mut worst) = args.after.unwrap_or_default();
     for (index, file) in args.files.iter().enumerate().skip(judged) {
         let turn = Turn {
@@ -115,7 +122,11 @@ pub fn run(args: CheckArgs) -> Exit {
             judged: index + 1,
             left: args.files.len() - index - 1,
         };
-        let (rank, code) = match check(&args, file, &policy, turn).map_err(Fatal::report) {
+        let checked = match &own_model {
+            Some(own_model) => model::check(&args, own_model, file, &policy, turn),
+            None => check(&args, file, &policy, turn),
+        };
+        let (rank, code) = match checked.map_err(Fatal::report) {
             Ok((outcome, code)) => (rank(outcome), code),
             Err(EXIT_USAGE) => (5, EXIT_USAGE),
             Err(code) => (4, code),

@@ -13,6 +13,7 @@
 mod campaign;
 mod cluster;
 mod maelstrom;
+mod models;
 mod monitoring;
 mod own_store;
 mod process_world;

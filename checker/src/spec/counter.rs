@@ -99,6 +99,10 @@ impl Recorded for Counter {
         }
     }
 
+    fn observes(op: &Op, _: &Ret) -> bool {
+        *op == Op::Read
+    }
+
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         match (op, ret) {
             (Op::Read, Ret::Sum(sum)) if *sum != self.0 => Some(format!("the counter is {}, not {sum}", self.0)),

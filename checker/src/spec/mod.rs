@@ -277,10 +277,10 @@ pub trait Recorded: Spec {
     }
 
     /// Returns whether this result could have been wrong, so that it says something about the object. A history without
-    /// any such result proves nothing.
+    /// any such result proves nothing. By default, the result of every [opaque](Class::Opaque) operation counts.
     fn observes(op: &Self::Op, ret: &Self::Ret) -> bool {
         let class = Self::class(op, Some(ret));
-        class.observed().is_some() || matches!(class, Class::Differs(_))
+        class.observed().is_some() || matches!(class, Class::Differs(_) | Class::Opaque)
     }
 
     /// Returns whether the operation may see any state from before its end, like a serializable read of etcd. Then only

@@ -257,6 +257,10 @@ impl<const LOCAL: bool> Recorded for Values<LOCAL> {
         EtcdKv::label(operation)
     }
 
+    fn observes(op: &Self::Op, ret: &Self::Ret) -> bool {
+        Self::class(op, Some(ret)).observed().is_some()
+    }
+
     fn refusal(&self, op: &Txn, ret: &TxnRet) -> Option<String> {
         if self.clone().is_valid_step(op, ret) {
             return None;

@@ -1,0 +1,206 @@
+//! Checks a history against a model, and presents the result.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use tribunal_history::finding::Linearized;
+use tribunal_history::{AnomalyClass, Finding, Outcome};
+
+use super::adapter::ModelReader;
+use super::decide::decide;
+use super::excerpt::excerpt;
+use super::{History, Model};
+use crate::budget::Budget;
+use crate::entries::read;
+use crate::explain::draw;
+use crate::linearizability::initial;
+use crate::linearizability::rounds::Decision;
+use crate::minimise::minimise_erased;
+use crate::objects::{Judged, explained};
+use crate::spec::erased::{Entry, Partition, Reader};
+use crate::spec::{Erased, Spec};
+use crate::verdict::{Judgement, Options};
+
+/// Maximum number of linearizable objects that are drawn, and of operations for each.
+const SAMPLES_MAX: usize = 4;
+const SAMPLE_OPERATIONS_MAX: usize = 16;
+
+/// The result of a [`check`]. It displays as the explanation.
+#[derive(Clone, Debug)]
+#[must_use = "call `assert_linearizable`, or inspect the outcome"]
+pub struct Verdict {
+    pub(super) judgement: Judgement,
+    /// The beginnings of linearizations, in the form that can be drawn.
+    #[cfg_attr(not(feature = "page"), expect(dead_code, reason = "only the page shows them"))]
+    pub(super) samples: Vec<Finding>,
+}
+
+/// Checks whether `history` is linearizable with respect to `model`, within one minute and 4 GiB.
+pub fn check<M: Model>(model: &M, history: &History<M::Op, M::Ret>) -> Verdict {
+    check_with(model, history, &Options::default())
+}
+
+/// Like [`check`], with the limits of `options`. Linearizability is the only consistency model that is checked.
+pub fn check_with<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: &Options) -> Verdict {
+    let budget = Budget::new(options.steps, options.time, options.memory_bytes);
+    let check = |reader: &ModelReader<'_, M>| check_once(reader, options, &budget);
+    ModelReader::run(model, history, check, Verdict::is_linearizable)
+}
+
+fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: &Budget) -> Verdict {
+    let History { events, operations, .. } = reader.history;
+    let entries = read(reader, operations).expect("the operations of a history are already parsed");
+    let mut samples = Vec::new();
+    let decide_and_sample = |partitions: &[Partition<'_>], budget: &mut Budget| {
+        let decided = decide::<M>(partitions, budget);
+        let orders = partitions.iter().zip(&decided.decisions);
+        let sampled = orders.filter_map(|(partition, decision)| match decision {
+            Decision::Linearizable(order) if !order.is_empty() => Some(sample(reader, partition, order)),
+            _ => None,
+        });
+        samples.extend(sampled.take(SAMPLES_MAX));
+        decided
+    };
+    let judged = Judged::new(&entries, |_, _| true, decide_and_sample, budget.clone());
+
+    // By key: the state that an excerpt starts from.
+    let starts = RefCell::new(BTreeMap::new());
+    let minimise = |entries: &[Entry], steps: u64, time: Duration| {
+        let minimal = minimise_erased(entries, steps, time);
+        let mut budget = Budget::new(steps, Some(time), options.memory_bytes);
+        let Some(excerpt) = excerpt(entries, &minimal, decide::<M>, &mut budget) else {
+            return minimal;
+        };
+        let key = Erased::partition(&entries[0].op).map(str::to_owned);
+        starts.borrow_mut().insert(key, excerpt.start.value());
+        excerpt
+    };
+    let mut judgement = explained(reader, events, operations, options, &judged, budget, &minimise);
+    for finding in &mut judgement.findings {
+        if let Some(start) = starts.borrow_mut().remove(&finding.key) {
+            finding.sentence += " This is an excerpt: it starts from the state after one legal order of the earlier \
+                                 operations, and no other order of them helps.";
+            finding.state_before = start;
+        }
+    }
+    if judgement.outcome == Outcome::Vacuous {
+        judgement.detail = format!(
+            "no operation succeeded, so there is nothing to check; {}",
+            judgement.counts()
+        );
+    }
+    Verdict { judgement, samples }
+}
+
+/// Returns the first operations of a linearization, with the state after each.
+fn sample<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, order: &[u32]) -> Finding {
+    let (all, shown) = (order.len(), order.len().min(SAMPLE_OPERATIONS_MAX));
+    let on = partition.key.as_ref().map(|key| format!(" on key {key}"));
+    let which = match shown < all {
+        true => format!("The first {shown} of {all}"),
+        false => "The".to_owned(),
+    };
+    let sentence = format!("{which} operations{}, in a legal order.", on.unwrap_or_default());
+    let mut finding = Finding::new(reader.name(), AnomalyClass::NotLinearizable, sentence);
+    let mut state: Erased = initial(&partition.entries);
+    (finding.key, finding.state_before) = (partition.key.clone(), state.value());
+    for (operation, &index) in order[..shown].iter().enumerate() {
+        let entry = partition.entries[index as usize];
+        entry.step(&mut state);
+        let state = state.value();
+        finding
+            .operations
+            .push(draw(reader, &reader.history.operations[entry.id]));
+        finding.longest_legal.push(Linearized { operation, state });
+    }
+    finding
+}
+
+impl Verdict {
+    /// Returns the outcome: `Pass`, `Fail`, `Unknown` if a limit was reached, or `Vacuous` if no operation succeeded.
+    pub fn outcome(&self) -> Outcome {
+        self.judgement.outcome
+    }
+
+    /// Returns true if a linearization was found and replayed.
+    pub fn is_linearizable(&self) -> bool {
+        self.outcome() == Outcome::Pass
+    }
+
+    /// Returns the counts and the findings.
+    pub fn judgement(&self) -> &Judgement {
+        &self.judgement
+    }
+
+    /// Asserts that the history is linearizable.
+    ///
+    /// # Panics
+    /// Panics with the explanation on any other outcome. For a violation, it first writes the HTML page to `tribunal/`
+    /// in Cargo's target directory, or else in the temporary directory, and the message has its path.
+    #[track_caller]
+    pub fn assert_linearizable(&self) {
+        #[cfg(feature = "page")]
+        if self.outcome() == Outcome::Fail {
+            match self.write_default_page() {
+                Ok(path) => panic!("{self}\n\nTimeline: {}", path.display()),
+                Err(error) => panic!("{self}\n\nThe timeline could not be written: {error}"),
+            }
+        }
+        assert!(self.is_linearizable(), "{self}");
+    }
+
+    pub(super) fn headline(&self) -> &'static str {
+        match self.outcome() {
+            Outcome::Pass => "The history is linearizable",
+            Outcome::Fail => "The history is not linearizable",
+            Outcome::Unknown => "The check is inconclusive",
+            Outcome::Vacuous => "Nothing was checked",
+            Outcome::Error => "The check failed; make sure that the model is deterministic",
+        }
+    }
+
+    /// Returns the judgement's detail, with the limits named as fields of [`Options`] instead of as flags.
+    pub(super) fn detail(&self) -> String {
+        let limits = [("time", "time"), ("steps", "steps"), ("memory", "memory_bytes")];
+        limits
+            .iter()
+            .fold(self.judgement.detail.clone(), |detail, (flag, field)| {
+                detail.replace(&format!("raise --check-{flag}"), &format!("raise `Options::{field}`"))
+            })
+    }
+}
+
+impl From<Verdict> for Judgement {
+    fn from(verdict: Verdict) -> Self {
+        verdict.judgement
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.judgement.findings.is_empty() {
+            return write!(f, "{}: {}", self.headline(), self.detail());
+        }
+        write!(f, "{}.", self.headline())?;
+        for finding in &self.judgement.findings {
+            write!(
+                f,
+                "\n\n{}\n\n     initial state: {}",
+                finding.sentence, finding.state_before
+            )?;
+            let describe = |index: usize| {
+                let operation = &finding.operations[index];
+                format!("client {}: {}", operation.process, operation.label)
+            };
+            for (number, step) in (1..).zip(&finding.longest_legal) {
+                write!(f, "\n{number:>3}. {}, state {}", describe(step.operation), step.state)?;
+            }
+            for blocked in &finding.blocked {
+                write!(f, "\n  ✗  {}, but {}", describe(blocked.operation), blocked.why)?;
+            }
+        }
+        Ok(())
+    }
+}
