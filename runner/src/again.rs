@@ -50,7 +50,7 @@ pub fn write(
     write_sampled(runs_dir, source, (events, counts), events, judged, policy)
 }
 
-/// Like [`write`], but errors are injected into `sample`: the whole history or its beginning.
+/// Like [`write()`], but errors are injected into `sample`: the whole history or its beginning.
 pub fn write_sampled(
     runs_dir: &Path,
     source: &Source<'_>,
@@ -62,7 +62,7 @@ pub fn write_sampled(
     write_report(runs_dir, source, (events, counts), sample, judged.into(), None, policy)
 }
 
-/// Like [`write`], for a history that was checked against the model that `source` names as its specification.
+/// Like [`write()`], for a history that was checked against the model that `source` names as its specification.
 pub fn write_for_model(
     runs_dir: &Path,
     source: &Source<'_>,
