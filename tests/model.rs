@@ -213,7 +213,7 @@ fn an_operation_without_the_partition_field_is_rejected() {
     project.write_history("mixed", reads);
     let (code, _, stderr) = project.run(&["--model", "model.py", "mixed.jsonl"]);
     assert!(
-        code == 2 && stderr.contains("mixed.jsonl:4") && stderr.contains("partition"),
+        code == 64 && stderr.contains("mixed.jsonl:4") && stderr.contains("partition"),
         "{stderr}"
     );
 }
@@ -229,5 +229,5 @@ fn a_report_directory_does_not_start_the_model_that_it_names() {
     let finding = Path::new("runs/check/latest/findings/1/minimal.jsonl");
     assert!(project.0.path().join(finding).is_file());
     let (code, _, stderr) = project.run(&[finding.to_str().unwrap()]);
-    assert!(code == 2 && !marker.exists(), "{stderr}");
+    assert!(code == 64 && !marker.exists(), "{stderr}");
 }
