@@ -1,6 +1,5 @@
 //! Clocks of the operating system.
 
-use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
@@ -28,18 +27,29 @@ impl Clock for RealClock {
     }
 }
 
-/// Returns the machine's monotonic time even while a fault skews this process, by way of the one clock that such faults
-/// leave alone.
-pub(super) fn unskewed() -> Duration {
-    static SUSPENDED: LazyLock<Duration> = LazyLock::new(|| {
+/// The machine's monotonic time, even while a fault skews this process. It is derived from `CLOCK_BOOTTIME`, which such
+/// faults leave alone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UnskewedClock {
+    /// The time that the machine has spent suspended, by which the two clocks differ.
+    suspended: Duration,
+}
+
+impl UnskewedClock {
+    /// Compares the two clocks. Call this before the node serves, because a fault may skew it from then on.
+    pub(super) fn calibrate() -> Self {
         let difference = |_| {
             let monotonic = read(ClockId::CLOCK_MONOTONIC);
             read(ClockId::CLOCK_BOOTTIME).saturating_sub(monotonic)
         };
         // The thread may be preempted between the two readings.
-        (0..5).map(difference).min().unwrap_or_default()
-    });
-    read(ClockId::CLOCK_BOOTTIME).saturating_sub(*SUSPENDED)
+        let suspended = (0..5).map(difference).min().unwrap_or_default();
+        Self { suspended }
+    }
+
+    pub(super) fn now(self) -> Duration {
+        read(ClockId::CLOCK_BOOTTIME).saturating_sub(self.suspended)
+    }
 }
 
 fn read(clock: ClockId) -> Duration {

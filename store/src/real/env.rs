@@ -12,7 +12,7 @@ use tribunal_env::{Env, Stream, seeded};
 use tribunal_history::Evidence;
 use tribunal_history::evidence::Stamped;
 
-use super::clock::RealClock;
+use super::clock::{RealClock, UnskewedClock};
 use super::disk::AnyDisk;
 use super::evidence::EvidenceFile;
 use super::transport::GrpcTransport;
@@ -28,6 +28,7 @@ struct Inner {
     transport: GrpcTransport,
     clock: RealClock,
     evidence: Option<EvidenceFile>,
+    evidence_clock: UnskewedClock,
     seed: u64,
     incarnation: u32,
 }
@@ -48,6 +49,7 @@ impl RealEnv {
                 transport,
                 clock: RealClock::new(),
                 evidence,
+                evidence_clock: UnskewedClock::calibrate(),
                 seed,
                 incarnation,
             }),
@@ -88,7 +90,7 @@ impl Env for RealEnv {
 
     fn record(&self, evidence: Evidence) {
         if let Some(file) = &self.inner.evidence {
-            let time_ns = u64::try_from(super::clock::unskewed().as_nanos()).unwrap_or(u64::MAX);
+            let time_ns = u64::try_from(self.inner.evidence_clock.now().as_nanos()).unwrap_or(u64::MAX);
             file.record(&Stamped { time_ns, evidence });
         }
     }

@@ -33,6 +33,10 @@ impl Shared {
             }
             let skew_once = |process| {
                 let mut state = self.lock();
+                // A membership change may have restarted the node since the wait above.
+                if self.config.system.writes_evidence() && state.node(node).up().is_none_or(|up| !up.ready) {
+                    return Err(io::Error::new(io::ErrorKind::WouldBlock, "it is starting"));
+                }
                 let skewed = state.skewed.entry(node).or_default();
                 if skewed.iter().all(|skewed| skewed.process != process) {
                     skewed.push(skew(process, effect)?);
