@@ -2,11 +2,12 @@
 //!
 //! Each client has a process. An `init` message names its node, and then it gets one request at a time. A client's
 //! error only affects the current operation: a response to another request, a second response, a line that is not a
-//! message, an exit, or silence make the operation indeterminate, and the process is replaced. The errors are also
-//! collected in [`Troubles`], since there may be no operation at that moment.
+//! message, an exit, or silence make the operation indeterminate, and the process is replaced. Violations of the
+//! protocol are also collected in [`Troubles`], since there may be no operation at that moment.
 //!
 //! A request timeout does not yet replace the process: the late response is awaited before the next request, for
-//! clients whose own timeout is a little longer than ours.
+//! clients whose own timeout is a little longer than ours. Blocking is not a violation, because a client may wait for
+//! its store for as long as a fault lasts. The same goes for a replacement process that cannot connect during `init`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -74,6 +75,8 @@ pub struct MessageClient {
     spawner: Arc<Spawner>,
     troubles: Troubles,
     running: Option<Running>,
+    /// True once a process of this client has accepted `init`.
+    has_started: bool,
 }
 
 /// The running process of a client.
@@ -108,6 +111,15 @@ impl Trouble {
             is_wrong: true,
         }
     }
+
+    /// Describes a client that blocks or cannot connect. A fault may be the cause if it has worked before.
+    fn unavailable(text: String, has_worked: bool) -> Self {
+        Self {
+            code: CauseCode::Timeout,
+            text,
+            is_wrong: !has_worked,
+        }
+    }
 }
 
 impl From<BadLine> for Trouble {
@@ -131,6 +143,7 @@ impl MessageClient {
             spawner,
             troubles,
             running: None,
+            has_started: false,
         }
     }
 
@@ -250,16 +263,22 @@ impl MessageClient {
                             true => format!("the client did not answer within {} s", patience.as_secs()),
                             false => format!("the client did not answer `init` within {} s", patience.as_secs()),
                         };
-                        (Some(Trouble::wrong(text)), None)
+                        (Some(Trouble::unavailable(text, self.has_started)), None)
                     }
                 }
             }
         };
         let refused = answer.filter(|answer| !running.is_ready && answer.kind() != Some("init_ok"));
-        let refused = refused.map(|answer| Trouble::wrong(format!("`init` was answered by {:?}", answer.kind())));
+        let refused = refused.map(|answer| {
+            let text = format!("`init` was answered by {:?}", answer.kind());
+            Trouble::unavailable(text, self.has_started && answer.as_error().is_some())
+        });
         running.is_ready = true;
         match trouble.or(refused) {
-            None => Ok(()),
+            None => {
+                self.has_started = true;
+                Ok(())
+            }
             Some(trouble) => {
                 self.running = None;
                 Err(self.given_up(trouble))
