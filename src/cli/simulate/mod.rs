@@ -12,6 +12,7 @@ use tribunal_history::Record as _;
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::sweep::Sweep;
 use tribunal_runner::{Registry, run_dir};
+use tribunal_store::defect::Defect;
 
 use super::exit::{Exit, usage_unless_unwritable};
 use super::progress::ManyRuns;
@@ -153,6 +154,9 @@ pub fn run(args: SimulateArgs) -> Exit {
 fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     args.passed.run()?.with_seed(0).test(&Registry::default())?;
+    if args.passed.defect() == Some(Defect::OtherPastKept.name()) && !args.old_copies {
+        bail!("this defect shows only if data directories are replaced by older copies: add {OLD_COPIES}");
+    }
     let (first, last) = match (args.seeds, args.seed, args.budget) {
         (Some(seeds), _, _) => (seeds.first, seeds.last),
         (None, Some(seed), _) => (seed, seed),
