@@ -81,6 +81,7 @@
 pub mod budget;
 pub mod consistency;
 mod counters;
+pub mod durability;
 mod entries;
 pub mod explain;
 mod faults;

@@ -89,7 +89,10 @@ const fn guarantee<G: Guarantee>() -> Specification {
 
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
 static ALL: &[Specification] = &[
-    invariant::<Bank>(),
+    Specification {
+        sensitivity: sensitivity::workloads::of_bank,
+        ..invariant::<Bank>()
+    },
     guarantee::<Broadcast>(),
     Specification {
         follow: Some(online::zones::<CasRegister>),
@@ -172,8 +175,14 @@ static ALL: &[Specification] = &[
         follow: Some(online::set),
         ..specification::<Set>()
     },
-    invariant::<TotalQueue>(),
-    specification::<UniqueIds>(),
+    Specification {
+        sensitivity: sensitivity::workloads::of_queue,
+        ..invariant::<TotalQueue>()
+    },
+    Specification {
+        sensitivity: sensitivity::workloads::of_ids,
+        ..specification::<UniqueIds>()
+    },
     specification::<UnorderedQueue>(),
     Specification {
         sensitivity: watches::sensitivity,

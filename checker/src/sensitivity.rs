@@ -31,6 +31,7 @@ use crate::verdict::{JudgeError, Options};
 
 pub(crate) mod transactions;
 pub(crate) mod windows;
+pub(crate) mod workloads;
 
 /// An injected error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,6 +4,7 @@
 mod brought;
 mod differential;
 mod direct;
+mod durability;
 mod formats;
 mod judge;
 mod layers;

@@ -5,13 +5,19 @@
 //! | `transfer` | `{"value":{"from":1,"to":2,"amount":5}}` | null |
 //! | `read` | null | the balance of each account, `{"1":45,"2":55}` or `[45,55]` |
 //!
-//! Source: Jepsen's bank workload. The initial balances are not recorded, so the total is the one that most reads show.
-//! Every account has a balance, and none is negative, which is Jepsen's default. Snapshot isolation is enough to
-//! guarantee all of this. Blind spot: which transfers a read shows is not checked.
+//! Histories do not record the opening balances, and there are two conventions:
+//!
+//! - **Empty accounts**, as in Tribunal's workload: the total is 0, and accounts may be overdrawn.
+//! - **Funded accounts**, as in Jepsen's workload: the total is the one that most reads show, every account has a
+//!   balance, and none is negative. This applies to imported histories, which name no nodes, and whenever the first
+//!   read shows more money than the transfers before it could have created.
+//!
+//! Snapshot isolation is enough to guarantee either. Which transfers a read shows is checked only for the final reads
+//! of a run, by [`durability`](crate::durability).
 
 use std::collections::BTreeMap;
 
-use tribunal_history::{AnomalyClass, Ending, Operation, Value};
+use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
 use super::{Found, Invariant};
 use crate::explain::{capital, client, seconds};
@@ -25,76 +31,93 @@ impl Invariant for Bank {
     const SUMMARY: &'static str = "accounts whose total is kept: transfer, read of all";
 
     fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
-        // The reads by their total. A read without accounts has none.
-        let mut totals: BTreeMap<i128, Vec<&'a Operation>> = BTreeMap::new();
-        let mut empty: Vec<&'a Operation> = Vec::new();
+        let mut reads: Vec<(&'a Operation, Accounts)> = Vec::new();
         for operation in operations {
-            let fields = Fields::named(Self::NAME, operation);
             match operation.function.as_str() {
-                "transfer" => {}
-                "read" if operation.ending == Ending::Ok => {
-                    let accounts = Accounts::of(operation)?;
-                    match accounts.count {
-                        0 => empty.push(operation),
-                        _ => totals.entry(accounts.total).or_default().push(operation),
-                    }
-                    if let Some(wrong) = accounts.wrong {
-                        found.violated(
-                            AnomalyClass::WrongAnswer,
-                            &[operation],
-                            format!(
-                                "{} read at {} that {wrong}.",
-                                capital(&client(operation)),
-                                seconds(operation.invoked_ns)
-                            ),
-                        );
-                    }
-                }
-                "read" => {}
-                _ => return Err(fields.wrong_function("transfer or read")),
+                "read" if operation.ending == Ending::Ok => reads.push((operation, Accounts::of(operation)?)),
+                "read" | "transfer" => {}
+                _ => return Err(Fields::named(Self::NAME, operation).wrong_function("transfer or read")),
             }
         }
-        found.reads += totals.values().map(Vec::len).sum::<usize>() + empty.len();
-        let Some((kept, usual)) = totals.iter().max_by_key(|(_, reads)| reads.len()) else {
+        found.reads += reads.len();
+        let Some((first, accounts)) = reads.iter().min_by_key(|(read, _)| read.completed) else {
             return Ok(());
         };
-        found.holds.push(format!("every read shows the same total, {kept}"));
-        for read in empty {
-            let near = usual.partition_point(|other| other.invoked < read.invoked);
-            let other = usual[near.saturating_sub(1)];
-            found.violated(
-                AnomalyClass::GSingle,
-                &[read, other],
-                format!(
-                    "{} read no accounts at {}, and {} read {} of them at {}.",
-                    capital(&client(read)),
-                    seconds(read.invoked_ns),
-                    client(other),
-                    Accounts::of(other)?.count,
-                    seconds(other.invoked_ns),
-                ),
-            );
-        }
-        for (total, reads) in totals.iter().filter(|(total, _)| *total != kept) {
-            for read in reads {
-                let near = usual.partition_point(|other| other.invoked < read.invoked);
-                let other = usual[near.min(usual.len() - 1)];
-                found.violated(
-                    AnomalyClass::GSingle,
-                    &[read, other],
-                    format!(
-                        "The accounts that {} read at {} hold {total} together, those that {} read at {} hold {kept}, and \
-                         transfers keep the total: one of the two reads mixed several states, or a transfer took effect in \
-                         part.",
-                        client(read),
-                        seconds(read.invoked_ns),
-                        client(other),
-                        seconds(other.invoked_ns),
-                    ),
-                );
-            }
+        let moved: i128 = operations
+            .iter()
+            .filter(|operation| operation.ending == Ending::Ok && Some(operation.invoked) < first.completed)
+            .filter_map(|operation| operation.input.get("value")?.get("amount")?.as_int())
+            .map(|amount| i128::from(amount).abs())
+            .sum();
+        if first.node == NodeId::UNKNOWN || accounts.total > moved {
+            check_funded(&reads, found);
+        } else {
+            check_empty(&reads, found);
         }
         Ok(())
+    }
+}
+
+/// Checks accounts that start empty.
+fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
+    found.holds.push("every read shows the same total, 0".to_owned());
+    for (read, accounts) in reads.iter().filter(|(_, accounts)| accounts.total != 0) {
+        let sentence = format!(
+            "The accounts that {} read at {} hold {} together, but they start empty and transfers keep the total at 0: \
+             the read mixed several states, or a transfer took effect in part.",
+            client(read),
+            seconds(read.invoked_ns),
+            accounts.total,
+        );
+        found.violated(AnomalyClass::GSingle, &[read], sentence);
+    }
+}
+
+/// Checks accounts that start with money, by Jepsen's rules.
+fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
+    let mut by_total: BTreeMap<i128, Vec<&(&'a Operation, Accounts)>> = BTreeMap::new();
+    for entry @ (read, accounts) in reads {
+        if accounts.count > 0 {
+            by_total.entry(accounts.total).or_default().push(entry);
+        }
+        if let Some(invalid) = &accounts.invalid {
+            let rule = match read.node {
+                NodeId::UNKNOWN => "",
+                _ => " Only accounts that start empty, with a total of 0, may be overdrawn.",
+            };
+            let (who, when) = (capital(&client(read)), seconds(read.invoked_ns));
+            let sentence = format!("{who} read at {when} that {invalid}.{rule}");
+            found.violated(AnomalyClass::WrongAnswer, &[read], sentence);
+        }
+    }
+    let Some((kept, usual)) = by_total.iter().max_by_key(|(_, reads)| reads.len()) else {
+        return;
+    };
+    found.holds.push(format!("every read shows the same total, {kept}"));
+    for (read, accounts) in reads {
+        if accounts.count > 0 && accounts.total == *kept {
+            continue;
+        }
+        let near = usual.partition_point(|(other, _)| other.invoked < read.invoked);
+        let (other, others) = usual[near.min(usual.len() - 1)];
+        let (when, other_when) = (seconds(read.invoked_ns), seconds(other.invoked_ns));
+        let sentence = match accounts.count {
+            0 => format!(
+                "{} read no accounts at {when}, and {} read {} of them at {other_when}.",
+                capital(&client(read)),
+                client(other),
+                others.count,
+            ),
+            _ => format!(
+                "The accounts that {} read at {when} hold {} together, those that {} read at {other_when} hold {kept}, \
+                 and transfers keep the total: one of the two reads mixed several states, or a transfer took effect in \
+                 part.",
+                client(read),
+                accounts.total,
+                client(other),
+            ),
+        };
+        found.violated(AnomalyClass::GSingle, &[read, other], sentence);
     }
 }
 
@@ -104,44 +127,47 @@ struct Accounts {
     count: usize,
     /// The sum of the balances.
     total: i128,
-    /// A description of the first invalid balance.
-    wrong: Option<String>,
+    /// A description of the first balance that is negative or null.
+    invalid: Option<String>,
 }
 
 impl Accounts {
     fn of(read: &Operation) -> Result<Self, ParseOperation> {
-        let wrong = || Fields::named(Bank::NAME, read).wrong_output(EXPECTED);
         let mut accounts = Self::default();
-        let mut add = |name: &dyn Fn() -> String, value: &Value| {
+        for_each_balance(read, |name, balance| {
             accounts.count += 1;
-            let problem = match value {
-                Value::Null => "has no balance".to_owned(),
-                Value::Int(balance) => {
-                    accounts.total += i128::from(*balance);
-                    if *balance >= 0 {
-                        return Ok(());
-                    }
-                    format!("holds {balance}")
-                }
-                _ => return Err(wrong()),
-            };
-            accounts
-                .wrong
-                .get_or_insert_with(|| format!("account {} {problem}", name()));
-            Ok(())
-        };
-        match &read.output {
-            Value::Map(balances) => balances
-                .iter()
-                .try_for_each(|(name, value)| add(&|| name.to_owned(), value))?,
-            Value::List(balances) => {
-                (0..)
-                    .zip(balances)
-                    .try_for_each(|(at, value): (usize, _)| add(&|| at.to_string(), value))?;
+            accounts.total += i128::from(balance.unwrap_or(0));
+            if accounts.invalid.is_none() {
+                accounts.invalid = match balance {
+                    None => Some(format!("account {name} has no balance")),
+                    Some(balance @ ..0) => Some(format!("account {name} holds {balance}")),
+                    Some(_) => None,
+                };
             }
-            _ => return Err(wrong()),
-        }
+        })?;
         Ok(accounts)
+    }
+}
+
+/// Calls `visit` with the name and the balance of each account that a read shows.
+pub(crate) fn for_each_balance(
+    read: &Operation,
+    mut visit: impl FnMut(&dyn std::fmt::Display, Option<i64>),
+) -> Result<(), ParseOperation> {
+    let wrong = || Fields::named(Bank::NAME, read).wrong_output(EXPECTED);
+    let mut add = |name: &dyn std::fmt::Display, value: &Value| match value {
+        Value::Null | Value::Int(_) => {
+            visit(name, value.as_int());
+            Ok(())
+        }
+        _ => Err(wrong()),
+    };
+    match &read.output {
+        Value::Map(balances) => balances.iter().try_for_each(|(name, value)| add(&name, value)),
+        Value::List(balances) => balances.iter().enumerate().try_for_each(|(at, value)| add(&at, value)),
+        // A store may have no accounts before the first transfer.
+        Value::Null => Ok(()),
+        _ => Err(wrong()),
     }
 }
 

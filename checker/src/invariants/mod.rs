@@ -18,7 +18,7 @@ use crate::spec::ParseOperation;
 use crate::spec::fields::label;
 use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, only};
 
-mod bank;
+pub(crate) mod bank;
 mod causal_reverse;
 mod total_queue;
 
@@ -44,6 +44,8 @@ pub(crate) struct Found<'a> {
     pub reads: usize,
     /// The properties that hold, for people.
     pub holds: Vec<String>,
+    /// The reason why the history cannot show a violation, if there is one.
+    pub untested: Option<&'static str>,
     key: Option<&'a str>,
     /// All operations of the history, in order of their invocations.
     operations: &'a [Operation],
@@ -64,19 +66,7 @@ pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result
     let model = Consistency::Invariant;
     only(&[model], I::NAME, options)?;
     let operations = pair(events)?;
-    let mut by_key: BTreeMap<Option<&str>, Vec<&Operation>> = BTreeMap::new();
-    for operation in &operations {
-        let key = operation.input.get("key").and_then(Value::as_text);
-        by_key.entry(key).or_default().push(operation);
-    }
-    let mut found = Found {
-        operations: &operations,
-        ..Found::default()
-    };
-    for (key, operations) in &by_key {
-        found.key = *key;
-        I::check(operations, &mut found)?;
-    }
+    let (found, by_key) = check_each_key::<I>(&operations)?;
     let findings = found.violations.iter().take(options.findings_max).map(|anomaly| {
         let from = by_key[&anomaly.key.as_deref()].len();
         let draw = |id| labelled(&operations[id], label(&operations[id]));
@@ -91,10 +81,35 @@ pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result
     };
     judgement.detail = judgement.counts();
     match found.violations.len() {
+        0 if let Some(why) = found.untested => judgement.conclude(Outcome::Vacuous, why),
         0 if found.reads == 0 => judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
         0 if found.holds.is_empty() => {}
         0 => judgement.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
         count => judgement.conclude(Outcome::Fail, &format!("{count} contradictions")),
     }
     Ok(judgement)
+}
+
+/// Returns true if the operations violate an invariant.
+pub(crate) fn is_violated<I: Invariant>(operations: &[Operation]) -> Result<bool, JudgeError> {
+    Ok(!check_each_key::<I>(operations)?.0.violations.is_empty())
+}
+
+type ByKey<'a> = BTreeMap<Option<&'a str>, Vec<&'a Operation>>;
+
+fn check_each_key<I: Invariant>(operations: &[Operation]) -> Result<(Found<'_>, ByKey<'_>), ParseOperation> {
+    let mut by_key: ByKey<'_> = BTreeMap::new();
+    for operation in operations {
+        let key = operation.input.get("key").and_then(Value::as_text);
+        by_key.entry(key).or_default().push(operation);
+    }
+    let mut found = Found {
+        operations,
+        ..Found::default()
+    };
+    for (key, operations) in &by_key {
+        found.key = *key;
+        I::check(operations, &mut found)?;
+    }
+    Ok((found, by_key))
 }

@@ -9,8 +9,8 @@
 //! Source: Jepsen's total-queue checker. The order does not matter, and a value may come out more than once: most
 //! queues guarantee *at least once* delivery. A value that a drain missed and no later operation returned may still
 //! have gone to an indeterminate dequeue, which removes one value, or to an indeterminate drain, which removes any
-//! number, if that operation began before the drain ended. Blind spot: without a drain, the values left in the queue
-//! are not known.
+//! number, if that operation began before the drain ended. Without a drain, the values left in the queue are not known, so
+//! the outcome is vacuous unless all of them came out.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,11 @@ impl Invariant for TotalQueue {
         found.reads += values.values().map(|known| known.outs.len()).sum::<usize>() + usize::from(!drains.is_empty());
         // Each value that did not come out, with the drain that should have returned it.
         let mut lost: Vec<(&Value, &'a Operation, &'a Operation)> = Vec::new();
-        let mut again = 0;
+        let (mut again, mut unchecked) = (0, 0);
+        let is_acknowledged = |one: &&&Operation| one.function == "enqueue" && one.ending == Ending::Ok;
+        let first = operations.iter().find(is_acknowledged);
+        let is_drained = first.is_some_and(|first| drains.iter().any(|drain| ended(drain) > first.invoked));
+        let is_unused = first.is_none() && values.values().all(|known| known.outs.is_empty());
         for (value, known) in values {
             let Passages { ins, outs } = &known;
             if let Some(out) = outs
@@ -102,7 +106,10 @@ impl Invariant for TotalQueue {
             // Match each enqueue, the last one first, with the last operation that returned the value.
             for one in ins.iter().rev().filter(|one| one.ending == Ending::Ok) {
                 let mut later = drains.iter().filter(|drain| Some(drain.invoked) > one.completed);
-                let Some(drain) = later.next() else { continue };
+                let Some(drain) = later.next() else {
+                    unchecked += usize::from(known.outs.is_empty());
+                    continue;
+                };
                 match outs.pop_if(|out| ended(out) > one.invoked) {
                     Some(_) => {}
                     None => lost.push((value, one, drain)),
@@ -139,9 +146,14 @@ impl Invariant for TotalQueue {
             let holds = format!("{taken} values may have gone to clients that got no answer");
             found.holds.push(holds);
         }
-        if drains.is_empty() {
-            let holds = "it was never drained, so what was left is not known";
-            found.holds.push(holds.to_owned());
+        if unchecked > 0 && !is_drained {
+            found.untested = Some("the queue was never drained, so lost values would not show");
+        } else if is_unused {
+            found.untested = Some("no enqueue was acknowledged, so no value could have been lost");
+        } else if unchecked > 0 {
+            found.holds.push(format!(
+                "{unchecked} values were acknowledged too late for the last drain"
+            ));
         }
         if again > 0 {
             found.holds.push(format!("{again} values came out once more"));

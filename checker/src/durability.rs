@@ -1,0 +1,424 @@
+//! Checks that acknowledged writes are present at the end of a run, whatever the consistency model.
+//!
+//! Weak models accept a history that loses writes: a serializable store may order every later read before them. So the
+//! final reads of a run, which go through each node after all faults were healed, are compared with the writes that were
+//! acknowledged before the heal. A write is lost only if *no* node returns it, so a replica that lags is not accused.
+//!
+//! | specification | a write is lost if |
+//! |---|---|
+//! | `set`, `list-append` | no final read has its element |
+//! | `register` | every final read is empty, or returns a value that a client had seen and then overwritten |
+//! | `counter` | every final read is less than the acknowledged additions allow |
+//! | `bank` | no final read is within what the acknowledged and the indeterminate transfers allow |
+//!
+//! `total-queue` finds lost values by itself, with its drain.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use itertools::Itertools as _;
+use tribunal_history::operation::pair;
+use tribunal_history::{
+    AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
+};
+
+use crate::explain::{Anomaly, client, labelled, seconds};
+use crate::invariants::bank::for_each_balance;
+use crate::invariants::{Invariant as _, TotalQueue};
+use crate::spec::fields::{self, brief};
+
+/// The id of the property.
+pub const ID: &str = "durability";
+
+/// Maximum number of findings. Each is about another key.
+const FINDINGS_MAX: usize = 3;
+
+/// The result of [`check`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Durability {
+    /// The property. It is vacuous if no write was acknowledged.
+    pub property: Property,
+    /// The first lost writes.
+    pub findings: Vec<Finding>,
+}
+
+/// Checks a history by the rule for its specification. Returns `None` if there is no such rule, or if the history has no
+/// successful final read.
+pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
+    let (rule, phases) = (rule(specification)?, Phases::of(events)?);
+    let operations = pair(events).ok()?;
+    let Losses { due, lost, mut shown } = rule(&operations, phases)?;
+    let (verdict, detail) = match (due, shown.first()) {
+        (0, _) => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
+        (_, None) => (Outcome::Pass, format!("the final reads agree with all {due} of them")),
+        (_, Some(first)) if first.class != AnomalyClass::LostWrite => {
+            (Outcome::Fail, format!("the final reads contradict the {due} writes"))
+        }
+        _ => (Outcome::Fail, format!("at least {lost} of {due} were lost")),
+    };
+    shown.sort_by_key(|anomaly| anomaly.shown.first().copied());
+    let findings = shown.into_iter().take(FINDINGS_MAX).map(|anomaly| {
+        let draw = |index: usize| labelled(&operations[index], label(&operations[index]));
+        anomaly.proved(true).finding(ID, events, operations.len(), draw)
+    });
+    Some(Durability {
+        findings: findings.collect(),
+        property: Property {
+            id: ID.to_owned(),
+            title: "Acknowledged writes are present at the end".to_owned(),
+            class: PropertyClass::Safety,
+            verdict,
+            detail,
+        },
+    })
+}
+
+/// Returns true if finding lost writes is the purpose of the specification itself, so that it needs no rule here.
+pub fn is_part_of(specification: &str) -> bool {
+    specification == TotalQueue::NAME
+}
+
+/// Returns true if [`check`] would fail on these operations, which may differ from those in `events`.
+pub(crate) fn is_violated(specification: &str, events: &[Event], operations: &[Operation]) -> bool {
+    let losses = || rule(specification)?(operations, Phases::of(events)?);
+    losses().is_some_and(|losses| !losses.shown.is_empty())
+}
+
+/// Finds the lost writes. Returns `None` if the history lacks the reads that this takes.
+type Rule = fn(&[Operation], Phases) -> Option<Losses>;
+
+fn rule(specification: &str) -> Option<Rule> {
+    Some(match specification {
+        "bank" => bank,
+        "counter" => counter,
+        "list-append" | "set" => elements,
+        "register" => registers,
+        _ => return None,
+    })
+}
+
+/// The phases of a run that matter here.
+#[derive(Clone, Copy)]
+struct Phases {
+    heal: Seq,
+    final_reads: Seq,
+}
+
+impl Phases {
+    fn of(events: &[Event]) -> Option<Self> {
+        let begin = |wanted: &dyn Fn(Phase) -> bool| {
+            events.iter().find_map(|event| match event {
+                Event::Phase(event) if wanted(event.phase) => Some(event.seq),
+                _ => None,
+            })
+        };
+        Some(Self {
+            final_reads: begin(&|phase| phase == Phase::FinalReads)?,
+            heal: begin(&|phase| phase >= Phase::Heal)?,
+        })
+    }
+
+    /// Returns true if the final reads must show the effect of an operation.
+    fn is_due(self, operation: &Operation) -> bool {
+        operation.ending == Ending::Ok && operation.completed < Some(self.heal)
+    }
+
+    /// Returns the successful final reads with their indexes.
+    fn final_reads(self, operations: &[Operation]) -> impl Iterator<Item = (usize, &Operation)> {
+        let is_final =
+            move |operation: &Operation| operation.ending == Ending::Ok && operation.invoked > self.final_reads;
+        operations.iter().enumerate().filter(move |(_, read)| is_final(read))
+    }
+}
+
+/// The lost writes of a history.
+#[derive(Default)]
+struct Losses {
+    /// The number of writes that must be present.
+    due: usize,
+    /// A lower bound on the number of lost writes.
+    lost: usize,
+    /// One example for each key.
+    shown: Vec<Anomaly>,
+}
+
+/// Checks sets and lists.
+fn elements(operations: &[Operation], phases: Phases) -> Option<Losses> {
+    // For each key: its last final read, and the elements that any final read shows.
+    let mut present: HashMap<&Value, (usize, HashSet<&Value>)> = HashMap::new();
+    for (index, read) in phases.final_reads(operations) {
+        for (key, list) in accesses(read, false) {
+            let (last, elements) = present.entry(key).or_default();
+            *last = index;
+            elements.extend(list.as_elements().unwrap_or_default());
+        }
+    }
+    let mut losses = Losses::default();
+    let mut reported = HashSet::new();
+    for (index, write) in operations.iter().enumerate().filter(|(_, write)| phases.is_due(write)) {
+        for (key, element) in accesses(write, true) {
+            let Some((read, elements)) = present.get(key) else {
+                continue;
+            };
+            losses.due += 1;
+            if elements.contains(element) {
+                continue;
+            }
+            losses.lost += 1;
+            if reported.insert(key) {
+                let object = if key.is_null() {
+                    "the set".to_owned()
+                } else {
+                    key.to_string()
+                };
+                let sentence = format!(
+                    "{element} was added to {object} by {}, and no node returned it at the end: a lost write.",
+                    acknowledged(write)
+                );
+                let anomaly = Anomaly::new(AnomalyClass::LostWrite, [index, *read], sentence);
+                losses.shown.push(anomaly.on(Some(key).filter(|key| !key.is_null())));
+            }
+        }
+    }
+    (!present.is_empty()).then_some(losses)
+}
+
+/// Returns the keys that an operation writes or reads, each with the element that is added or the list that is read.
+fn accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)> {
+    let key = operation.input.get("key").unwrap_or(&Value::Null);
+    match (operation.function.as_str(), writes) {
+        ("add", true) => Vec::from_iter(operation.input.get("value").map(|element| (key, element))),
+        ("read", false) => vec![(key, &operation.output)],
+        ("txn", _) => {
+            let steps = fields::steps(if writes { &operation.input } else { &operation.output });
+            let steps = steps.unwrap_or_default().iter().filter_map(fields::step);
+            let steps = steps.filter(|(function, ..)| (*function != "r") == writes);
+            steps.map(|(_, key, value)| (key, value)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Checks registers. Real time does not order the writes of different clients under every model, so a write counts as
+/// newer only than the value that its own client had seen.
+fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
+    let mut losses = Losses::default();
+    let mut last_seen = HashMap::new();
+    let mut overwritten_by: HashMap<(&str, &Value), usize> = HashMap::new();
+    let mut deleted = HashSet::new();
+    for (index, operation) in operations.iter().enumerate() {
+        let key = fields::key(operation);
+        if operation.function == "delete" {
+            deleted.insert(key);
+        }
+        if !phases.is_due(operation) {
+            continue;
+        }
+        let has_written = operation.output.get("swapped").and_then(Value::as_bool) != Some(false);
+        let written = operation.input.get("value").filter(|_| has_written);
+        let Some(seen) = written.or((operation.function == "read").then_some(&operation.output)) else {
+            continue;
+        };
+        let before = last_seen.insert((operation.process, key), seen);
+        if written.is_some() {
+            losses.due += 1;
+            let older = [Some(&Value::Null), before, operation.input.get("expect")];
+            // A value that is written twice does not replace itself.
+            let older = older.into_iter().flatten().filter(|older| *older != seen);
+            overwritten_by.extend(older.map(|older| ((key, older), index)));
+        }
+    }
+    let mut by_key: BTreeMap<&str, Vec<(usize, &Operation)>> = BTreeMap::new();
+    for (index, read) in phases.final_reads(operations) {
+        by_key.entry(fields::key(read)).or_default().push((index, read));
+    }
+    for (key, reads) in by_key.iter().filter(|(key, _)| !deleted.contains(*key)) {
+        let newer = |(index, read): &(usize, &Operation)| Some((*overwritten_by.get(&(*key, &read.output))?, *index));
+        let stale: Option<Vec<(usize, usize)>> = reads.iter().map(newer).collect();
+        let Some((write, read)) = stale.into_iter().flatten().max() else {
+            continue;
+        };
+        let held = match &operations[read].output {
+            Value::Null => "had no value".to_owned(),
+            value => format!("held the older value {value}"),
+        };
+        let sentence = format!(
+            "{} was written to {key} by {}, but at the end {key} {held}, and no node returned a newer one: a lost write.",
+            operations[write].input.get("value").unwrap_or(&Value::Null),
+            acknowledged(&operations[write])
+        );
+        losses.lost += 1;
+        let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
+        losses.shown.push(anomaly.on(Some(key)));
+    }
+    (!by_key.is_empty()).then_some(losses)
+}
+
+/// Checks a counter.
+fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
+    let sums = phases.final_reads(operations);
+    let (sum, read) = sums.map(|(at, read)| (read.output.as_int().unwrap_or(0), at)).max()?;
+    let mut losses = Losses::default();
+    let (mut least, mut largest, mut last) = (0_i128, 1, read);
+    for (index, add) in operations.iter().enumerate() {
+        let Some(delta) = add.input.get("value").and_then(Value::as_int) else {
+            continue;
+        };
+        if phases.is_due(add) {
+            losses.due += 1;
+            (least, largest, last) = (least + i128::from(delta), largest.max(delta.unsigned_abs()), index);
+        } else if add.ending != Ending::Fail {
+            least += i128::from(delta.min(0));
+        }
+    }
+    if let Ok(missing @ 1..) = u128::try_from(least - i128::from(sum)) {
+        losses.lost = usize::try_from(missing.div_ceil(largest.into())).unwrap_or(usize::MAX);
+        let sentence = format!(
+            "The acknowledged additions sum to {least}, but no node returned more than {sum} at the end: a lost write."
+        );
+        losses
+            .shown
+            .push(Anomaly::new(AnomalyClass::LostWrite, [last, read], sentence));
+    }
+    Some(losses)
+}
+
+/// Checks accounts against the balances that were read before the first transfer.
+fn bank(operations: &[Operation], phases: Phases) -> Option<Losses> {
+    let transfers: Vec<Transfer> = operations.iter().filter_map(|one| Transfer::of(one, phases)).collect();
+    let first = operations.iter().find(|operation| operation.function == "transfer");
+    let is_opening = |read: &&Operation| {
+        read.ending == Ending::Ok
+            && read.function == "read"
+            && first.is_none_or(|first| read.completed < Some(first.invoked))
+    };
+    let opening = balances(operations.iter().find(is_opening)?)?;
+    let accounts = transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+    let accounts: Vec<&String> = accounts.sorted().dedup().take(ACCOUNTS_MAX).collect();
+    // Each account alone, and all from each one on: the workload moves money toward the later accounts, so that losses
+    // add up instead of canceling out.
+    let groups = (0..accounts.len()).flat_map(|at| [&accounts[at..=at], &accounts[at..]]);
+    let groups: Vec<_> = groups.map(|group| (group, Inflow::of(group, &transfers))).collect();
+    let mut losses = Losses {
+        due: transfers.iter().filter(|transfer| transfer.is_due).count(),
+        ..Losses::default()
+    };
+    let mut shown = None;
+    for (index, read) in phases.final_reads(operations) {
+        let closing = balances(read)?;
+        let excesses = groups.iter().map(|(group, inflow)| {
+            let sum =
+                |balances: &BTreeMap<String, i128>| group.iter().filter_map(|name| balances.get(*name)).sum::<i128>();
+            let gain = sum(&closing) - sum(&opening);
+            (gain - gain.clamp(inflow.least, inflow.most), gain, *group, inflow)
+        });
+        let worst = excesses.max_by_key(|(excess, ..)| excess.abs());
+        let Some((excess, gain, group, inflow)) = worst.filter(|(excess, ..)| *excess != 0) else {
+            return Some(losses);
+        };
+        let largest = transfers.iter().map(|transfer| transfer.amount).fold(1, i128::max);
+        losses.lost = usize::try_from(excess.unsigned_abs().div_ceil(largest.unsigned_abs())).unwrap_or(usize::MAX);
+        let (class, cause) = if excess.signum() == -inflow.due.signum() {
+            (AnomalyClass::LostWrite, "a lost write")
+        } else {
+            (
+                AnomalyClass::WrongAnswer,
+                "a transfer took effect twice, or although it failed",
+            )
+        };
+        let sentence = format!(
+            "The transfers change the balance of {} {} by between {} and {}, but {} read a change of {gain} at the end, \
+             and no other node was right either: {cause}.",
+            if group.len() == 1 { "account" } else { "accounts" },
+            group.iter().join(", "),
+            inflow.least,
+            inflow.most,
+            client(read),
+        );
+        shown = Some(Anomaly::new(class, [index], sentence));
+    }
+    losses.shown.push(shown?);
+    Some(losses)
+}
+
+/// Maximum number of accounts that are checked, which keeps the cost linear.
+const ACCOUNTS_MAX: usize = 16;
+
+/// A transfer that took effect, or may have.
+struct Transfer {
+    from: String,
+    to: String,
+    amount: i128,
+    is_due: bool,
+}
+
+impl Transfer {
+    fn of(operation: &Operation, phases: Phases) -> Option<Self> {
+        let value = operation
+            .input
+            .get("value")
+            .filter(|_| operation.ending != Ending::Fail)?;
+        Some(Self {
+            from: value.get("from")?.to_string(),
+            to: value.get("to")?.to_string(),
+            amount: value.get("amount")?.as_int()?.into(),
+            is_due: phases.is_due(operation),
+        })
+    }
+}
+
+/// The money that transfers move into a group of accounts.
+#[derive(Default)]
+struct Inflow {
+    /// The sum of the transfers that are due.
+    due: i128,
+    /// The bounds that the other transfers leave.
+    least: i128,
+    most: i128,
+}
+
+impl Inflow {
+    fn of(group: &[&String], transfers: &[Transfer]) -> Self {
+        let mut inflow = Self::default();
+        for transfer in transfers {
+            let direction = i128::from(group.contains(&&transfer.to)) - i128::from(group.contains(&&transfer.from));
+            let amount = direction * transfer.amount;
+            let certain = if transfer.is_due { amount } else { 0 };
+            inflow.due += certain;
+            inflow.least += amount.min(certain);
+            inflow.most += amount.max(certain);
+        }
+        inflow
+    }
+}
+
+fn balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
+    let mut balances = BTreeMap::new();
+    for_each_balance(read, |name, balance| {
+        balances.insert(name.to_string(), balance.unwrap_or(0).into());
+    })
+    .ok()?;
+    Some(balances)
+}
+
+/// Names the client of a write and the time of its acknowledgement.
+fn acknowledged(write: &Operation) -> String {
+    let time = seconds(write.completed_ns.unwrap_or(write.invoked_ns));
+    format!("{} and acknowledged at {time}", client(write))
+}
+
+/// Describes an operation, which may be a transaction.
+fn label(operation: &Operation) -> String {
+    if operation.function != "txn" {
+        return fields::label(operation);
+    }
+    let steps = fields::steps(&operation.output).unwrap_or_default();
+    let mut steps = steps
+        .iter()
+        .filter_map(fields::step)
+        .map(|(function, key, value)| match function {
+            "r" => format!("r {key} → {}", brief(value)),
+            _ => format!("{function} {key} {value}"),
+        });
+    steps.join(", ")
+}
