@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use crate::contended::Contended;
 use crate::definition::{self, GeneratorContext, Profile, Protocol};
 use crate::generator::{Generator, Workload};
 use crate::lease::TTL_SECONDS;
 use crate::messages::{MessageSettings, Messages};
+use crate::register::Register;
 
 impl definition::Workload for Workload {
     fn name(&self) -> &str {
@@ -30,10 +32,14 @@ impl definition::Workload for Workload {
     fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
         let mut settings = context.settings.clone();
         let functions = context.functions.clone();
+        let is_contended = *self == Self::Register && !context.is_simulated;
         match context.protocol {
             Protocol::Etcd => {
                 if functions.is_some_and(|functions| !functions.contains("cas")) {
                     settings.mix.swaps = 0;
+                }
+                if is_contended {
+                    return Box::new(Contended::of(Register::new(settings, context.lane), context));
                 }
                 Self::generator(*self, &settings, context.lane)
             }
@@ -43,7 +49,11 @@ impl definition::Workload for Workload {
                     keys: settings.keys,
                     functions,
                 };
-                Box::new(Messages::new(*self, settings, context.lane))
+                let messages = Messages::new(*self, settings, context.lane);
+                if is_contended {
+                    return Box::new(Contended::of(messages, context));
+                }
+                Box::new(messages)
             }
         }
     }

@@ -99,6 +99,10 @@ pub struct GeneratorContext {
     pub key_prefix: String,
     /// The functions that the client supports, or `None` for all.
     pub functions: Option<BTreeSet<String>>,
+    /// True in the simulator, where a seed must keep drawing the same operations.
+    pub is_simulated: bool,
+    /// True if the consistency model allows stale reads, so that only the final reads can show a lost write.
+    pub allows_stale_reads: bool,
 }
 
 impl GeneratorContext {
@@ -110,6 +114,8 @@ impl GeneratorContext {
             settings,
             key_prefix: String::new(),
             functions: None,
+            is_simulated: false,
+            allows_stale_reads: false,
         }
     }
 }

@@ -70,6 +70,8 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     let mut keys = BTreeSet::new();
     let mut session = Session::new(worker, limit);
     let mut next = session.now().saturating_add(gap());
+    // The gaps within a sequence are made up for after it, which keeps the rate.
+    let mut owed = Duration::ZERO;
     loop {
         session.sleep_until(next).await;
         if session.over() || session.leaves_out_rest() || generator.is_exhausted() {
@@ -88,7 +90,10 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
         let op = generator.next(&mut asks);
         let ok = session.perform(generator, &op).await;
         keys.extend(generator.touched(&op));
-        next = started.saturating_add(gap());
+        owed = owed.saturating_add(gap());
+        if !generator.is_mid_sequence() {
+            next = started.saturating_add(std::mem::take(&mut owed));
+        }
         if !ok {
             next = next.max(session.now().saturating_add(PAUSE_AFTER_FAILURE));
         }

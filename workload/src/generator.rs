@@ -91,6 +91,11 @@ pub trait Generator: Send + 'static {
         false
     }
 
+    /// Returns true if the next operation belongs with the last one and should follow it without a pause.
+    fn is_mid_sequence(&self) -> bool {
+        false
+    }
+
     /// Makes a linearizable read of `key`.
     fn read(&self, key: &str) -> Op;
 

@@ -12,6 +12,7 @@ pub mod append;
 mod builtin;
 pub mod classify;
 pub mod client;
+mod contended;
 mod custom;
 pub mod definition;
 pub mod drive;

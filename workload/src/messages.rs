@@ -17,7 +17,7 @@
 //!
 //! Every value, element and id is written once in a run. Counters grow by 1, so that indeterminate additions are
 //! interchangeable and cheap to check. Accounts start empty and may be overdrawn, so that their total is 0 without any
-//! preparation.
+//! preparation. Each client reads them before its first transfer, which shows whether the store has funded them instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -29,6 +29,7 @@ use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
+use crate::contended::Registers;
 use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
 use crate::rpc;
@@ -125,16 +126,22 @@ const AMOUNT_MAX: i64 = 5;
 /// Maximum number of steps in a transaction of `append`.
 const STEPS_MAX: u32 = 4;
 
-/// Number of transactions after which a client moves on to fresh lists, so that none grows long.
-const ROTATE_AFTER: u64 = 40;
+/// Length at which clients leave a list for a fresh one. They go by what they read, so a client that a fault held up
+/// catches up with the others.
+const LIST_LENGTH_MAX: usize = 32;
+
+/// Share of the transfers that are made to go toward the later account, so that lost ones add up.
+const UPWARD_SHARE: f64 = 0.75;
 
 /// The generator of one client.
 #[derive(Clone, Debug)]
 pub struct Messages {
     workload: Workload,
     settings: MessageSettings,
-    /// Number of operations made by [`Generator::next`].
-    made: u64,
+    /// The number of the list that has replaced each of the first ones.
+    lists: BTreeMap<u64, u64>,
+    /// The total of the accounts in this client's first read.
+    opening_total: Option<i64>,
     values: UniqueValues,
     /// The value of each register as this client last saw it.
     seen: BTreeMap<String, i64>,
@@ -150,7 +157,8 @@ impl Messages {
         Self {
             workload,
             settings,
-            made: 0,
+            lists: BTreeMap::new(),
+            opening_total: None,
             values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
             is_empty: false,
@@ -160,11 +168,41 @@ impl Messages {
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
-        let generation = match self.workload {
-            Workload::Append => self.made / ROTATE_AFTER,
-            _ => 0,
+        // Half of the accesses go to the first fifth of the keys, so that transactions conflict.
+        let among = if rng.random_bool(0.5) { keys.div_ceil(5) } else { keys };
+        let slot = rng.random_range(0..among);
+        key_name(self.lists.get(&slot).unwrap_or(&slot))
+    }
+
+    /// Moves on from the lists that a transaction found to be full.
+    fn leave_full_lists(&mut self, steps: &Value) {
+        let keys = u64::from(self.settings.keys.get());
+        for step in steps.as_elements().unwrap_or_default() {
+            if let Some([_, Value::Text(key), Value::List(list)]) = step.as_elements()
+                && list.len() >= LIST_LENGTH_MAX
+                && let Some(Ok(number)) = key.strip_prefix('k').map(str::parse::<u64>)
+            {
+                self.lists.insert(number % keys, number + keys);
+            }
+        }
+    }
+
+    fn any_transfer(&self, rng: &mut ChaCha8Rng) -> Op {
+        let from = rng.random_range(0..ACCOUNTS);
+        let to = (from + rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
+        // Funded accounts must not be overdrawn, which a steady flow would soon do.
+        let is_upward = self.opening_total == Some(0) && rng.random_bool(UPWARD_SHARE);
+        let (from, to) = if is_upward {
+            (from.min(to), from.max(to))
+        } else {
+            (from, to)
         };
-        key_name(generation * keys + rng.random_range(0..keys))
+        self.transfer(from, to, rng.random_range(1..=AMOUNT_MAX))
+    }
+
+    fn supports(&self, function: &str) -> bool {
+        let functions = self.settings.functions.as_ref();
+        functions.is_none_or(|functions| functions.contains(function))
     }
 
     fn wire_key(&self, key: &str) -> String {
@@ -270,12 +308,27 @@ impl Messages {
     }
 }
 
+/// Returns the sum of the balances that a read shows.
+fn total(accounts: &Value) -> i64 {
+    let add = |sum: i64, balance: &Value| sum.saturating_add(balance.as_int().unwrap_or(0));
+    match accounts {
+        Value::Map(balances) => balances.iter().map(|(_, balance)| balance).fold(0, add),
+        other => other.as_elements().unwrap_or_default().iter().fold(0, add),
+    }
+}
+
+impl Registers for Messages {
+    fn update(&mut self, key: &str) -> Op {
+        match self.seen.get(key).copied() {
+            Some(expect) if self.supports("cas") => self.swap(key, expect),
+            _ => self.write(key),
+        }
+    }
+}
+
 impl Generator for Messages {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let is_there = |function: &&Function| {
-            let functions = self.settings.functions.as_ref();
-            functions.is_none_or(|functions| functions.contains(function.name))
-        };
+        let is_there = |function: &&Function| self.supports(function.name);
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
         let total: u32 = there.iter().map(|function| function.weight).sum();
         let mut draw = rng.random_range(0..total.max(1));
@@ -285,13 +338,10 @@ impl Generator for Messages {
             is_drawn
         });
         let key = self.any_key(rng);
-        let op = match (self.workload, drawn.map_or("read", |function| function.name)) {
+        match (self.workload, drawn.map_or("read", |function| function.name)) {
             (Workload::Append, _) => self.any_txn(rng),
-            (Workload::Bank, "transfer") => {
-                let from = rng.random_range(0..ACCOUNTS);
-                let to = (from + rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
-                self.transfer(from, to, rng.random_range(1..=AMOUNT_MAX))
-            }
+            (Workload::Bank, _) if self.opening_total.is_none() => self.read(&key),
+            (Workload::Bank, "transfer") => self.any_transfer(rng),
             (_, "cas") => match self.seen.get(&key).copied() {
                 Some(expect) => self.swap(&key, expect),
                 // The client knows no value to compare with yet.
@@ -300,9 +350,7 @@ impl Generator for Messages {
             (_, "dequeue") => self.on_object("dequeue", Value::Null, Body::of_type("dequeue")),
             (_, "read") => self.read(&key),
             _ => self.write(&key),
-        };
-        self.made += 1;
-        op
+        }
     }
 
     fn read(&self, key: &str) -> Op {
@@ -367,7 +415,11 @@ impl Generator for Messages {
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
-        let Completion::Ok(reply) = completion else { return };
+        let Completion::Ok(reply) = completion else {
+            // The queue may not be empty after all, and only a dequeue can record the values that are left.
+            self.is_empty = false;
+            return;
+        };
         match (self.workload, op.function) {
             (Workload::Register, "read") => match reply.output.as_int() {
                 Some(value) => drop(self.seen.insert(op.key.clone(), value)),
@@ -379,6 +431,8 @@ impl Generator for Messages {
             }
             (Workload::Queue, "dequeue") => self.is_empty = reply.output.is_null(),
             (Workload::Queue, "drain") => self.is_drained = true,
+            (Workload::Append, _) => self.leave_full_lists(&reply.output),
+            (Workload::Bank, "read") => self.opening_total = self.opening_total.or(Some(total(&reply.output))),
             _ => {}
         }
     }

@@ -35,6 +35,7 @@ use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::mvccpb;
 
 use crate::client::{Call, Response};
+use crate::contended::Registers;
 use crate::etcd;
 use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
@@ -138,6 +139,11 @@ impl Register {
         let any = self.any_key(rng);
         let on_last = rng.random_range(0..100) < SWAPS_ON_LAST_KEY_PERCENT;
         let key = self.last_key.clone().filter(|_| on_last).unwrap_or(any);
+        self.swap_key(key)
+    }
+
+    /// Makes a compare-and-set that expects the state that this client saw last.
+    fn swap_key(&mut self, key: String) -> Op {
         let expect = self.seen.get(&key).copied().flatten();
         let value = self.values.fresh();
         let wire = self.wire_key(&key);
@@ -213,6 +219,15 @@ fn is_blank(bytes: &[u8]) -> bool {
     bytes
         .chunks(64)
         .all(|chunk| chunk.iter().fold(0, |other, byte| other | (byte ^ b' ')) == 0)
+}
+
+impl Registers for Register {
+    fn update(&mut self, key: &str) -> Op {
+        match self.settings.mix.swaps {
+            0 => self.write(key),
+            _ => self.swap_key(key.to_owned()),
+        }
+    }
 }
 
 impl Generator for Register {

@@ -1,0 +1,243 @@
+//! The order in which a client of `register` uses its keys on real processes.
+//!
+//! A value that is overwritten before anyone reads it cannot show that it was lost or applied twice, and a race needs
+//! two requests on one key within a millisecond. So a client sends short sequences without a pause:
+//!
+//! | share | sequence | key |
+//! |---|---|---|
+//! | 15% | read | any |
+//! | 45% | write, read | the client's own, which few others write to |
+//! | 25% | read, compare-and-set | one of the contended keys: the first fifth |
+//! | 15% | read, compare-and-set, read | any |
+//!
+//! While its requests time out, a client mostly writes to the first key. Otherwise few writes would reach a node that
+//! is cut off, and a write that is applied late or twice would have nothing to overwrite. Such writes land when the
+//! fault ends, so the client then reads that key many times in a row, and reads its own key before overwriting it.
+//!
+//! The simulator draws its own mix of operations from the seed, and does not use this.
+
+use std::collections::VecDeque;
+
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use tribunal_history::{CauseCode, Value};
+
+use crate::client::Response;
+use crate::definition::GeneratorContext;
+use crate::generator::{BadReply, Generator, Lane, Next, Op, key_name};
+use crate::recorder::Completion;
+
+/// Number of reads of the first key once requests no longer time out.
+const READS_AFTER_TIMEOUT: usize = 12;
+
+/// Number of writes after a failure before which a client reads its own key.
+const CAREFUL_WRITES: u32 = 4;
+
+/// A generator of operations on registers.
+pub(crate) trait Registers: Generator {
+    /// Makes a compare-and-set that expects the value that this client saw last, or a write if that is not possible.
+    fn update(&mut self, key: &str) -> Op;
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Read,
+    Write,
+    Update,
+}
+
+/// Chooses the operations and keys of another generator.
+#[derive(Clone, Debug)]
+pub(crate) struct Contended<G> {
+    registers: G,
+    keys: u64,
+    lane: Lane,
+    /// True if some writes go to keys that are never written again. On the other keys, a lost write has been
+    /// overwritten by the time of the final reads.
+    has_write_once_keys: bool,
+    /// Number of sequences so far.
+    sequences: u64,
+    /// The key of the current sequence.
+    key: String,
+    /// The rest of the current sequence.
+    pending: VecDeque<Action>,
+    has_timed_out: bool,
+    /// Number of the next writes to the client's own key that a read precedes.
+    careful_writes: u32,
+}
+
+impl<G: Registers> Contended<G> {
+    pub(crate) fn of(registers: G, context: &GeneratorContext) -> Self {
+        Self {
+            registers,
+            keys: context.settings.keys.get().into(),
+            lane: context.lane,
+            has_write_once_keys: context.allows_stale_reads,
+            sequences: 0,
+            key: String::new(),
+            pending: VecDeque::new(),
+            has_timed_out: false,
+            careful_writes: 0,
+        }
+    }
+
+    fn draw_sequence(&mut self, rng: &mut ChaCha8Rng) -> (u64, &'static [Action]) {
+        use Action::{Read, Update, Write};
+        self.sequences += 1;
+        let (index, contended) = (u64::from(self.lane.index), self.keys.div_ceil(5));
+        let (any, hot) = (rng.random_range(0..self.keys), rng.random_range(0..contended));
+        let own = index
+            .checked_rem(self.keys - contended)
+            .map_or(hot, |own| contended + own);
+        // At square numbers, so that the final reads of a long run stay few.
+        let root = self.sequences.isqrt();
+        if self.has_write_once_keys && root * root == self.sequences {
+            return (self.keys + (root - 1) * u64::from(self.lane.count) + index, &[Write]);
+        }
+        match rng.random_range(0..100) {
+            ..15 => (any, &[Read]),
+            _ if self.has_timed_out => (0, &[Write]),
+            15..60 if self.careful_writes > 0 => {
+                self.careful_writes -= 1;
+                (own, &[Read, Write, Read])
+            }
+            15..60 => (own, &[Write, Read]),
+            60..85 => (hot, &[Read, Update]),
+            _ => (any, &[Read, Update, Read]),
+        }
+    }
+}
+
+impl<G: Registers> Generator for Contended<G> {
+    fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
+        if self.pending.is_empty() {
+            let (key, actions) = self.draw_sequence(rng);
+            self.key = key_name(key);
+            self.pending.extend(actions);
+        }
+        match self.pending.pop_front() {
+            Some(Action::Write) => self.registers.write(&self.key),
+            Some(Action::Update) => self.registers.update(&self.key),
+            Some(Action::Read) | None => self.registers.read(&self.key),
+        }
+    }
+
+    fn is_mid_sequence(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    fn read(&self, key: &str) -> Op {
+        self.registers.read(key)
+    }
+
+    fn write(&mut self, key: &str) -> Op {
+        self.registers.write(key)
+    }
+
+    fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
+        self.registers.understand(op, response)
+    }
+
+    fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
+        self.registers.proceed(op, responses)
+    }
+
+    fn observe(&mut self, op: &Op, completion: &Completion) {
+        self.registers.observe(op, completion);
+        match completion {
+            Completion::Ok(_) if self.has_timed_out => {
+                self.has_timed_out = false;
+                self.key = key_name(0);
+                self.pending = [Action::Read; READS_AFTER_TIMEOUT].into();
+            }
+            Completion::Ok(_) => {}
+            Completion::Fail(cause) | Completion::Info(cause) => match cause.code {
+                CauseCode::Timeout | CauseCode::Unknown => {
+                    (self.has_timed_out, self.careful_writes) = (true, CAREFUL_WRITES);
+                    self.pending.clear();
+                }
+                CauseCode::Conflict => {}
+                // After a crash, a write that no read precedes could hide a lost one.
+                _ => (self.has_timed_out, self.careful_writes) = (false, CAREFUL_WRITES),
+            },
+        }
+    }
+
+    fn keys(&self) -> Vec<String> {
+        self.registers.keys()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use rand::SeedableRng as _;
+    use tribunal_history::Cause;
+
+    use super::*;
+    use crate::definition::Protocol;
+    use crate::recorder::Reply;
+    use crate::register::{Register, RegisterSettings};
+
+    fn operations(keys: u32, has_write_once_keys: bool, completion: &Completion) -> Vec<Op> {
+        let lane = Lane { index: 3, count: 12 };
+        let registers = Register::new(RegisterSettings::default(), lane);
+        let mut context = GeneratorContext::new(Protocol::Etcd, lane, RegisterSettings::default());
+        context.settings.keys = keys.try_into().expect("not zero");
+        context.allows_stale_reads = has_write_once_keys;
+        let mut generator = Contended::of(registers, &context);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let next = |_| {
+            let op = generator.next(&mut rng);
+            generator.observe(&op, completion);
+            op
+        };
+        (0..2_000).map(next).collect()
+    }
+
+    fn writes_by_key(operations: &[Op]) -> BTreeMap<&str, usize> {
+        let mut counts = BTreeMap::new();
+        for op in operations.iter().filter(|op| op.function != "read") {
+            *counts.entry(op.key.as_str()).or_default() += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn every_value_is_read_before_it_is_overwritten() {
+        for keys in [1, 2, 10] {
+            let operations = operations(keys, false, &Completion::Ok(Reply::default()));
+            // A compare-and-set only replaces a value that has been read.
+            for pair in operations.windows(2) {
+                let read = match [pair[0].function, pair[1].function] {
+                    ["write", _] => &pair[1],
+                    [_, "cas"] => &pair[0],
+                    _ => continue,
+                };
+                assert_eq!((read.function, &pair[0].key), ("read", &pair[1].key));
+            }
+            assert_eq!(writes_by_key(&operations).len() as u64, u64::from(keys));
+        }
+    }
+
+    #[test]
+    fn a_client_that_times_out_keeps_writing() {
+        let timeout = Completion::Info(Cause {
+            code: CauseCode::Timeout,
+            text: String::new(),
+        });
+        let operations = operations(10, false, &timeout);
+        let writes = writes_by_key(&operations);
+        assert!(writes["k0"] > 1_000, "{writes:?}");
+    }
+
+    #[test]
+    fn write_once_keys_are_written_once() {
+        let operations = operations(10, true, &Completion::Ok(Reply::default()));
+        let mut writes = writes_by_key(&operations);
+        writes.retain(|key, _| key.len() > 2);
+        assert!((20..50).contains(&writes.len()), "{writes:?}");
+        assert!(writes.values().all(|count| *count == 1), "{writes:?}");
+    }
+}
