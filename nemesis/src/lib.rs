@@ -12,6 +12,7 @@
 mod aim;
 pub mod catalogue;
 mod climb;
+mod cover;
 pub mod coverage;
 pub mod drive;
 pub mod kinds;
@@ -23,6 +24,7 @@ pub mod script;
 pub mod target;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
+pub use cover::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use coverage::{Coverage, KindCoverage, is_certain};
 pub use drive::{Driven, StepEnd, StepOutcome, drive};
 pub use kinds::{ParseKinds, parse_kinds};
