@@ -104,6 +104,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/quorum/",
     "runner/src/shrink/processes.rs",
     "runner/src/sweep/",
+    "runner/src/fail_fast.rs",
     "runner/src/threads.rs",
     "runner/src/model/process.rs",
     "runner/src/user_program.rs",

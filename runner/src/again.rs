@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tribunal_checker::Judgement;
+use tribunal_checker::{Judgement, durability};
 use tribunal_history::report::RunSummary;
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
@@ -17,8 +17,8 @@ use super::plan::shell_word;
 use super::program::program;
 use super::report::Draft;
 use super::run_dir::RunDir;
-use super::sensitivity;
 use super::streamed::Counted;
+use super::{exercised, sensitivity};
 
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]
@@ -105,11 +105,19 @@ fn write_report(
         .sensitivity
         .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
     let ok = counts.functions.iter().map(|count| count.ok).sum();
-    let (tested, unseen) = (tested(ok, 1), unseen(Some(&judgement)));
+    let unseen = unseen(Some(&judgement));
     let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
+    exercised::add_durability(source.specification, events, &mut properties, &mut findings);
+    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open.
+    let is_required = source.manifest.is_some() || durability::is_part_of(source.specification);
+    let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // That few operations ended ok is worth a line only if none did.
-    properties.extend(Some(tested).filter(|tested| tested.verdict != Outcome::Pass));
+    properties.extend(
+        Some(tested(ok, 1))
+            .filter(|tested| tested.verdict != Outcome::Pass)
+            .or(not_exercised),
+    );
     properties.extend(seen);
     let operations = counts.operations();
     let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());

@@ -7,7 +7,7 @@ use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specificatio
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value};
 
-use crate::judge::{consistent, counted, safety, severity, unseen};
+use crate::judge::{consistent, counted, safety, severity};
 use crate::sensitivity;
 
 /// A property of a recorded history. Its result is a row in the report, and a violation fails the test.
@@ -177,7 +177,7 @@ impl CheckResult {
     pub(crate) fn of_checker(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
         let checked = judgement.as_ref().map_or(model.into(), Judgement::model);
-        let summary = format!("{} on {keys}{}", checked.adjective(), unseen(judgement.as_ref().ok()));
+        let summary = format!("{} on {keys}", checked.adjective());
         let mut findings = Vec::new();
         Self {
             property: consistent(model, judgement, &mut findings),

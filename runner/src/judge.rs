@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_checker::raft::Judged;
-use tribunal_checker::{Consistency, JudgeError, Judgement, Model, leases, locks, watches};
+use tribunal_checker::{Consistency, JudgeError, Judgement, Model, durability, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
@@ -26,7 +26,7 @@ use super::outcome::{ExitPolicy, outcome};
 use super::plan::shell_word;
 use super::program::program;
 use super::report::Draft;
-use super::{CheckResult, History, Test, check};
+use super::{CheckResult, History, Test, check, exercised};
 #[doc(hidden)]
 #[expect(deprecated, reason = "a released name")]
 pub use crate::compat::{Recording, Told, report};
@@ -154,6 +154,10 @@ impl Test {
             findings.extend(result.findings);
             sensitivities.extend(result.sensitivity);
         }
+        if let Some(specification) = self.specification() {
+            exercised::add_durability(specification, events, &mut properties, &mut findings);
+        }
+        let not_exercised = exercised::property(&properties, &counts, self.backend.functions(self.workload.name()));
         if let Some(audited) = &seen.audited {
             properties.extend(audited.judged.iter().map(invariant));
             // The earliest finding comes first. The checker's findings stay in their order, the clearest first.
@@ -204,6 +208,15 @@ impl Test {
         let has_leaders = !self.backend.is_maelstrom();
         properties.extend(has_leaders.then(|| leader_change(self, schedule, draft.leaders.len())));
         properties.push(tested(ok, plan.ok_min));
+        properties.extend(not_exercised);
+        if seen.started && self.backend.system().is_some() {
+            let is_volatile = plan.own_disks || self.backend.has_volatile_disks();
+            properties.extend(exercised::power_failure(
+                is_volatile,
+                self.backend.is_running(),
+                &draft.faults,
+            ));
+        }
         properties.extend(sensitivities);
         properties.extend(self.backend.file().map(|_| clients(seen)));
         properties.push(harness(seen));
@@ -260,7 +273,12 @@ fn not_caught(names: &str) -> Property {
     let program = program();
     let planted = names.split(',').filter_map(|name| name.parse::<Defect>().ok());
     let mut commands = planted.map(|defect| {
-        let simulated = format!("`{program} simulate --defect {defect} --seeds 1..1000 --fail-fast`");
+        let copies = if defect == Defect::OtherPastKept {
+            " --old-copies"
+        } else {
+            ""
+        };
+        let simulated = format!("`{program} simulate --defect {defect}{copies} --seeds 1..1000 --fail-fast`");
         match defect.flags() {
             Some(flags) => format!("`{program} run --defect {defect} {flags}` or {simulated}"),
             None => simulated,
@@ -609,7 +627,11 @@ pub fn headline(
             Some(finding) if finding.class == AnomalyClass::BrokenPromise => finding.sentence.clone(),
             Some(finding) => {
                 let model = Model::named(&finding.property);
-                let what = model.map_or_else(|| finding.property.clone(), Model::violated);
+                let what = match model {
+                    Some(model) => model.violated(),
+                    None if finding.property == durability::ID => finding.class.title().to_owned(),
+                    None => finding.property.clone(),
+                };
                 let key = finding.key.as_ref().map(|key| format!("key {key}"));
                 let class = Some(finding.class.title().to_owned()).filter(|class| *class != what);
                 let which: Vec<String> = key.into_iter().chain(class).collect();

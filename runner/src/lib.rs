@@ -30,7 +30,9 @@ pub mod control;
 pub mod doctor;
 pub mod evidence;
 pub mod explore;
+mod exercised;
 mod extensions;
+mod fail_fast;
 mod fault;
 mod files;
 pub mod holdings;
@@ -143,6 +145,9 @@ pub trait Progress: Send + Sync {
     /// Called as soon as the history is certain to be invalid, whatever follows.
     fn violated(&self, _violation: &Violation) {}
 
+    /// Called with a line that the user should see at once.
+    fn notice(&self, _line: &str) {}
+
     /// Called while a finding is narrowed down, when request `request` of `of` is sent again.
     fn narrowed(&self, _elapsed: Duration, _request: usize, _of: usize) {}
 }
@@ -176,6 +181,10 @@ impl TestRunner for Quiet {
 pub(crate) struct ProgressRef<'a, P: ?Sized>(pub &'a P);
 
 impl<P: Progress + ?Sized> Progress for ProgressRef<'_, P> {
+    fn notice(&self, line: &str) {
+        self.0.notice(line);
+    }
+
     fn stage(&self, stage: Stage) {
         self.0.stage(stage);
     }

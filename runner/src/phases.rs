@@ -24,6 +24,9 @@ const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
 /// Interval between two checks of a condition that the run waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Time before the final reads in which a store that allows stale reads must make acknowledged writes visible.
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+
 /// A run on a started cluster.
 pub(super) struct Phases<'a, W> {
     pub test: &'a Test,
@@ -52,7 +55,8 @@ impl<W: World> Phases<'_, W> {
             seen.progress = Some(progress.await).filter(|_| !self.stopped());
         }
         let clock = self.world.env().clock();
-        let recovered = clock.monotonic().saturating_add(profile.recovery_time);
+        let catch_up = CATCH_UP_TIME * u32::from(self.test.allows_stale_reads());
+        let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
         while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
+use tribunal_checker::Consistency;
 use tribunal_env::{AsyncRuntime as _, Clock, Env as _};
 use tribunal_history::{NodeId, Report, Schedule, jsonl};
 use tribunal_workload::Liar;
@@ -17,6 +18,7 @@ use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
 
 use super::evidence::{self, Snapshots};
+use super::fail_fast::PeriodicCheck;
 use super::fault::NamedFaults;
 use super::holdings::Holdings;
 use super::judge::Observed;
@@ -64,8 +66,26 @@ async fn run_test(
     let env = ToolEnv::new(plan.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
-    if let Some(specification) = test.specification() {
+    // Online checkers decide linearizability, which would accuse a system that guarantees less.
+    let is_linearizable = plan
+        .check
+        .consistency
+        .is_none_or(|model| model == Consistency::Linearizable);
+    if let Some(specification) = test.specification().filter(|_| is_linearizable) {
         recorder.follow(specification);
+    }
+    let periodic = test.specification().filter(|_| plan.fail_fast);
+    let periodic = periodic.map(|name| PeriodicCheck::new(dir.path().join("history.jsonl"), name, &plan.check));
+    for check in test
+        .checks
+        .iter()
+        .skip(usize::from(periodic.is_some()))
+        .filter(|_| plan.fail_fast)
+    {
+        let name = check.name();
+        shown.notice(&format!(
+            "--fail-fast does not apply to the check {name}, which runs only at the end"
+        ));
     }
     let stop = Arc::new(AtomicBool::new(false));
     let interrupted = Arc::new(AtomicBool::new(false));
@@ -95,7 +115,7 @@ async fn run_test(
             Backend::Simulation(_) => panic!("a simulation does not run on processes"),
         }
     };
-    let mut seen = supervise(test, clock, (&recorder, &stop), shown, running).await;
+    let mut seen = supervise(test, clock, (&recorder, &stop), periodic, shown, running).await;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if let Some(system) = test.backend.system().filter(|_| !seen.interrupted) {
@@ -287,6 +307,7 @@ async fn supervise(
     test: &Test,
     clock: impl Clock,
     (recorder, stop): (&Recorder, &AtomicBool),
+    mut periodic: Option<PeriodicCheck>,
     shown: &dyn Progress,
     running: impl Future<Output = Observed>,
 ) -> Observed {
@@ -306,6 +327,11 @@ async fn supervise(
             if test.plan.fail_fast {
                 stop.store(true, Ordering::SeqCst);
             }
+        }
+        let periodic = periodic.as_mut().filter(|_| !stop.load(Ordering::SeqCst));
+        if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed())) {
+            shown.notice(&format!("VIOLATED: {violation}"));
+            stop.store(true, Ordering::SeqCst);
         }
         if let Some(mut seen) = done {
             seen.stall_max = stall_max;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribunal_history::{FaultKind, Schedule};
-use tribunal_nemesis::{draw, draw_with, together};
+use tribunal_nemesis::{cover_any_node, cover_leader, draw, draw_with, make_room_for_pauses, together};
 use tribunal_store::points;
 use tribunal_world_simulation::swarm;
 
@@ -67,7 +67,10 @@ impl Test {
         let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =
             drawn.kinds.iter().partition(|kind| kind.group() == "membership");
         if changes.is_empty() {
-            return draw_with(&drawn, &names);
+            if self.backend.file().is_some_and(|file| file.leader.is_none()) && names.is_empty() {
+                make_room_for_pauses(&mut drawn);
+            }
+            return self.covering(draw_with(&drawn, &names));
         }
         drawn.aims_at_spares = drawn.spares > 0;
         let beside = tribunal_nemesis::Plan {
@@ -77,6 +80,15 @@ impl Test {
             ..drawn.clone()
         };
         drawn.kinds = others;
-        together([draw_with(&drawn, &names), draw(&beside)])
+        together([self.covering(draw_with(&drawn, &names)), draw(&beside)])
+    }
+
+    /// Makes sure that the node which does the work is among the targets.
+    fn covering(&self, mut schedule: Schedule) -> Schedule {
+        match self.backend.file() {
+            Some(file) => cover_any_node(&mut schedule, self.plan.nodes, file.leader.is_some()),
+            None => cover_leader(&mut schedule),
+        }
+        schedule
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribunal_checker::Consistency;
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_workload::definition::{GeneratorContext, Protocol};
 use tribunal_workload::{Generator, Lane, RegisterSettings};
@@ -164,6 +165,13 @@ impl Test {
         self.checks.first()?.specification()
     }
 
+    /// Returns true if the system guarantees a model under which a read need not show the latest writes.
+    pub(crate) fn allows_stale_reads(&self) -> bool {
+        let real_time = [Consistency::Linearizable, Consistency::StrongSnapshotIsolation];
+        let model = self.plan.check.consistency;
+        model.is_some_and(|model| !real_time.iter().any(|strong| model.implies(*strong)))
+    }
+
     /// Returns the names of the faults that are not built-in kinds.
     pub(crate) fn fault_names(&self) -> Vec<&str> {
         self.faults.iter().map(|fault| fault.name()).collect()
@@ -173,6 +181,8 @@ impl Test {
     pub(crate) fn generator(&self, settings: RegisterSettings, lane: Lane) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.client.protocol(), lane, settings);
         context.functions = self.backend.functions(self.workload.name()).cloned();
+        context.is_simulated = self.backend.is_simulated();
+        context.allows_stale_reads = self.allows_stale_reads();
         if self.backend.is_running() {
             // Nodes that were not started for this run may hold keys of another one.
             context.key_prefix = format!("{}-{}/", self.plan.started, self.plan.seed);
@@ -266,6 +276,14 @@ impl Backend {
         self.file()?.functions().get(&workload.parse().ok()?)
     }
 
+    /// Returns true if the nodes lose unsynced writes without the help of a volatile file system.
+    pub(crate) fn has_volatile_disks(&self) -> bool {
+        match self {
+            Self::Process(System::Builtin(builtin)) => builtin.disk == DiskMode::Volatile,
+            _ => self.is_simulated(),
+        }
+    }
+
     /// Describes what a kill does to unsynced writes. `own_disks` is true if the nodes have volatile disks.
     pub(crate) fn disk(&self, own_disks: bool) -> &'static str {
         match self {
@@ -273,9 +291,7 @@ impl Backend {
                 "simulated: a kill takes the power, and un-synced writes are lost, torn or reordered"
             }
             _ if own_disks => "volatile: un-synced writes are lost with the process, in a file system in user space",
-            Self::Process(System::Builtin(builtin)) if builtin.disk == DiskMode::Volatile => {
-                "volatile: un-synced writes are lost with the process"
-            }
+            _ if self.has_volatile_disks() => "volatile: un-synced writes are lost with the process",
             _ if self.is_running() => "that of machines which we did not start",
             _ => "real: un-synced writes survive SIGKILL in the page cache, so durability was not tested",
         }

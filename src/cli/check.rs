@@ -54,7 +54,8 @@ pub struct CheckArgs {
     /// Initial value of each object, for registers, kv and counters; for etcd-kv, the initial revision of the store
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
-    /// Consistency model to judge by; see `tribunal list models` [default: the strongest of the specification]
+    /// Consistency model to judge by; see `tribunal list models`
+    /// [default: that of the run, or the strongest of the specification]
     #[arg(long, value_parser = model, value_name = "MODEL")]
     consistency: Option<Model>,
     /// Time limit of the checker, reading included; beyond it the answer is unknown
@@ -190,14 +191,16 @@ fn rank(outcome: RunOutcome) -> u8 {
 fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Fatal> {
     let (history, manifest) = locate(given).map_err(usage)?;
     run_dir::writable(&args.runs_dir, "check")?;
-    let models = models_of_run(args, manifest.as_ref()).map_err(usage)?;
+    let models = models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
     let args = &CheckArgs {
         consistency: args.consistency.or(models.first().map(|model| Model::from(*model))),
         ..args.clone()
     };
     let limits = Limits::new(args.check_memory, args.check_time);
     let watch = |hint| watch(limits, &history, hint, policy, turn);
-    let (read, subject, watched) = read(args, &history, manifest.as_ref(), models.len() > 1, &watch).map_err(usage)?;
+    // Further models and the check for lost writes need the operations again.
+    let needs_events = !models.is_empty();
+    let (read, subject, watched) = read(args, &history, manifest.as_ref(), needs_events, &watch).map_err(usage)?;
     let Subject {
         specification,
         model,
@@ -515,13 +518,23 @@ fn of_run(manifest: &Manifest) -> Option<String> {
 }
 
 /// Returns the consistency models that a run was checked against, unless the flags request something else.
-fn models_of_run(args: &CheckArgs, manifest: Option<&Manifest>) -> anyhow::Result<Vec<Consistency>> {
+fn models_of_run(args: &CheckArgs, history: &Path, manifest: Option<&Manifest>) -> anyhow::Result<Vec<Consistency>> {
     let manifest = manifest.filter(|_| args.spec.is_none() && args.consistency.is_none());
     let names = manifest.and_then(|manifest| manifest.config.get("consistency"));
+    if manifest.is_some() && names.is_none() {
+        return Ok(Vec::from_iter(guarantee_of_run(history)));
+    }
     let models = names.into_iter().flat_map(|names| names.split(',')).map(consistency);
     models
         .collect::<Result<_, _>>()
         .map_err(|error| anyhow!("run.json: {error}"))
+}
+
+/// Returns the model that a run's system file guaranteed, which only the report records.
+fn guarantee_of_run(history: &Path) -> Option<Consistency> {
+    let report = Report::load(&found(history.parent()?, &["report.json"]).ok()??).ok()?;
+    let mut models = report.properties.iter().filter_map(|one| Consistency::named(&one.id));
+    models.find(|model| model.is_weaker() || model.is_of_transactions())
 }
 
 /// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.

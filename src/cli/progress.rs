@@ -135,6 +135,10 @@ impl Progress for Shown {
         output::above(self.bar.as_ref(), &sentence(violation));
     }
 
+    fn notice(&self, line: &str) {
+        output::above(self.bar.as_ref(), line);
+    }
+
     fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
         let line = format!("request {request} of {of} is sent again, to find the one that made members differ");
         match &self.bar {

@@ -85,7 +85,7 @@ pub struct Settings {
     #[arg(help_heading = CLIENTS, long, value_name = "LIE")]
     lie: Option<Lie>,
     /// What happens to unsynced writes when a node is killed: `volatile` loses them, `real` leaves them to the system
-    /// [default: volatile for the bundled store, real for others]
+    /// [default: volatile for the bundled store, that of the system file, or real]
     #[arg(help_heading = CLUSTER, long, value_name = "KIND")]
     disk: Option<String>,
     /// Version that nodes run for a while in the fault `upgrade`: `etcd:3.6.17`, or the path of a program

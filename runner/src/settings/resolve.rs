@@ -23,12 +23,13 @@ use crate::plan::Simulated;
 use crate::{Backend, Check, ClientFactory, Fault, Plan, Profile, Protocol, Registry, Test, Workload, record};
 
 /// Faults that only need the system's processes and their links.
-const USUAL: [FaultKind; 5] = [
+const USUAL: [FaultKind; 6] = [
     FaultKind::Kill,
     FaultKind::Pause,
     FaultKind::Isolate,
     FaultKind::IsolateInbound,
     FaultKind::IsolateOutbound,
+    FaultKind::LinkDelay,
 ];
 
 /// Registered parts that a test uses in addition to those that its settings name.
@@ -359,7 +360,10 @@ impl Settings {
     fn own_disks(&self, system: &System, nemesis: &str, kinds: &mut BTreeSet<FaultKind>) -> anyhow::Result<bool> {
         let is_fault = |kind: &FaultKind| kind.group() == "disk" && *kind != FaultKind::BitRot;
         let forgets = !matches!(system, System::Builtin(_)) && self.disk.as_deref() == Some(DiskMode::Volatile.name());
-        if self.world != WorldName::Process || !(forgets || kinds.iter().any(is_fault)) {
+        // The file only states a preference, so that it also works on machines without such disks.
+        let is_preferred = self.disk.is_none() && system.file().is_some_and(SystemFile::has_volatile_disk);
+        let is_needed = forgets || kinds.iter().any(is_fault);
+        if self.world != WorldName::Process || !(is_needed || is_preferred) {
             return Ok(false);
         }
         if system.is_running() {
@@ -370,7 +374,7 @@ impl Settings {
         }
         match try_own_disks(&helper::path()) {
             Ok(()) => Ok(true),
-            Err(_) if !forgets && nemesis == "all" => {
+            Err(_) if !is_needed || !forgets && nemesis == "all" => {
                 kinds.retain(|kind| !is_fault(kind));
                 Ok(false)
             }

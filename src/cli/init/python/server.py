@@ -74,6 +74,9 @@ if name == "n1":
     if os.path.exists(path):
         with open(path) as lines:
             values = dict(line.split() for line in lines if line.endswith("\n"))
+        # A power failure may leave half a line.
+        with open(path, "rb+") as file:
+            file.truncate(file.read().rfind(b"\n") + 1)
     log = os.open(path, os.O_CREAT | os.O_APPEND | os.O_WRONLY)
     threading.Thread(target=Server(address(peer), Node).serve_forever, daemon=True).start()
 Server(address(client), Node).serve_forever()

@@ -142,10 +142,18 @@ struct Written {
 struct WrittenNode {
     command: Spanned<Words>,
     count: Option<Spanned<u16>>,
+    disk: Option<WrittenDisk>,
     #[serde(default)]
     files: BTreeMap<Spanned<String>, Spanned<String>>,
     #[serde(default)]
     damage: Vec<Spanned<String>>,
+}
+
+#[derive(Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum WrittenDisk {
+    Volatile,
+    Real,
 }
 
 #[derive(Deserialize)]
@@ -271,6 +279,15 @@ impl SystemFile {
     pub fn default_workload(&self) -> Workload {
         let first = self.functions().keys().next().copied();
         first.unwrap_or(Workload::Register)
+    }
+
+    /// Returns true if the file asks for `disk = "volatile"`. This reads the file again, since the type has no field for
+    /// the setting.
+    pub fn has_volatile_disk(&self) -> bool {
+        let path = self.folder.join(self.path.file_name().unwrap_or_default());
+        let written = toml::from_str::<Written>(&std::fs::read_to_string(path).unwrap_or_default());
+        let disk = written.ok().and_then(|written| written.node?.into_inner().disk);
+        disk == Some(WrittenDisk::Volatile)
     }
 
     /// Returns the number of nodes, if the file has one.
@@ -585,6 +602,11 @@ functions.register = ["read", "write"]
                 "[client]",
                 "[fault.kil]\nstart=\"a\"\nstop=\"b\"\n[client]",
                 "toy/store.toml:4:8: no fault is called so",
+            ),
+            (
+                "[client]",
+                "disk = \"ram\"\n[client]",
+                "toy/store.toml:4:8: unknown variant `ram`, expected `volatile` or `real`",
             ),
             (
                 "[client]",

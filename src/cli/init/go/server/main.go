@@ -111,6 +111,10 @@ func main() {
 	if file, err = os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
 		log.Fatal(err)
 	}
+	// A power failure may leave half a line.
+	if err = file.Truncate(int64(strings.LastIndex(string(written), "\n") + 1)); err != nil {
+		log.Fatal(err)
+	}
 	own := func() func(string) string { return execute }
 	go serve(peer, own)
 	serve(client, own)

@@ -1,0 +1,75 @@
+//! Checks the history so far from time to time, for `--fail-fast`.
+//!
+//! Online checkers exist only for linearizability, and may give up on a key. This works for every specification and
+//! model, because a violation in the beginning of a history stays one whatever follows. The intervals grow with the
+//! history, so all checks together cost a fixed multiple of the last one.
+
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tribunal_checker::Options;
+use tribunal_history::{Event, Outcome, Phase, jsonl};
+
+/// Shortest interval between two checks.
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
+
+/// The interval as a fraction of the time so far.
+const INTERVAL_DIVISOR: u32 = 4;
+
+/// A periodic check of a history file that is being written.
+pub(crate) struct PeriodicCheck {
+    history: PathBuf,
+    specification: String,
+    options: Options,
+    due: Duration,
+    running: Option<JoinHandle<Option<String>>>,
+}
+
+impl PeriodicCheck {
+    pub(crate) fn new(history: PathBuf, specification: &str, options: &Options) -> Self {
+        Self {
+            history,
+            specification: specification.to_owned(),
+            // The check at the end explains the violation.
+            options: Options {
+                findings_max: 1,
+                minimise_steps: 1_000,
+                ..options.clone()
+            },
+            due: INTERVAL_MIN,
+            running: None,
+        }
+    }
+
+    /// Starts a check if one is due, and returns a description of the violation if the last one found any.
+    #[expect(clippy::disallowed_methods, reason = "only runs on real processes use this")]
+    pub(crate) fn poll(&mut self, elapsed: Duration) -> Option<String> {
+        let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
+        if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
+            self.due = elapsed + interval;
+            return finished.join().ok().flatten();
+        }
+        if self.running.is_none() && elapsed >= self.due {
+            let (history, specification) = (self.history.clone(), self.specification.clone());
+            let options = Options {
+                time: Some(interval),
+                ..self.options.clone()
+            };
+            // The check at the end reports a history that cannot be read.
+            let check = move || violation(&specification, &jsonl::read(&history).ok()?, &options);
+            self.running = Some(std::thread::spawn(check));
+        }
+        None
+    }
+}
+
+fn violation(specification: &str, events: &[Event], options: &Options) -> Option<String> {
+    // After the heal the run is about to end, and some checks need all of its final reads.
+    let is_heal = |event: &Event| matches!(event, Event::Phase(event) if event.phase >= Phase::Heal);
+    if events.iter().any(is_heal) {
+        return None;
+    }
+    let judgement = tribunal_checker::judge(specification, events, options).ok()?;
+    (judgement.outcome == Outcome::Fail).then_some(judgement.detail)
+}
