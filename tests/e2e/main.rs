@@ -22,3 +22,4 @@ mod requests;
 mod simulation_world;
 #[path = "../support.rs"]
 mod support;
+mod workloads;
