@@ -6,8 +6,9 @@
 //! | share | sequence | key |
 //! |---|---|---|
 //! | 15% | read | any |
-//! | 45% | write, read | the client's own, which few others write to |
-//! | 25% | read, compare-and-set | one of the contended keys: the first fifth |
+//! | 40% | write, read | the client's own, which few others write to |
+//! | 7% | read, write, read | one of the contended keys: the first fifth |
+//! | 23% | read, compare-and-set | one of the contended keys |
 //! | 15% | read, compare-and-set, read | any |
 //!
 //! While its requests time out, a client mostly writes to the first key. Otherwise few writes would reach a node that
@@ -97,12 +98,13 @@ impl<G: Registers> Contended<G> {
         match rng.random_range(0..100) {
             ..15 => (any, &[Read]),
             _ if self.has_timed_out => (0, &[Write]),
-            15..60 if self.careful_writes > 0 => {
+            15..55 if self.careful_writes > 0 => {
                 self.careful_writes -= 1;
                 (own, &[Read, Write, Read])
             }
-            15..60 => (own, &[Write, Read]),
-            60..85 => (hot, &[Read, Update]),
+            15..55 => (own, &[Write, Read]),
+            55..62 => (hot, &[Read, Write, Read]),
+            62..85 => (hot, &[Read, Update]),
             _ => (any, &[Read, Update, Read]),
         }
     }
