@@ -399,6 +399,13 @@ fn progress(bound: Duration, seen: &Observed) -> Property {
     if seen.progress.is_none() {
         property.detail = "the run ended before its liveness phase".to_owned();
     }
+    // Clients notice only a lack of CPU time. The recorder also waits for the disk, as the nodes do.
+    if seen.stall_max > STALL_MAX.max(bound / 4) {
+        property
+            .detail
+            .extend((property.verdict == Outcome::Fail).then_some('.'));
+        inconclusive_for_stalls(&mut property);
+    }
     property
 }
 

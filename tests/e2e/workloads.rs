@@ -59,7 +59,7 @@ impl Toy {
     #[track_caller]
     fn run(&self, code: i32, flags: &str) -> Report {
         let workload = self.workload;
-        let run = format!("run --system store.toml -w {workload} --seed 1 --fail-fast {flags}");
+        let run = format!("run --system store.toml -w {workload} --seed 1 {flags}");
         let report = self.tribunal(code, &run);
         let checked = self.tribunal(code, "check runs/run/latest --no-sensitivity");
         assert_eq!(first_class(&checked), first_class(&report));
@@ -80,7 +80,9 @@ fn passes(workload: &'static str) {
     let Some(toy) = Toy::new(workload, "none", None) else {
         return;
     };
-    let report = toy.run(0, "");
+    // The periodic checks must not end the run either.
+    let report = toy.run(0, "--fail-fast");
+    assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Pass));
     assert!(verdict(&report, "sensitivity").is_some(), "{:#?}", report.properties);
 }
 
@@ -88,7 +90,8 @@ fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
     let Some(toy) = Toy::new(workload, bug, guarantee) else {
         return;
     };
-    let report = toy.run(1, "");
+    // Under a weak model, the final reads must call the loss a lost write.
+    let report = toy.run(1, if guarantee.is_some() { "" } else { "--fail-fast" });
     assert!(!report.findings.is_empty(), "{:#?}", report.properties);
     if guarantee.is_some() {
         assert_eq!(first_class(&report), Some(AnomalyClass::LostWrite));

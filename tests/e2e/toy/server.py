@@ -63,7 +63,7 @@ def apply(state: Body, body: Body) -> Body:
     elif kind == "enqueue":
         state.setdefault("queue", []).append(body["value"])
         if bug == "drops-when-full":
-            del state["queue"][:-100]
+            del state["queue"][:-10]
     elif kind == "dequeue":
         reply["value"] = state["queue"].pop(0) if state.get("queue") else None
     else:
