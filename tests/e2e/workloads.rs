@@ -83,7 +83,9 @@ fn passes(workload: &'static str) {
     // The periodic checks must not end the run either.
     let report = toy.run(0, "--fail-fast");
     assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Pass));
-    assert!(verdict(&report, "sensitivity").is_some(), "{:#?}", report.properties);
+    // A counter that was checked only by its bounds has no linearization to inject errors into.
+    let is_reported = ["sensitivity", "counter-bounds"].map(|id| verdict(&report, id).is_some());
+    assert!(is_reported.contains(&true), "{:#?}", report.properties);
 }
 
 fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
