@@ -426,3 +426,11 @@ fn the_readme_begins_with_a_run() {
     let first = readme.lines().find(|line| line.starts_with("cargo "));
     assert_eq!(first, Some("cargo run -- run"));
 }
+
+/// CI runs the example crate, so the manual must show exactly that code.
+#[test]
+fn the_guide_shows_the_example_crate() {
+    let example = fs::read_to_string(root().join("examples/fenced-stream/tests/tokens.rs")).expect("the example");
+    assert!(example.lines().count() < 120);
+    assert!(pages()[Path::new("docs/guide/rust.md")].contains(&example));
+}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_checker::Consistency;
-use tribunal_history::{FaultKind, Schedule};
+use tribunal_history::FaultKind;
 use tribunal_workload::definition::{GeneratorContext, Protocol};
 use tribunal_workload::{Generator, Lane, RegisterSettings};
 use tribunal_world_process::system::file::ClientKind;
@@ -107,13 +107,6 @@ impl Test {
                 .map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
             format!("{} run{}", program(), flags.collect::<String>())
         })
-    }
-
-    /// Returns the same test with these faults, instead of those that its seed draws.
-    #[must_use]
-    pub fn with_schedule(mut self, schedule: Schedule) -> Self {
-        self.plan.faults = Some(schedule);
-        self
     }
 
     /// Returns the same test as plain data, or `None` if it has parts that are not built in.

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_system};
+use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_system, load_system};
 use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::program;
-use tribunal_world_process::SystemFile;
 
 use super::exit::{Exit, usage};
 use super::interrupt;
@@ -37,8 +36,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
     let Some(path) = &args.file else {
         return host(&args.runs_dir);
     };
-    let file = SystemFile::load(path).map_err(usage)?;
-    file.require_functions().map_err(usage)?;
+    let file = load_system(path).map_err(usage)?;
     let print = |status, text: &str| match status {
         Status::Ok => answer!("ok     {text}"),
         Status::Wrong => answer!("wrong  {text}"),

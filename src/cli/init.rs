@@ -18,6 +18,19 @@ pub struct InitArgs {
     /// Programming language of the client and the toy store
     #[arg(long, value_enum)]
     lang: Language,
+    /// Also write these parts for the toy store, to be replaced by your own
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
+    with: Vec<Part>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// A program that prints operations, and a check for them
+    Workload,
+    /// A program that checks the history of the generated operations (implies `workload`)
+    Check,
+    /// A model that the register workload is checked against
+    Model,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -57,14 +70,73 @@ impl Language {
             ],
         }
     }
+
+    /// Returns the source file of the program `generator`, `check` or `model`, and the command that runs it.
+    fn program(self, name: &str) -> (String, String) {
+        match self {
+            Self::Python => (format!("{name}.py"), format!("python3 {name}.py")),
+            Self::Go => (format!("{name}/main.go"), format!("bin/{name}")),
+            Self::Rust => (format!("src/bin/{name}.rs"), format!("target/debug/{name}")),
+        }
+    }
+}
+
+/// The optional programs: each with its name, its table in the system file, and its source in each [`Language`].
+const PROGRAMS: [(&str, &str, [&str; 3]); 3] = [
+    (
+        "generator",
+        "[workload.custom]\ncommand = \"COMMAND {seed} {count}\"\nreads = [\"read\"]",
+        [
+            include_str!("init/python/generator.py"),
+            include_str!("init/go/generator/main.go"),
+            include_str!("init/rust/generator.rs.txt"),
+        ],
+    ),
+    (
+        "check",
+        "[check.values]\nabout = \"Reads return values that were written\"\ncommand = \"COMMAND\"\nworkloads = [\"custom\"]",
+        [
+            include_str!("init/python/check.py"),
+            include_str!("init/go/check/main.go"),
+            include_str!("init/rust/check.rs.txt"),
+        ],
+    ),
+    (
+        "model",
+        "[workload.register]\nmodel = \"COMMAND\"",
+        [
+            include_str!("init/python/model.py"),
+            include_str!("init/go/model/main.go"),
+            include_str!("init/rust/model.rs.txt"),
+        ],
+    ),
+];
+
+impl InitArgs {
+    /// Returns the names and contents of all files, the system file first.
+    fn files(&self) -> Vec<(String, String)> {
+        let toy = self.lang.files().iter();
+        let mut files: Vec<_> = toy
+            .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
+            .collect();
+        for (name, table, sources) in PROGRAMS {
+            if self.with.iter().any(|part| (*part == Part::Model) == (name == "model")) {
+                let (file, command) = self.lang.program(name);
+                files[0].1 += &format!("\n{}\n", table.replace("COMMAND", &command));
+                files.push((file, sources[self.lang as usize].to_owned()));
+            }
+        }
+        files
+    }
 }
 
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
-    write(&args.name, args.lang).map_err(usage)?;
+    let files = args.files();
+    write(&args.name, &files).map_err(usage)?;
     let file = args.name.join("store.toml");
     let file = shell_word(&file.display().to_string());
-    for (name, _) in args.lang.files() {
+    for (name, _) in files {
         answer!("{}", args.name.join(name).display());
     }
     let program = program();
@@ -72,7 +144,7 @@ pub fn run(args: &InitArgs) -> Exit {
     Ok(0)
 }
 
-fn write(folder: &Path, language: Language) -> anyhow::Result<()> {
+fn write(folder: &Path, files: &[(String, String)]) -> anyhow::Result<()> {
     let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
     // It becomes the name of a package in Rust and of a module in Go.
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -83,7 +155,7 @@ fn write(folder: &Path, language: Language) -> anyhow::Result<()> {
     if folder.exists() {
         bail!("{} is there already: take another name", folder.display());
     }
-    for (file, text) in language.files() {
+    for (file, text) in files {
         let path = folder.join(file);
         let above = path.parent().unwrap_or(folder);
         fs::create_dir_all(above).with_context(|| format!("{} cannot be made", above.display()))?;

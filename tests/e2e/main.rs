@@ -12,6 +12,7 @@
 
 mod campaign;
 mod cluster;
+mod extensions;
 mod maelstrom;
 mod models;
 mod monitoring;

@@ -1,3 +1,5 @@
+//! Finds a bug in the toy store with a workload, a check and a fault that are defined here.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, io};

@@ -1,7 +1,8 @@
 //! Finds problems before a run: in a system file, its programs and its client, or with the faults on this machine.
 
+mod extensions;
 mod host;
 mod system;
 
 pub use host::{FaultStatus, HostDiagnosis, check_host};
-pub use system::{Diagnosis, Status, check_system};
+pub use system::{Diagnosis, Status, check_system, load_system};

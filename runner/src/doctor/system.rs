@@ -14,9 +14,10 @@ use anyhow::Context as _;
 use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
-use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile};
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError};
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
 
+use crate::extensions::Extensions;
 use crate::run_dir::{RunDir, STAMP};
 use crate::threads::block_on_until;
 
@@ -51,6 +52,18 @@ pub struct Diagnosis {
     pub dir: PathBuf,
 }
 
+/// Reads and validates a system file, including its workloads and checks.
+///
+/// # Errors
+/// Returns the first mistake in the file, or an error if it has no workload to run.
+pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
+    let file = SystemFile::load(path)?;
+    if Extensions::load(&file)?.workload_names().next().is_none() {
+        file.require_functions()?;
+    }
+    Ok(file)
+}
+
 /// Starts the system and tests it step by step. `on_step` receives the result and the description of each step.
 /// Returns `None` if it was interrupted.
 ///
@@ -70,7 +83,7 @@ pub fn check_system(
         &jiff::Timestamp::now().strftime(STAMP).to_string(),
         0,
     )?;
-    block_on_until(interrupted, async {
+    let diagnosis = block_on_until(interrupted, async {
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
         let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
@@ -99,7 +112,12 @@ pub fn check_system(
         let (problems, dir) = (check.problems, dir.path().to_owned());
         cluster.shutdown().await?;
         Ok(Diagnosis { problems, dir })
-    })
+    })?;
+    let Some(diagnosis) = diagnosis.clone().filter(|diagnosis| diagnosis.problems == 0) else {
+        return Ok(diagnosis);
+    };
+    let problems = super::extensions::check(&file, op_timeout, runs_dir, interrupted, on_step)?;
+    Ok(problems.map(|problems| Diagnosis { problems, ..diagnosis }))
 }
 
 /// The outcome of an operation.

@@ -8,7 +8,7 @@ mod command_workload;
 mod logs;
 mod table_workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::ops::Range;
 use std::path::Path;
@@ -25,7 +25,7 @@ use self::command_check::CommandCheck;
 use self::command_workload::CommandWorkload;
 use self::logs::LogRules;
 use self::table_workload::{OperationTable, TableWorkload};
-use crate::{Check, CheckResult, Registry};
+use crate::{Check, CheckResult, ExternalModel, Registry};
 
 /// The position and the text of an error.
 type Mistake = (Range<usize>, String);
@@ -122,11 +122,11 @@ impl Extensions {
             models.push((Some(name.get_ref().clone()), table.model.take()));
             extensions.workloads.extend(own_workload(file, &name, table)?);
         }
-        if let Some(words) = models.into_iter().find_map(|(_, words)| words) {
-            return Err((
-                words.span(),
-                "a system file cannot name a model; use a check".to_owned(),
-            ));
+        for (workload, words) in models {
+            if let Some(words) = words {
+                let model = ExternalModel::new(command(words)?, file.folder.clone());
+                extensions.models.insert(workload, Arc::new(model));
+            }
         }
         for (name, table) in document.check {
             plain_name(&name)?;
@@ -163,6 +163,15 @@ impl Extensions {
             OwnWorkload::Table(table) => crate::Workload::name(table),
             OwnWorkload::Command(command) => crate::Workload::name(command),
         })
+    }
+
+    /// Returns the types of operations that the file lists for one of its own workloads.
+    pub fn functions(&self, workload: &str) -> BTreeSet<&str> {
+        let tables = self.workloads.iter().filter_map(|own| match own {
+            OwnWorkload::Table(table) if crate::Workload::name(table) == workload => Some(table),
+            _ => None,
+        });
+        tables.flat_map(TableWorkload::functions).collect()
     }
 
     /// Adds the file's workloads to a registry.

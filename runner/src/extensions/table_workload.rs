@@ -221,6 +221,10 @@ impl TableWorkload {
         })
     }
 
+    pub fn functions(&self) -> impl Iterator<Item = &str> {
+        self.operations.iter().map(|operation| operation.request.function())
+    }
+
     fn received(&self, (function, field): (&str, &str)) -> Option<&Value> {
         self.responses.get(function)?.get(field)
     }

@@ -1,0 +1,110 @@
+//! Tests the workloads, models and checks that a system file defines, each in a short run without faults.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use tribunal_history::{Outcome, Property, PropertyClass, Report};
+use tribunal_world_process::SystemFile;
+
+use super::Status;
+use crate::extensions::Extensions;
+use crate::outcome::ExitPolicy;
+use crate::threads::block_on_until;
+use crate::{Quiet, Registry, Settings};
+
+/// Length of each run: some hundred operations at the default rate.
+const TIME_LIMIT: &str = "2s";
+
+/// Runs every workload that the file defines or adds a check to. Returns the number of problems, or `None` if it was
+/// interrupted.
+pub(super) fn check(
+    file: &SystemFile,
+    op_timeout: Duration,
+    runs_dir: &Path,
+    interrupted: &AtomicBool,
+    on_step: &dyn Fn(Status, &str),
+) -> anyhow::Result<Option<u32>> {
+    let extensions = Extensions::load(file)?;
+    let built_in = file.functions().keys().map(|workload| workload.name());
+    let extended = built_in.filter(|name| !extensions.is_empty_for(name));
+    let mut count = 0;
+    for name in extensions.workload_names().chain(extended) {
+        let mut settings = Settings::parse_words([
+            format!("--system={}", file.path.display()),
+            format!("--workload={name}"),
+            format!("--op-timeout={}", humantime::format_duration(op_timeout)),
+            format!("--time-limit={TIME_LIMIT}"),
+            "--nemesis=none".to_owned(),
+            "--name=doctor".to_owned(),
+        ])?;
+        settings.write_into(runs_dir.to_owned());
+        let test = match settings.test(&Registry::default()) {
+            Ok(test) => test,
+            Err(error) => {
+                on_step(Status::Wrong, &format!("{name}: {error}"));
+                count += 1;
+                continue;
+            }
+        };
+        let policy = ExitPolicy::default();
+        let run = async {
+            anyhow::Ok(
+                test.run_processes(&policy, &Quiet, Box::pin(std::future::pending()))
+                    .await?,
+            )
+        };
+        let Some((report, dir)) = block_on_until(interrupted, run)? else {
+            return Ok(None);
+        };
+        let problems = problems(&report, extensions.functions(name));
+        if problems.is_empty() {
+            let checks = report
+                .properties
+                .iter()
+                .filter(|property| property.class == PropertyClass::Safety);
+            let ids = checks
+                .map(|property| property.id.as_str())
+                .collect::<Vec<_>>()
+                .join(", ");
+            on_step(Status::Ok, &format!("{name}: a short run passes {ids}"));
+        }
+        for problem in problems {
+            on_step(
+                Status::Wrong,
+                &format!("{name}: {problem} ({}/report.html)", dir.display()),
+            );
+            count += 1;
+        }
+    }
+    Ok(Some(count))
+}
+
+/// Returns what went wrong in a run. Missing coverage is expected in one that is so short, except that each of the
+/// `functions` must have succeeded.
+fn problems(report: &Report, functions: BTreeSet<&str>) -> Vec<String> {
+    let is_wrong = |property: &&Property| {
+        property.class != PropertyClass::Coverage && !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous)
+    };
+    let mut problems: Vec<String> = report
+        .properties
+        .iter()
+        .filter(is_wrong)
+        .map(|property| property.detail.clone())
+        .collect();
+    if problems.is_empty() {
+        problems.extend(functions.into_iter().filter_map(|function| {
+            match report.operations.iter().find(|counts| counts.function == function) {
+                None => Some(format!(
+                    "no `{function}` was sent; do the responses have the fields that `last` names?"
+                )),
+                Some(counts) if counts.ok == 0 => {
+                    Some(format!("no `{function}` succeeded in {} attempts", counts.total()))
+                }
+                Some(_) => None,
+            }
+        }));
+    }
+    problems
+}
