@@ -10,9 +10,9 @@ use tribunal_history::AnomalyClass;
 
 mod model;
 
-pub use model::Model;
+pub use model::ConsistencyModel;
 
-/// A basic consistency model. [`Model`] has these and more.
+/// A basic consistency model. [`ConsistencyModel`] has these and more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consistency {
     /// Each operation takes effect at one moment between its invocation and its completion, key by key.

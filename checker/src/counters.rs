@@ -5,12 +5,12 @@
 //! not below an earlier one, and indeterminate additions that an earlier read needed stay in effect.
 //!
 //! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
-//! If a short search does not decide it, the verdict is on [`Model::CounterBounds`] and says so.
+//! If a short search does not decide it, the verdict is on [`ConsistencyModel::CounterBounds`] and says so.
 
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
-use crate::consistency::{Consistency, Model};
+use crate::consistency::{Consistency, ConsistencyModel};
 use crate::entries::read;
 use crate::explain::{Anomaly, capital, client, draw, seconds};
 use crate::objects::{judge_by, judge_paired};
@@ -82,18 +82,21 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
         }
     }
     bounded.detail += "; linearizability itself was not decided: to search for longer, use --consistency linearizable";
-    Ok(bounded.under(Model::CounterBounds))
+    Ok(bounded.under(ConsistencyModel::CounterBounds))
 }
 
 /// Checks only the bounds.
 pub(crate) fn judge_bounds(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    Ok(within_bounds(events, &pair(events)?, Model::CounterBounds, options)?.under(Model::CounterBounds))
+    Ok(
+        within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
+            .under(ConsistencyModel::CounterBounds),
+    )
 }
 
 fn within_bounds(
     events: &[Event],
     operations: &[Operation],
-    model: Model,
+    model: ConsistencyModel,
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
     let reader = reader::<Counter>();

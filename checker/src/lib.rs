@@ -112,7 +112,7 @@ mod verdict;
 pub mod watches;
 mod weaker;
 
-pub use consistency::{Consistency, Model};
+pub use consistency::{Consistency, ConsistencyModel};
 pub use judge::{JudgeError, Judgement, Options, Specification, judge, judge_as, judge_under, specifications};
 
 /// Former name of [`raft`], with the former names of its items.

@@ -6,7 +6,7 @@ use itertools::Itertools;
 use tribunal_history::Event;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
-use crate::consistency::Model;
+use crate::consistency::ConsistencyModel;
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
 use crate::objects::judge_by;
@@ -214,12 +214,12 @@ pub fn judge_as<S: Recorded>(events: &[Event], options: &Options) -> Result<Judg
 /// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].
 pub fn judge_under(
     specification: &str,
-    model: Model,
+    model: ConsistencyModel,
     events: &[Event],
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
     let kind = match (specification, model) {
-        (_, Model::Basic(model)) => {
+        (_, ConsistencyModel::Basic(model)) => {
             let consistency = Some(model);
             return judge(
                 specification,
@@ -230,8 +230,8 @@ pub fn judge_under(
                 },
             );
         }
-        (Counter::NAME, Model::CounterBounds) => return counters::judge_bounds(events, options),
-        (_, Model::CounterBounds) => None,
+        (Counter::NAME, ConsistencyModel::CounterBounds) => return counters::judge_bounds(events, options),
+        (_, ConsistencyModel::CounterBounds) => None,
         (transactions::LIST_APPEND, _) => Some(Kind::Lists),
         (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(Kind::Registers),
         _ => None,
@@ -240,7 +240,7 @@ pub fn judge_under(
         return transactions::judge_under(kind, events, model, options);
     }
     // The specification names its own models when it rejects one that it does not have.
-    let other = if model == Model::CounterBounds {
+    let other = if model == ConsistencyModel::CounterBounds {
         Consistency::SerializableReads
     } else {
         model.nearest()
@@ -280,7 +280,7 @@ pub fn sensitivity(
 /// Checks a history of `multi-register`: a long one by its dependencies if they confirm it, any other by a search.
 fn judge_multi_register(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
     const SEARCHED_MAX: usize = 200;
-    let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(Model::Basic));
+    let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(ConsistencyModel::Basic));
     let confirmed = long.filter(|_| events.len() > SEARCHED_MAX).and_then(|mut long| {
         events.iter().try_for_each(|event| long.event(event)).ok()?;
         long.finish(&[], options).ok()?

@@ -6,7 +6,7 @@ use itertools::Itertools;
 use tribunal_history::operation::PairError;
 use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 
-use crate::consistency::{Consistency, Model};
+use crate::consistency::{Consistency, ConsistencyModel};
 use crate::spec::ParseOperation;
 
 /// Limits and options of a judgement.
@@ -84,12 +84,12 @@ impl From<Judgement> for Vec<Judgement> {
 
 impl Judgement {
     /// Returns the model that the history was checked against. One that is not basic is the name of its engine.
-    pub fn model(&self) -> Model {
-        Model::named(&self.engine).unwrap_or(self.consistency.into())
+    pub fn model(&self) -> ConsistencyModel {
+        ConsistencyModel::named(&self.engine).unwrap_or(self.consistency.into())
     }
 
     /// Makes this the verdict on `model`, if that is not basic.
-    pub(crate) fn under(mut self, model: Model) -> Self {
+    pub(crate) fn under(mut self, model: ConsistencyModel) -> Self {
         if model.basic().is_none() {
             (self.consistency, self.engine) = (model.nearest(), model.name().to_owned());
             for finding in &mut self.findings {

@@ -7,7 +7,7 @@ use tribunal_checker::linearizability::rounds::{Decision, Engine, decide};
 use tribunal_checker::linearizability::{Entry, Partition, brute};
 use tribunal_checker::minimise::minimise;
 use tribunal_checker::spec::{Counter, FifoQueue, Set, counter, fifo_queue, set};
-use tribunal_checker::{Consistency, Judgement, Model, Options, judge, judge_under};
+use tribunal_checker::{Consistency, ConsistencyModel, Judgement, Options, judge, judge_under};
 use tribunal_history::{AnomalyClass, Completion, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
 use super::small::{Odds, rounds, small};
@@ -65,7 +65,7 @@ fn small_counter(draw: &mut Draw, operations_max: u64, least: i64) -> Vec<Entry<
 fn bounds(entries: &[Entry<Counter>]) -> Judgement {
     judge_under(
         "counter",
-        Model::CounterBounds,
+        ConsistencyModel::CounterBounds,
         &events(entries, |index| index),
         &Options::default(),
     )
@@ -207,7 +207,10 @@ fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
         judge("counter", &events(&entries, |index| index), &options).unwrap()
     };
     let passed = checked(Wrong::Nothing, None);
-    assert_eq!((passed.outcome, passed.model()), (Outcome::Pass, Model::CounterBounds));
+    assert_eq!(
+        (passed.outcome, passed.model()),
+        (Outcome::Pass, ConsistencyModel::CounterBounds)
+    );
     assert!(
         passed.detail.contains("linearizability itself was not decided"),
         "{}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_checker::raft::Judged;
-use tribunal_checker::{Consistency, JudgeError, Judgement, Model, durability, leases, locks, watches};
+use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, durability, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
@@ -633,7 +633,7 @@ pub fn headline(
             // What the nodes did says more than the name of the property.
             Some(finding) if finding.class == AnomalyClass::BrokenPromise => finding.sentence.clone(),
             Some(finding) => {
-                let model = Model::named(&finding.property);
+                let model = ConsistencyModel::named(&finding.property);
                 let what = match model {
                     Some(model) => model.violated(),
                     None if finding.property == durability::ID => finding.class.title().to_owned(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
-use tribunal_checker::{Judgement, Model, Options};
+use tribunal_checker::{ConsistencyModel, Judgement, Options};
 use tribunal_history::{Event, Outcome, Property};
 
 use super::judge::{counted, coverage, grouped};
@@ -37,7 +37,7 @@ pub(crate) fn measured(
         false => EACH.min(OPERATIONS_MAX / judgement.operations.div_ceil(judgement.partitions.max(1)).max(1)),
     };
     // Errors are injected into a linearization, and none is known for a counter that was checked by its bounds.
-    if judgement.outcome != Outcome::Pass || each == 0 || judgement.model() == Model::CounterBounds {
+    if judgement.outcome != Outcome::Pass || each == 0 || judgement.model() == ConsistencyModel::CounterBounds {
         return None;
     }
     let options = Options {

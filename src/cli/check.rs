@@ -11,7 +11,7 @@ use std::{env, io};
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{Consistency, Judgement, Model, online, watches};
+use tribunal_checker::{Consistency, ConsistencyModel, Judgement, online, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Stream};
 use tribunal_history::report::RunOutcome;
@@ -57,7 +57,7 @@ pub struct CheckArgs {
     /// Consistency model to judge by; see `tribunal list models`
     /// [default: that of the run, or the strongest of the specification]
     #[arg(long, value_parser = model, value_name = "MODEL")]
-    consistency: Option<Model>,
+    consistency: Option<ConsistencyModel>,
     /// Time limit of the checker, reading included; beyond it the answer is unknown
     #[arg(long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
     check_time: Duration,
@@ -91,9 +91,14 @@ pub struct CheckArgs {
 }
 
 /// Parses the name of a consistency model.
-fn model(text: &str) -> Result<Model, String> {
-    let known = || Model::all().map(Model::name).collect::<Vec<_>>().join(", ");
-    Model::named(text).ok_or_else(|| format!("unknown model; expected one of: {}", known()))
+fn model(text: &str) -> Result<ConsistencyModel, String> {
+    let known = || {
+        ConsistencyModel::all()
+            .map(ConsistencyModel::name)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    ConsistencyModel::named(text).ok_or_else(|| format!("unknown model; expected one of: {}", known()))
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
@@ -193,7 +198,9 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     run_dir::writable(&args.runs_dir, "check")?;
     let models = models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
     let args = &CheckArgs {
-        consistency: args.consistency.or(models.first().map(|model| Model::from(*model))),
+        consistency: args
+            .consistency
+            .or(models.first().map(|model| ConsistencyModel::from(*model))),
         ..args.clone()
     };
     let limits = Limits::new(args.check_memory, args.check_time);
@@ -227,7 +234,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 time: Some(limits.time_left()),
                 memory_bytes: limits.memory_left(),
                 steps: args.check_steps,
-                consistency: model.and_then(Model::basic),
+                consistency: model.and_then(ConsistencyModel::basic),
                 ..Default::default()
             };
             let judged = match model {
@@ -333,7 +340,7 @@ enum Read {
 /// What a history is checked against.
 struct Subject {
     specification: String,
-    model: Option<Model>,
+    model: Option<ConsistencyModel>,
     /// See [`Stream::origins`].
     origins: BTreeMap<ProcessId, ProcessId>,
 }
@@ -469,7 +476,7 @@ fn read(
             let mut whole = again(&stream)?;
             let followed = match is_etcd(&specification) {
                 true => streamed::judge_etcd(&mut whole, &tribunal_checker::Options::default())?,
-                false => streamed::judge(&specification, model.map(Model::nearest), &mut whole)?,
+                false => streamed::judge(&specification, model.map(ConsistencyModel::nearest), &mut whole)?,
             };
             match followed {
                 Followed::Holds(streamed) => {

@@ -1,7 +1,7 @@
 //! `tribunal list`: prints the possible values of flags, one per line, with the name first.
 
 use clap::{Args, ValueEnum};
-use tribunal_checker::Model;
+use tribunal_checker::ConsistencyModel;
 use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
 
@@ -100,7 +100,9 @@ pub fn run(args: ListArgs) -> u8 {
             .iter()
             .map(|known| row(known.name, known.summary))
             .collect(),
-        What::Models => Model::all().map(|model| row(model.name(), model.summary())).collect(),
+        What::Models => ConsistencyModel::all()
+            .map(|model| row(model.name(), model.summary()))
+            .collect(),
         What::Systems => systems(),
     };
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);

@@ -7,7 +7,7 @@ use super::Consistency;
 /// Any model that a history can be checked against; see [`judge_under`](crate::judge::judge_under).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Model {
+pub enum ConsistencyModel {
     /// One of the models that [`Options`](crate::Options) can name.
     Basic(Consistency),
     /// Read committed, and a transaction that sees one write of another sees all of them (Bailis et al. 2014).
@@ -24,7 +24,7 @@ pub enum Model {
 
 /// The properties of a model that is not basic.
 struct Details {
-    model: Model,
+    model: ConsistencyModel,
     /// The name, followed by its aliases.
     names: &'static [&'static str],
     title: &'static str,
@@ -34,35 +34,35 @@ struct Details {
 
 static MORE: [Details; 5] = [
     Details {
-        model: Model::ReadAtomic,
+        model: ConsistencyModel::ReadAtomic,
         names: &["read-atomic", "atomic-read"],
         title: "Read atomic",
         summary: "transactions: read committed, and each sees all writes of another one or none",
         nearest: Consistency::ReadCommitted,
     },
     Details {
-        model: Model::StrongSessionReadAtomic,
+        model: ConsistencyModel::StrongSessionReadAtomic,
         names: &["strong-session-read-atomic"],
         title: "Strong session read atomic",
         summary: "read atomic, and each transaction sees the earlier ones of its client",
         nearest: Consistency::ReadCommitted,
     },
     Details {
-        model: Model::Causal,
+        model: ConsistencyModel::Causal,
         names: &["causal", "causal-cerone"],
         title: "Causally consistent",
         summary: "transactions: each sees what its client did or saw before, and what those had seen",
         nearest: Consistency::ReadCommitted,
     },
     Details {
-        model: Model::RepeatableRead,
+        model: ConsistencyModel::RepeatableRead,
         names: &["repeatable-read", "pl-2.99"],
         title: "Repeatable read",
         summary: "transactions: serializable except for predicates; for PostgreSQL's level, use snapshot-isolation",
         nearest: Consistency::Serializable,
     },
     Details {
-        model: Model::CounterBounds,
+        model: ConsistencyModel::CounterBounds,
         names: &["counter-bounds"],
         title: "Counter reads within their bounds",
         summary: "a read of a counter includes what was acknowledged before it, and nothing that began after it",
@@ -70,7 +70,7 @@ static MORE: [Details; 5] = [
     },
 ];
 
-impl Model {
+impl ConsistencyModel {
     /// Returns all models.
     pub fn all() -> impl Iterator<Item = Self> {
         let basic = Consistency::ALL.into_iter().map(Self::Basic);
@@ -140,13 +140,13 @@ impl Model {
     }
 }
 
-impl From<Consistency> for Model {
+impl From<Consistency> for ConsistencyModel {
     fn from(model: Consistency) -> Self {
         Self::Basic(model)
     }
 }
 
-impl fmt::Display for Model {
+impl fmt::Display for ConsistencyModel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }

@@ -6,7 +6,7 @@ use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq};
 use super::parse::{Kind, Step};
 use super::recording::Recording;
 use super::{LIST_APPEND, RW_REGISTER, judge_recording};
-use crate::consistency::{Consistency, Model};
+use crate::consistency::{Consistency, ConsistencyModel};
 use crate::linearizability::QuickMap;
 use crate::spec::{MultiRegister, Recorded as _};
 use crate::verdict::{JudgeError, Judgement, Options};
@@ -18,7 +18,7 @@ use crate::verdict::{JudgeError, Judgement, Options};
 /// transactions are strict serializable.
 pub struct LongHistory {
     is_multi_register: bool,
-    model: Model,
+    model: ConsistencyModel,
     recording: Recording,
     /// The operations, without their inputs and outputs.
     operations: Vec<Operation>,
@@ -28,7 +28,7 @@ pub struct LongHistory {
 
 impl LongHistory {
     /// Creates an empty history, or returns `None` if this specification and model need the events.
-    pub fn new(specification: &str, model: Option<Model>) -> Option<Self> {
+    pub fn new(specification: &str, model: Option<ConsistencyModel>) -> Option<Self> {
         let kind = match specification {
             LIST_APPEND => Kind::Lists,
             RW_REGISTER => Kind::Registers,

@@ -17,7 +17,7 @@ use itertools::Itertools;
 use tribunal_history::operation::pair_without_values;
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Finding, Operation, Outcome, Value};
 
-use crate::consistency::{Consistency, Model};
+use crate::consistency::{Consistency, ConsistencyModel};
 use crate::explain::{Anomaly, capital, client, if_any, labelled, seconds};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
 use crate::verdict::{self, JudgeError, Judgement, Options, only};
@@ -138,7 +138,7 @@ fn judge(kind: Kind, events: &[Event], options: &Options) -> Result<Judgement, J
 pub(crate) fn judge_under(
     kind: Kind,
     events: &[Event],
-    model: Model,
+    model: ConsistencyModel,
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
     let operations = pair_without_values(events)?;
@@ -179,7 +179,7 @@ fn judge_recording(
     recording: &Recording,
     events: &[Event],
     (operations, values): (&[Operation], &[Values<'_>]),
-    requested: Model,
+    requested: ConsistencyModel,
     options: &Options,
 ) -> Result<Judgement, JudgeError> {
     let parsed = Parsed::new(recording, operations)?;
@@ -215,7 +215,7 @@ fn judge_recording(
         }
     };
     let judgement = match requested {
-        Model::ReadAtomic | Model::StrongSessionReadAtomic | Model::Causal => {
+        ConsistencyModel::ReadAtomic | ConsistencyModel::StrongSessionReadAtomic | ConsistencyModel::Causal => {
             case.conclude_visibility(requested, &nodes, builder, &directs, reads)
         }
         _ => case.conclude(&nodes, &mut { builder }, &directs, reads, accesses),
@@ -340,7 +340,7 @@ impl<'a> Case<'a, '_> {
     /// Checks a model that adds rules of visibility to read committed.
     fn conclude_visibility(
         &self,
-        model: Model,
+        model: ConsistencyModel,
         nodes: &Nodes,
         mut builder: Builder,
         directs: &Directs,

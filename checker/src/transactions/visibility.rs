@@ -19,7 +19,7 @@ use super::cycles::{Cycle, Step};
 use super::graph::{Builder, Graph, View, components, kind, topological};
 use super::nodes::Nodes;
 use super::parse::{self, Kind, Parsed, Read};
-use crate::consistency::Model;
+use crate::consistency::ConsistencyModel;
 use crate::linearizability::QuickMap;
 
 /// The kind of an edge from a visible writer to the writer of the version that was read instead.
@@ -40,8 +40,12 @@ pub(super) enum Visibility {
 }
 
 /// Checks a model, given the dependencies and the order of each client in `builder`.
-pub(super) fn check(parsed: &Parsed<'_>, nodes: &Nodes, mut builder: Builder, model: Model) -> Visibility {
-    let sessions = if model == Model::ReadAtomic { 0 } else { kind::PROCESS };
+pub(super) fn check(parsed: &Parsed<'_>, nodes: &Nodes, mut builder: Builder, model: ConsistencyModel) -> Visibility {
+    let sessions = if model == ConsistencyModel::ReadAtomic {
+        0
+    } else {
+        kind::PROCESS
+    };
     let view = |more| View {
         kinds: kind::WW | kind::WR | sessions | more,
         is_split: false,
@@ -168,7 +172,7 @@ fn path(graph: &Graph, view: View, from: u32, to: u32) -> Vec<Step> {
 struct Pasts<'a, 'p> {
     parsed: &'p Parsed<'a>,
     nodes: &'p Nodes,
-    model: Model,
+    model: ConsistencyModel,
     /// The last successful transaction of each client.
     sessions: QuickMap<ProcessId, u32>,
     /// The last successful transaction of each client that wrote a key.
@@ -189,8 +193,8 @@ struct Pasts<'a, 'p> {
 }
 
 impl<'a, 'p> Pasts<'a, 'p> {
-    fn new(parsed: &'p Parsed<'a>, nodes: &'p Nodes, model: Model) -> Self {
-        let count = if model == Model::Causal {
+    fn new(parsed: &'p Parsed<'a>, nodes: &'p Nodes, model: ConsistencyModel) -> Self {
+        let count = if model == ConsistencyModel::Causal {
             nodes.operations.len()
         } else {
             0
@@ -214,7 +218,7 @@ impl<'a, 'p> Pasts<'a, 'p> {
 
     /// Returns true if `one` is known to be in the causal past of `other`.
     fn precedes(&self, one: u32, other: u32) -> bool {
-        self.model == Model::Causal && self.is_within(one, &self.clocks[other as usize])
+        self.model == ConsistencyModel::Causal && self.is_within(one, &self.clocks[other as usize])
     }
 
     fn is_within(&self, node: u32, clock: &[u32]) -> bool {
@@ -228,7 +232,7 @@ impl<'a, 'p> Pasts<'a, 'p> {
         let index = self.nodes.operations[node as usize];
         let operation = &self.parsed.operations[index as usize];
         let (process, is_done) = (operation.process, operation.ending == Ending::Ok);
-        if self.model == Model::Causal {
+        if self.model == ConsistencyModel::Causal {
             let before = self.sessions.get(&process).copied();
             if is_done {
                 self.sessions.insert(process, node);
@@ -247,7 +251,7 @@ impl<'a, 'p> Pasts<'a, 'p> {
             let wrote = sources.iter().filter(|source| writers.binary_search(source).is_ok());
             visible.extend(wrote.map(|source| (at, *source)));
         }
-        if self.model == Model::StrongSessionReadAtomic {
+        if self.model == ConsistencyModel::StrongSessionReadAtomic {
             let own = |at: usize| Some((at, *self.session_writes.get(&(process, reads[at].0))?));
             visible.extend((0..reads.len()).filter_map(own));
             let written = self.parsed.writes(index).filter(|_| is_done);

@@ -4,21 +4,21 @@ use itertools::Itertools;
 use tribunal_checker::generate::{Draw, Shape, Wrong, list_transactions};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{Judgement, Model, Options, judge, judge_under};
+use tribunal_checker::{ConsistencyModel, Judgement, Options, judge, judge_under};
 use tribunal_history::Outcome;
 
 use super::history::{Txn, events};
 use crate::small::rounds;
 
-const MODELS: [Model; 4] = [
-    Model::ReadAtomic,
-    Model::StrongSessionReadAtomic,
-    Model::Causal,
-    Model::RepeatableRead,
+const MODELS: [ConsistencyModel; 4] = [
+    ConsistencyModel::ReadAtomic,
+    ConsistencyModel::StrongSessionReadAtomic,
+    ConsistencyModel::Causal,
+    ConsistencyModel::RepeatableRead,
 ];
 
 /// Checks transactions, each with its client.
-fn checked(steps: &[(u32, &str)], model: Model) -> Judgement {
+fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> Judgement {
     let txn = |(at, (process, steps)): (u64, &(u32, &str))| Txn {
         process: *process,
         began: 2 * at,
@@ -92,7 +92,7 @@ fn each_model_forbids_its_anomalies_and_no_others() {
             );
         }
     }
-    let sentence = &checked(cases[6].1, Model::Causal).findings[0].sentence;
+    let sentence = &checked(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
     assert!(
         sentence.contains("read x as the 1 of T") && sentence.contains("which also wrote x"),
         "{sentence}"
@@ -141,14 +141,15 @@ fn the_verdict_on_registers_is_that_of_trying_every_order() {
         for model in &MODELS[..3] {
             let pairs = || (0..count).cartesian_product(0..count);
             let is_direct = |&(one, other): &(usize, usize)| {
-                let in_session = *model != Model::ReadAtomic && one < other && clients[one] == clients[other];
+                let in_session =
+                    *model != ConsistencyModel::ReadAtomic && one < other && clients[one] == clients[other];
                 in_session
                     || reads
                         .iter()
                         .any(|(reader, _, writer)| (*writer, *reader) == (Some(one), other))
             };
             let mut visible = pairs().filter(is_direct).collect_vec();
-            for via in (0..count).filter(|_| *model == Model::Causal) {
+            for via in (0..count).filter(|_| *model == ConsistencyModel::Causal) {
                 let more =
                     pairs().filter(|&(one, other)| visible.contains(&(one, via)) && visible.contains(&(via, other)));
                 visible.extend(more.collect_vec());
@@ -188,7 +189,7 @@ fn generated(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {
 fn a_history_gets_the_same_verdict_event_by_event() {
     for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
         let (events, options) = (generated(1_000, wrong), Options::default());
-        for model in [None, Some(Model::Causal)] {
+        for model in [None, Some(ConsistencyModel::Causal)] {
             let mut long = LongHistory::new("list-append", model).unwrap();
             events.iter().for_each(|event| long.event(event).unwrap());
             let whole = match model {

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::bail;
-use tribunal_checker::{Consistency, Judgement, Model, Options};
+use tribunal_checker::{Consistency, ConsistencyModel, Judgement, Options};
 use tribunal_history::import::Stream;
 use tribunal_history::{Event, Outcome, ProcessId};
 
 /// Returns the model to check against; `None` for the default of the specification.
-pub fn model(requested: Option<Model>, stream: &Stream, history: &Path) -> anyhow::Result<Option<Model>> {
+pub fn model(
+    requested: Option<ConsistencyModel>,
+    stream: &Stream,
+    history: &Path,
+) -> anyhow::Result<Option<ConsistencyModel>> {
     const STRONGEST: Consistency = Consistency::StrongSessionSerializable;
     match requested {
         _ if stream.has_real_time() => Ok(requested),
