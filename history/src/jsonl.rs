@@ -13,7 +13,6 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 use crate::event::Event;
-use crate::import::not_utf8;
 use crate::record::{Record, RecordError};
 
 /// Longest line accepted, in bytes: a request at etcd's limit (1.5 MiB) fits even with the worst escaping.
@@ -278,6 +277,18 @@ pub fn compress(path: &Path) -> io::Result<PathBuf> {
     encoder.finish()?.sync_data()?;
     std::fs::rename(&beside, &to)?;
     Ok(to)
+}
+
+/// Returns the message for the first byte that is not UTF-8.
+pub(crate) fn not_utf8(bytes: &[u8]) -> String {
+    let byte = match std::str::from_utf8(bytes) {
+        Err(error) => format!(" ({:#04x})", bytes[error.valid_up_to()]),
+        Ok(_) => String::new(),
+    };
+    format!(
+        "a byte that is not UTF-8{byte}: the file may be in Latin-1 or another legacy code page; save it as UTF-8, for \
+         example with `iconv -f latin1 -t utf-8`"
+    )
 }
 
 #[cfg(test)]

@@ -6,11 +6,16 @@
 //!
 //! An operation is recorded as two events, its invocation and its completion. Their order is [`Seq`], one counter for
 //! the whole run; times are for display only.
+#![cfg_attr(
+    not(feature = "import"),
+    allow(dead_code, reason = "some helpers serve only the importers")
+)]
 
 pub mod binary;
 pub mod campaign;
 pub mod event;
 pub mod evidence;
+#[cfg(feature = "import")]
 pub mod export;
 pub mod fault;
 mod fields;
@@ -19,6 +24,7 @@ pub mod finding;
 mod flat;
 pub mod follow;
 pub mod id;
+#[cfg(feature = "import")]
 pub mod import;
 pub mod jsonl;
 pub mod manifest;

@@ -37,7 +37,6 @@ mod text;
 
 pub use guess::Guess;
 pub use stream::Stream;
-pub(crate) use text::not_utf8;
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;

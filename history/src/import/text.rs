@@ -11,6 +11,7 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 
 use super::{HEAD_BYTES, ImportError};
+pub(super) use crate::jsonl::not_utf8;
 
 /// A source without compression, in UTF-8 if it is text.
 pub(super) type Source = Box<dyn BufRead + Send>;
@@ -96,18 +97,6 @@ pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<So
         Some(is_little) => Box::new(BufReader::with_capacity(HEAD_BYTES, Utf16::new(rest, is_little))),
         None => Box::new(rest),
     })
-}
-
-/// Returns the message for the first byte that is not UTF-8.
-pub fn not_utf8(bytes: &[u8]) -> String {
-    let byte = match std::str::from_utf8(bytes) {
-        Err(error) => format!(" ({:#04x})", bytes[error.valid_up_to()]),
-        Ok(_) => String::new(),
-    };
-    format!(
-        "a byte that is not UTF-8{byte}: the file may be in Latin-1 or another legacy code page; save it as UTF-8, for \
-         example with `iconv -f latin1 -t utf-8`"
-    )
 }
 
 /// Returns the text `head` followed by `rest`. If its lines end with a carriage return alone, they end with a line feed

@@ -54,7 +54,7 @@ fn a_table_generates_operations_by_weight_once_their_arguments_are_known() {
     let before: Vec<_> = (0..100).map(|_| generator.next(rng)).collect();
     assert!(before.iter().all(|op| op.function != "append"));
     let bounds = before.iter().filter_map(|op| op.input.get("from")?.as_int());
-    assert_eq!(bounds.collect::<std::collections::BTreeSet<_>>(), [-1, 0, 1].into());
+    assert_eq!(bounds.collect::<BTreeSet<_>>(), [-1, 0, 1].into());
 
     let fence = before.iter().find(|op| op.function == "fence").expect("a fence");
     let output = Value::map([("token", 7.into())]);
