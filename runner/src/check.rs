@@ -1,6 +1,7 @@
 //! Checks of recorded histories: the specifications of the checker, and your own.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, explain};
@@ -257,6 +258,18 @@ pub(crate) fn run(check: &dyn Check, history: &History<'_>) -> CheckResult {
         }
     }
     result
+}
+
+/// Numbers the results whose ids repeat, such as a model's `linearizable` beside the workload's own.
+pub(crate) fn with_distinct_ids(results: Vec<CheckResult>) -> impl Iterator<Item = CheckResult> {
+    let mut counts = BTreeMap::new();
+    results.into_iter().map(move |result| {
+        let (id, title) = (result.property.id.clone(), result.property.title.clone());
+        match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
+            1 => result,
+            count => result.named(&format!("{id}_{count}"), &title),
+        }
+    })
 }
 
 /// Returns the text on an operation's bar, such as `take {"lot": 2} → {"ticket": 17}`.

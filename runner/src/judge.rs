@@ -145,7 +145,7 @@ impl Test {
         });
 
         let (mut properties, mut findings, mut sensitivities) = (Vec::new(), Vec::new(), Vec::new());
-        for mut result in results {
+        for mut result in check::with_distinct_ids(results) {
             let is_late = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
             if seen.stall_max > STALL_MAX && !result.findings.is_empty() && result.findings.iter().all(is_late) {
                 inconclusive_for_stalls(&mut result.property);

@@ -13,7 +13,7 @@ use tribunal_runner::{
     Body, BoxClient, Call, Check, CheckResult, Client, ClientContext, ClientFactory, Draw, ErrorCode,
 };
 use tribunal_runner::{Failure, Fault, FaultKind, History, MessageWorkload, Node, NodeId, Registry, Request, Response};
-use tribunal_runner::{RunOutcome, Test, TestBuilder, TestResult};
+use tribunal_runner::{Model, ModelCheck, RunOutcome, Test, TestBuilder, TestResult};
 
 #[derive(Clone)]
 struct Take;
@@ -277,4 +277,41 @@ fn an_own_check_applies_to_a_simulation_beside_the_built_in_one() {
     result.assert_violated();
     assert_eq!(detail(&result, "own"), "A write.");
     assert!(!detail(&result, "linearizable").is_empty());
+}
+
+/// Hands out the numbers that are this far apart.
+#[derive(Clone)]
+struct Steps(i64);
+
+impl Model for Steps {
+    type State = i64;
+    type Op = bool;
+    type Ret = i64;
+
+    fn initial(&self) -> i64 {
+        0
+    }
+
+    fn step(&self, next: &mut i64, counts: &bool) -> i64 {
+        let number = *next;
+        *next += self.0 * i64::from(*counts);
+        number
+    }
+}
+
+#[test]
+fn models_are_checks_and_each_has_its_own_property() {
+    let directory = TempDir::new().unwrap();
+    let model = |step| {
+        ModelCheck::new(Steps(step), |operation| {
+            let number = operation.output.get("number").and_then(|number| number.as_int());
+            Some((operation.function != "hang", number))
+        })
+    };
+    let right = Closure(move |history: &History<'_>| model(1).check(history));
+    let builder = builder(&directory, &Counter::default(), 0.3).check(right);
+    builder.run().unwrap().assert_passed();
+    let result = builder.client(Counter::default()).check(model(2)).run().unwrap();
+    result.assert_violated();
+    assert_eq!(result.report().findings[0].property, "linearizable_2");
 }

@@ -212,16 +212,7 @@ impl Extensions {
         nodes.sort();
         let mut results = self.logs.check(&nodes);
         results.extend(assertions::check(&nodes, &self.required_assertions));
-        // Different patterns and messages may give the same id.
-        let mut counts = BTreeMap::new();
-        let distinct = |result: CheckResult| {
-            let (id, title) = (result.property.id.clone(), result.property.title.clone());
-            match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
-                1 => result,
-                count => result.named(&format!("{id}_{count}"), &title),
-            }
-        };
-        results.into_iter().map(distinct).collect()
+        results
     }
 }
 
