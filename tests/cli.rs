@@ -384,7 +384,7 @@ fn a_planted_bug_is_a_finding_with_its_files() {
         "--world",
         "simulation",
         "--seed",
-        "3",
+        "1",
         "--time-limit",
         "30s",
         "--defect",

@@ -10,7 +10,7 @@ use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
 use tribunal_reports::plural;
 
-use super::judge::{consistent, counted, grouped, tested, unseen};
+use super::judge::{SERVICES, consistent, counted, grouped, tested, unseen};
 use super::model::ModelResult;
 use super::outcome::ExitPolicy;
 use super::plan::shell_word;
@@ -108,8 +108,10 @@ fn write_report(
     let unseen = unseen(Some(&judgement));
     let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
     exercised::add_durability(source.specification, events, &mut properties, &mut findings);
-    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open.
-    let is_required = source.manifest.is_some() || durability::is_part_of(source.specification);
+    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
+    // never uses the service that it is checked for.
+    let is_service = SERVICES.iter().any(|(name, _)| *name == source.specification);
+    let is_required = source.manifest.is_some() || is_service || durability::is_part_of(source.specification);
     let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // That few operations ended ok is worth a line only if none did.
