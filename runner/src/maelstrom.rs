@@ -137,7 +137,13 @@ pub(crate) async fn run_cluster(
     let mut seen = Observed::default();
     let not_started = |error: String| format!("the nodes could not be started: {error}");
     shown.stage(Stage::Start);
-    let world = match Cluster::start(config, env, dir.path(), test.client_count(), Arc::new(recorder.clone())) {
+    let world = match Cluster::start(
+        config,
+        (env, recorder.origin()),
+        dir.path(),
+        test.client_count(),
+        Arc::new(recorder.clone()),
+    ) {
         Ok(cluster) => cluster,
         Err(error) => {
             seen.harness_errors.push(not_started(error.to_string()));

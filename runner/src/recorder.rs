@@ -192,6 +192,11 @@ impl Recorder {
         self.lock().counts.clone()
     }
 
+    /// Returns the time on the recorder's clock at which the recording began.
+    pub(crate) fn origin(&self) -> Duration {
+        self.shared.began
+    }
+
     /// Returns the time since the recording began.
     pub fn elapsed(&self) -> Duration {
         self.shared.clock.monotonic().saturating_sub(self.shared.began)

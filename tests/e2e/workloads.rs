@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tribunal_history::{AnomalyClass, Outcome, Report};
+use tribunal_history::{AnomalyClass, Outcome, Record as _, Report};
 
 use crate::support::{program, skip};
 
@@ -50,7 +50,7 @@ impl Toy {
         let command = command.args(arguments.split_whitespace()).arg("--json");
         let output = command.current_dir(self.dir.path()).output().expect("the binary runs");
         let (out, err) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
-        let report: Report = serde_json::from_slice(out).unwrap_or_else(|error| panic!("{error}: {err}"));
+        let report = Report::from_json(&String::from_utf8_lossy(out)).unwrap_or_else(|error| panic!("{error}: {err}"));
         assert_eq!(output.status.code(), Some(code), "{:#?}\n{err}", report.properties);
         report
     }
@@ -178,6 +178,11 @@ fn a_store_that_rejects_every_write_is_not_tested() {
     let Some(toy) = Toy::new("bank", "read-only", None) else {
         return;
     };
-    let report = toy.run(3, "--nemesis none --time-limit 2s");
-    assert_eq!(verdict(&report, "exercised"), Some(Outcome::Fail));
+    // The run also sees that the store makes no progress, which a history alone does not show.
+    let flags = "-w bank --nemesis none --time-limit 2s --liveness-bound 5s";
+    let run = toy.tribunal(1, &format!("run --system store.toml {flags}"));
+    assert_eq!(verdict(&run, "progress-after-heal"), Some(Outcome::Fail));
+    for report in [run, toy.tribunal(3, "check runs/run/latest")] {
+        assert_eq!(verdict(&report, "exercised"), Some(Outcome::Fail));
+    }
 }

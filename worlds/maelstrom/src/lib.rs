@@ -75,15 +75,15 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts the nodes on the current tokio runtime, with their logs and the journal in `dir`. The run's clients have
-    /// numbers below `clients`.
+    /// numbers below `clients`, and its history begins at the time `origin` on the clock of `env`.
     pub fn start(
         config: &Config,
-        env: ToolEnv,
+        (env, origin): (ToolEnv, Duration),
         dir: &Path,
         clients: u32,
         recorder: Arc<dyn ClusterRecorder>,
     ) -> io::Result<Self> {
-        let network = Network::new(config, &env, Journal::create(dir)?);
+        let network = Network::new(config, &env, origin, Journal::create(dir)?);
         let cluster = Self {
             nodes: Nodes::new(config, dir, clients, network.clone(), recorder)?,
             delivery: tokio::spawn(network.deliver()).abort_handle(),

@@ -94,6 +94,8 @@ pub struct Network(Arc<Mutex<State>>);
 struct State {
     config: Config,
     clock: ToolClock,
+    /// The time on `clock` at which the history begins, so that messages can be matched with operations.
+    origin: Duration,
     rng: ChaCha8Rng,
     /// The sending end of the inbox of each node that is up, and the number of bytes in it.
     inboxes: BTreeMap<NodeId, (mpsc::UnboundedSender<String>, Arc<AtomicUsize>)>,
@@ -168,11 +170,12 @@ struct Packet {
 
 impl Network {
     /// Creates a network in which no node is up.
-    pub fn new(config: &Config, env: &ToolEnv, journal: Journal) -> Self {
+    pub fn new(config: &Config, env: &ToolEnv, origin: Duration, journal: Journal) -> Self {
         let (purpose, a, b) = (Purpose::Network, 0, 0);
         Self(Arc::new(Mutex::new(State {
             config: config.clone(),
             clock: *env.clock(),
+            origin,
             rng: env.rng(Stream { purpose, a, b }),
             inboxes: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -252,7 +255,7 @@ impl Network {
 
 impl State {
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.clock.monotonic().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.clock.monotonic().saturating_sub(self.origin).as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn address(&self, name: &str) -> Option<Address> {
