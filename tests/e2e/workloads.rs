@@ -82,7 +82,14 @@ fn passes(workload: &'static str) {
     };
     // The periodic checks must not end the run either.
     let report = toy.run(0, "--fail-fast");
-    assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Pass));
+    assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Pass));
+    // Unique ids cannot be read back.
+    let final_reads = if workload == "unique-ids" {
+        Outcome::Vacuous
+    } else {
+        Outcome::Pass
+    };
+    assert_eq!(verdict(&report, "final-reads"), Some(final_reads));
     // A counter that was checked only by its bounds has no linearization to inject errors into.
     let is_reported = ["sensitivity", "counter-bounds"].map(|id| verdict(&report, id).is_some());
     assert!(is_reported.contains(&true), "{:#?}", report.properties);
