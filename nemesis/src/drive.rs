@@ -94,7 +94,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
         outcomes: BTreeMap::new(),
     };
     driver.run().await;
-    let healed = within::<E, _>(TARGET_WITHIN, "healing", driver.target.heal()).await;
+    let healed = driver.heal().await;
     Driven {
         steps: driver.outcomes.into_values().collect(),
         healed,
@@ -290,7 +290,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         let detail = match stopped {
             Ok(()) => String::new(),
             Err(FaultError(reason)) => {
-                let healed = within::<E, _>(TARGET_WITHIN, "healing", self.target.heal()).await;
+                let healed = self.heal().await;
                 let reason = match healed {
                     Ok(()) => format!("{reason}; everything was healed instead"),
                     Err(FaultError(worse)) => format!("{reason}; healing failed too: {worse}"),
@@ -300,6 +300,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             }
         };
         self.record(number, NemesisAction::Stop, nodes, &detail);
+    }
+
+    /// Undoes everything, and gives the cluster time to settle.
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        let limit = TARGET_WITHIN.saturating_add(self.target.settles_within());
+        within::<E, _>(limit, "healing", self.target.heal()).await
     }
 
     fn outcome(&mut self, number: u32, nodes: Vec<NodeId>, end: StepEnd, detail: String) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::time::Duration;
 
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
 
@@ -42,6 +43,11 @@ pub trait Target: Send + 'static {
 
     /// Undoes `fault` on `nodes`; returns once it is undone, not once the nodes have recovered.
     fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
+
+    /// Returns how long [`Target::heal`] may wait for the cluster, such as for a membership change to complete.
+    fn settles_within(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Undoes everything that may still be active.
     fn heal(&mut self) -> impl Future<Output = Result<(), FaultError>> + Send;

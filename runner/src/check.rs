@@ -6,7 +6,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, explain};
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value};
+use tribunal_history::{
+    AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value,
+};
 
 use crate::judge::{consistent, counted, safety, severity};
 use crate::sensitivity;
@@ -111,6 +113,12 @@ impl CheckResult {
             .iter()
             .map(|operation| operation.completed_ns.unwrap_or(operation.invoked_ns));
         finding.time_ns = ends.max().unwrap_or(0);
+        finding
+            .blocked
+            .extend(finding.operations.len().checked_sub(1).map(|operation| Blocked {
+                operation,
+                why: "it completes the violation".to_owned(),
+            }));
         let result = Self::new(Outcome::Fail, finding.sentence.clone());
         Self {
             findings: vec![finding],

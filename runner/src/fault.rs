@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select};
@@ -148,6 +149,10 @@ impl<T: Target> Target for NamedFaults<T> {
 
     fn spares(&self) -> Vec<NodeId> {
         self.world.spares()
+    }
+
+    fn settles_within(&self) -> Duration {
+        self.world.settles_within()
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {

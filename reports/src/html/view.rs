@@ -296,6 +296,10 @@ fn table(drawn: &Picture) -> Page {
 }
 
 fn footnote(finding: &Finding) -> String {
+    // A user's check names its operations itself, so there was no search to describe.
+    if finding.minimised.from == 0 && !finding.operations.is_empty() {
+        return format!("Seen at {}.", words::moment(finding.time_ns));
+    }
     if finding.operations.is_empty() {
         let how = match finding.class {
             AnomalyClass::BrokenPromise => ", at the step that broke it",

@@ -137,7 +137,7 @@ impl<H: AdminApi> Operator<H> {
     /// # Errors
     /// Returns an error if that takes too long, with the condition that is waited for.
     pub async fn settle(&self) -> Result<(), FaultError> {
-        let within = settled_within(self.admin.election_timeout());
+        let within = self.settles_within();
         let limit = self.admin.now().saturating_add(within);
         while !self.is_idle() {
             if self.admin.now() >= limit {
@@ -150,6 +150,11 @@ impl<H: AdminApi> Operator<H> {
             self.admin.sleep(PAUSE).await;
         }
         Ok(())
+    }
+
+    /// Returns the time limit of [`Operator::settle`].
+    pub fn settles_within(&self) -> Duration {
+        settled_within(self.admin.election_timeout())
     }
 }
 

@@ -258,6 +258,10 @@ impl Target for ClusterTarget {
         self.shared.membership.spares()
     }
 
+    fn settles_within(&self) -> Duration {
+        self.operator.settles_within()
+    }
+
     fn abilities(&self) -> BTreeSet<FaultKind> {
         let links = self.shared.lock().links.is_some() && self.shared.hosts().len() > 1;
         let kinds = self.shared.config.system.kinds();

@@ -275,6 +275,10 @@ impl Target for SimTarget {
         self.membership.spares()
     }
 
+    fn settles_within(&self) -> Duration {
+        self.operator.settles_within()
+    }
+
     fn abilities(&self) -> BTreeSet<FaultKind> {
         ABILITIES.into()
     }
