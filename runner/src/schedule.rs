@@ -46,7 +46,9 @@ impl Test {
         // Keeps the schedules of the usual faults independent of the other kinds.
         let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
         drawn.aims_at_restarted = !plan.kinds.iter().all(is_usual);
-        drawn.aims_at_single_links = true;
+        // Without a known leader, a single link may be one between two followers, which carries nothing.
+        let is_leader_unknown = self.backend.file().is_some_and(|file| file.leader.is_none());
+        drawn.aims_at_single_links = !is_leader_unknown;
         if let Some(longer_than) = self.workload.profile().pause_longer_than
             && drawn.kinds.remove(&FaultKind::Pause)
         {
@@ -67,7 +69,7 @@ impl Test {
         let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =
             drawn.kinds.iter().partition(|kind| kind.group() == "membership");
         if changes.is_empty() {
-            if self.backend.file().is_some_and(|file| file.leader.is_none()) && names.is_empty() {
+            if is_leader_unknown && names.is_empty() {
                 make_room_for_pauses(&mut drawn);
             }
             return self.covering(draw_with(&drawn, &names));
