@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tribunal_checker::{Judgement, durability};
+use tribunal_checker::{Judgement, durability, locks, watches};
 use tribunal_history::report::RunSummary;
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Report, Value};
 use tribunal_reports::plural;
 
-use super::judge::{SERVICES, consistent, counted, grouped, tested, unseen};
+use super::judge::{consistent, counted, grouped, tested, unseen};
 use super::model::ModelResult;
 use super::outcome::ExitPolicy;
 use super::plan::shell_word;
@@ -109,8 +109,8 @@ fn write_report(
     let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
     exercised::add_durability(source.specification, events, &mut properties, &mut findings);
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
-    // never uses the service that it is checked for.
-    let is_service = SERVICES.iter().any(|(name, _)| *name == source.specification);
+    // has no watch or lock that worked.
+    let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
     let is_required = source.manifest.is_some() || is_service || durability::is_part_of(source.specification);
     let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));

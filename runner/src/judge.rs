@@ -347,7 +347,7 @@ pub fn strongest(specification: &str) -> Consistency {
 
 /// Specifications of services, which are judged by their own guarantees
 /// instead of a consistency model, with the titles of their properties.
-pub(crate) const SERVICES: [(&str, &str); 3] = [
+const SERVICES: [(&str, &str); 3] = [
     (leases::SPECIFICATION, "Leases live while they are renewed, and end"),
     (locks::SPECIFICATION, locks::TITLE),
     (watches::SPECIFICATION, watches::TITLE),
