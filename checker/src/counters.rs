@@ -54,7 +54,7 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
         )
     };
     if bounded.outcome == Outcome::Fail {
-        // In a short history, a search may find a few operations that show the violation by themselves.
+        // In a short history, a search may find a few operations that are enough to show the violation.
         if operations.len() <= SHORT_MAX {
             for better in search(steps / 16)?.findings {
                 let is_small = better.minimised.proved_again && better.operations.len() <= SHOWN_MAX + 2;

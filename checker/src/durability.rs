@@ -11,7 +11,7 @@
 //! | `counter` | every final read is less than the acknowledged additions allow |
 //! | `bank` | no final read is within what the acknowledged and the indeterminate transfers allow |
 //!
-//! `total-queue` finds lost values by itself, with its drain.
+//! `total-queue` uses its own drain to find lost values.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -129,7 +129,7 @@ pub(crate) fn explained(
 /// The decisions on a history, before they are explained.
 pub(crate) struct Judged {
     objects: Vec<Object>,
-    /// Operations that ended ok and observed a value.
+    /// Operations that succeeded and observed a value.
     reads: usize,
     engines: BTreeSet<Engine>,
     steps: u64,

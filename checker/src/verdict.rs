@@ -54,11 +54,11 @@ pub struct Judgement {
     pub consistency: Consistency,
     /// The specification that the history was judged by.
     pub specification: String,
-    /// The number of objects, each judged by itself.
+    /// The number of objects, each checked separately.
     pub partitions: usize,
     /// The number of recorded operations.
     pub operations: usize,
-    /// The number of operations that ended ok and observed a value.
+    /// The number of operations that succeeded and observed a value.
     pub reads: usize,
     /// The number of indeterminate operations.
     pub indeterminate: usize,

@@ -114,7 +114,7 @@ fn write_report(
     let is_required = source.manifest.is_some() || is_service || durability::is_part_of(source.specification);
     let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
-    // That few operations ended ok is worth a line only if none did.
+    // Warn about few successful operations only if there were none.
     properties.extend(
         Some(tested(ok, 1))
             .filter(|tested| tested.verdict != Outcome::Pass)

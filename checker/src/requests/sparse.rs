@@ -1,7 +1,7 @@
 //! Replays puts and reads of single keys on the model, in a store in which other services create revisions too.
 //!
 //! The lock service and the expiry of leases create revisions that no client sees, so a gap needs no explanation here.
-//! It works the other way around: if a read shows a change that nobody acknowledged, that change needs a gap. It is an
+//! It works the other way around: if a read shows an unacknowledged change, that change needs a gap. It is an
 //! indeterminate put of the value that was read, or the end of the key's lease. Each such change fits a range of
 //! revisions, and assigning them by earliest deadline finds an assignment if there is one. No search is needed.
 //!
@@ -18,7 +18,7 @@ use crate::linearizability::{Entry, Partition};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{EtcdKv, Key, Op, Request, Txn};
 
-/// A change that nobody acknowledged, with the first and the last revision that it can have created.
+/// An unacknowledged change, with the first and the last revision that it can have created.
 struct Hidden {
     op: Op,
     first: u64,
@@ -35,7 +35,7 @@ struct Known<'a> {
 }
 
 impl History<'_> {
-    /// Returns the first violation among these requests. Without revisions, only values that nobody wrote are found.
+    /// Returns the first violation among these requests. Without revisions, only unwritten values are found.
     pub fn decide_sparse(&self) -> Option<Anomaly> {
         if let Some(anomaly) = self.effect_of_refused() {
             return Some(anomaly);
@@ -69,7 +69,7 @@ impl History<'_> {
         None
     }
 
-    /// Returns the changes that reads show and nobody acknowledged, by revision. A change that fits no gap is left out,
+    /// Returns the unacknowledged changes that reads show, by revision. A change that fits no gap is left out,
     /// so the replay fails at the read that needs it.
     fn hidden_changes(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> BTreeMap<u64, Op> {
         // The indeterminate puts of each key, in order of call.

@@ -1,6 +1,6 @@
 //! Measures sensitivity on short windows of a history, so that the cost does not grow with its length.
 //!
-//! Each window gets one error of each kind, and is checked by itself. The rest of the history could only reveal more,
+//! Each window gets one error of each kind, and is checked alone. The rest of the history could only reveal more,
 //! so the result is a lower bound.
 
 use tribunal_history::{Ending, Operation};

@@ -55,7 +55,7 @@ pub(crate) fn of_queue(events: &[Event], each: usize, options: &Options) -> Meas
 pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measured {
     let errors: [(Mutation, Inject); 1] = [(Mutation::DuplicatedEffect, repeated_id)];
     measure(events, each, options, &errors, &|operations| {
-        // Each id is checked by itself, so only those that occur more than once can fail.
+        // Each id is checked separately, so only those that occur more than once can fail.
         let mut ids = std::collections::HashSet::new();
         let repeated = operations
             .iter()

@@ -9,7 +9,7 @@
 //! A read must not return a version older than that of a visible transaction. So if `t` reads a key from `w`, every
 //! other visible writer of the key comes before `w`. The model holds exactly if these edges and the dependencies have no
 //! cycle (Biswas and Enea, "On the complexity of checking transactional consistency", OOPSLA 2019). A read of a list, or
-//! of a register's initial value, shows by itself whether it missed a visible write.
+//! of a register's initial value, is enough to show whether it missed a visible write.
 
 use std::collections::{BTreeMap, VecDeque};
 

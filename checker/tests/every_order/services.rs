@@ -109,7 +109,7 @@ impl Server {
         self.wrong.take_if(|_| errs).is_some()
     }
 
-    /// Returns true if a lease was granted so recently that no clock can have ended it, and nobody gave it up.
+    /// Returns true if a lease was granted so recently that no clock can have ended it, and it was not revoked.
     fn is_young(&self, lease: i64) -> bool {
         let is_young = |known: &Lease| self.now_ms < known.requested_ms + TTL_MS / 3;
         self.leases.get(&lease).is_some_and(is_young) && !self.ending.contains(&lease)

@@ -170,7 +170,7 @@ impl Execution<'_> {
     fn tick(&self) {
         (self.on_progress)(&lock(&self.totals).sums, None);
         if self.is_interrupted() {
-            // Ctrl-C reaches the jobs by itself, but a signal to the sweep alone does not.
+            // Ctrl-C reaches the jobs directly, but a signal to the sweep alone does not.
             for pid in lock(&self.processes).iter().filter_map(|pid| i32::try_from(*pid).ok()) {
                 // A job that has ended needs no signal.
                 let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);

@@ -27,7 +27,7 @@ pub(super) fn check(
     let limits = Limits::new(args.check_memory, args.check_time);
     let watched = watch(limits, &history, String::new(), policy, turn);
     let events = read(&history).map_err(usage)?;
-    // The model keeps to the time limit by itself, and reports whether it was slow or hung.
+    // The model enforces the time limit, and reports whether it was slow or hung.
     watched.is_judged();
     let options = tribunal_checker::Options {
         time: Some(limits.time_left()),

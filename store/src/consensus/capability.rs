@@ -3,7 +3,7 @@
 //! An entry that a member does not know changes nothing there, so its state would no longer be that of the others. The
 //! first entry of a new kind therefore waits until every member has reported that it knows the kind. Members report it
 //! when they meet, which happens after each start. While the state holds the effect of such an entry,
-//! nobody is asked again.
+//! no member is asked again.
 
 use tribunal_env::Env;
 

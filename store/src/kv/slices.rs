@@ -41,7 +41,7 @@ pub(crate) trait Access: Send + Sync {
         async { work() }
     }
 
-    /// Frees a response that nobody needs.
+    /// Frees a response that is no longer needed.
     fn discard(&self, response: impl Weighed + Send + 'static) -> impl Future<Output = ()> + Send {
         async {
             if response.is_large() {

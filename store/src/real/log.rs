@@ -1,6 +1,6 @@
 //! The member's log for its operator.
 //!
-//! The store emits [`tracing`] events and installs no subscriber by itself. A program that has none calls
+//! The store emits [`tracing`] events and does not install a subscriber. A program that has none calls
 //! [`Logging::install`].
 
 use std::collections::HashMap;

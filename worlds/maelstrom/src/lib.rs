@@ -103,7 +103,7 @@ impl Cluster {
         self.nodes.supervise().await;
     }
 
-    /// Describes the nodes that exited by themselves or violated the protocol at a restart.
+    /// Describes the nodes that exited unexpectedly or violated the protocol at a restart.
     pub fn failures(&self) -> Vec<String> {
         self.nodes.failures()
     }

@@ -108,7 +108,7 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
 /// Receives an event and the position of its row, and may reject it with a reason.
 pub(super) type Each<'a> = dyn FnMut(Event, Position) -> Result<(), String> + 'a;
 
-/// What is known about a foreign history besides its events.
+/// The notes and metadata that an import collects in addition to the events.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Remarks {
     /// Notes for the user, one sentence each.
