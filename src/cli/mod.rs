@@ -265,7 +265,7 @@ mod tests {
     fn commands_of_the_guide_are_understood() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut files = vec![root.join("README.md")];
-        for folder in ["docs/guide", "docs/guide/ci"] {
+        for folder in ["docs/guide", "docs/guide/ci", "docs/concepts", "docs/store"] {
             let entries = std::fs::read_dir(root.join(folder)).expect("the guide");
             files.extend(
                 entries

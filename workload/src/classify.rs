@@ -1,4 +1,4 @@
-//! Classifies errors as `fail` or `info`; nothing else does (`docs/guide/outcomes.md` has the same table for users).
+//! Classifies errors as `fail` or `info`; nothing else does (`docs/concepts/outcomes.md` has the same table for users).
 //!
 //! `fail` claims that the operation took no effect and never will. A wrong `fail` makes a correct store look faulty, a
 //! wrong `info` only makes the check weaker, so `fail` needs a proof: nothing was sent, or the node refused before it
@@ -479,7 +479,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_text() {
-        let manual = include_str!("../../docs/guide/outcomes.md");
+        let manual = include_str!("../../docs/concepts/outcomes.md");
         for text in MALFORMED
             .into_iter()
             .chain(NOT_ALLOWED.map(|(_, text)| text))
@@ -489,7 +489,7 @@ mod tests {
         {
             assert!(
                 manual.contains(&format!("`{text}`")),
-                "docs/guide/outcomes.md does not have {text:?}"
+                "docs/concepts/outcomes.md does not have {text:?}"
             );
         }
     }
