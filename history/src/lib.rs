@@ -27,6 +27,7 @@ pub mod id;
 #[cfg(feature = "import")]
 pub mod import;
 pub mod jsonl;
+pub mod log;
 pub mod manifest;
 mod named;
 pub mod operation;
