@@ -212,6 +212,15 @@ impl System {
         }
     }
 
+    /// Returns the further settings of the system's file, or the defaults if it has none.
+    ///
+    /// # Errors
+    /// Returns the errors of [`SystemFile::details`].
+    pub fn details(&self) -> Result<file::Details, file::SystemFileError> {
+        self.file()
+            .map_or_else(|| Ok(file::Details::default()), SystemFile::details)
+    }
+
     /// Returns whether its nodes are already running, so that we neither start nor signal them.
     pub fn is_running(&self) -> bool {
         self.file()

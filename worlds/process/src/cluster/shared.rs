@@ -34,6 +34,7 @@ use crate::error::WorldError;
 use crate::link::{LinkEnd, Links};
 use crate::messages::Troubles;
 use crate::procfs::Process;
+use crate::system::file::Details;
 use crate::system::{NodeStart, System};
 use crate::vdso::Skewed;
 use tribunal_nemesis::links::Pair;
@@ -49,6 +50,9 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Shared {
     pub(super) config: ClusterConfig,
+    /// The further settings of the system's file; the defaults if it has none.
+    #[allow(dead_code, reason = "no setting of a running cluster is in it yet")]
+    pub(super) details: Details,
     pub(super) addresses: Addresses,
     pub(super) membership: Arc<Membership>,
     pub(super) spawner: Arc<Spawner>,
@@ -136,6 +140,7 @@ impl Shared {
             leaving: false,
         };
         Ok(Self {
+            details: config.system.details()?,
             spawner: Arc::new(Spawner::new(config.trampoline.clone())?),
             troubles: Troubles::default(),
             client_cuts: ClientCuts::default(),

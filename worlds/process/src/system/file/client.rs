@@ -1,0 +1,101 @@
+//! The table `[client]`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use toml::Spanned;
+use tribunal_workload::Workload;
+
+use super::command::{Words, command};
+use super::error::Mistake;
+use super::{ClientKind, Functions, Nodes};
+
+/// The client through which workloads reach the system.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClientTable {
+    /// The command that runs a client process, which speaks the client protocol on its standard input and output.
+    pub command: Option<Spanned<Words>>,
+    /// `"etcd"` selects the built-in client of etcd's API, in place of a `command`.
+    pub api: Option<Spanned<String>>,
+    /// The functions that the client implements, by workload.
+    #[serde(default)]
+    pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
+}
+
+impl ClientTable {
+    pub(super) fn check(self, nodes: &Nodes) -> Result<ClientKind, Mistake> {
+        let is_etcd = self.api.is_some();
+        let mut functions = Functions::new();
+        // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
+        // their checks need every change since the store was created, so they do not run on existing nodes.
+        let needs_new_store =
+            |workload: &Workload| is_etcd && workload.is_for_etcd() && workload.functions().is_empty();
+        if let Nodes::Started(_) = nodes {
+            let all = Workload::ALL.into_iter().filter(needs_new_store);
+            functions.extend(all.map(|workload| (workload, BTreeSet::new())));
+        }
+        for (name, named) in self.functions {
+            let workload = workload_of(&name)?;
+            if needs_new_store(&workload) {
+                let message = match nodes {
+                    Nodes::Started(_) => {
+                        format!("{workload} has no functions to list; remove this line and run with `-w {workload}`")
+                    }
+                    Nodes::Running(_) => {
+                        format!("{workload} needs an empty store; use a [node] instead of `endpoints`")
+                    }
+                };
+                return Err((name.span(), message));
+            }
+            functions.insert(workload, functions_of(workload, &name, named, is_etcd)?);
+        }
+        match (self.command, self.api) {
+            (Some(words), None) => Ok(ClientKind::Command(command(words)?, functions)),
+            (None, Some(api)) if api.get_ref() == "etcd" => Ok(ClientKind::Etcd(functions)),
+            (None, Some(api)) => Err((api.span(), "expected \"etcd\", or a `command` in its place".to_owned())),
+            (Some(words), Some(_)) => Err((words.span(), "leave out `command` or `api`".to_owned())),
+            (None, None) => Err((0..0, "[client] needs a `command`, or `api = \"etcd\"`".to_owned())),
+        }
+    }
+}
+
+/// Checks the functions of a workload: all required ones must be present, and no unknown ones.
+fn functions_of(
+    workload: Workload,
+    at: &Spanned<String>,
+    named: Vec<Spanned<String>>,
+    is_etcd: bool,
+) -> Result<BTreeSet<String>, Mistake> {
+    let known = workload.functions();
+    if known.is_empty() || is_etcd && !workload.is_for_etcd() {
+        return Err((at.span(), format!("{workload} cannot be run with this client")));
+    }
+    for one in &named {
+        if !known.iter().any(|known| known.name == one.get_ref()) {
+            let names: Vec<&str> = known.iter().map(|known| known.name).collect();
+            let message = format!(
+                "{workload} has no function {:?}; it has: {}",
+                one.get_ref(),
+                names.join(", ")
+            );
+            return Err((one.span(), message));
+        }
+    }
+    let functions: BTreeSet<String> = named.into_iter().map(Spanned::into_inner).collect();
+    let missing = known
+        .iter()
+        .find(|known| !known.is_optional && !functions.contains(known.name));
+    match missing {
+        Some(missing) => Err((
+            at.span(),
+            format!("{workload} needs the function {:?} too", missing.name),
+        )),
+        None => Ok(functions),
+    }
+}
+
+pub(super) fn workload_of(name: &Spanned<String>) -> Result<Workload, Mistake> {
+    let parsed = name.get_ref().parse::<Workload>();
+    parsed.map_err(|error| (name.span(), error.to_string()))
+}

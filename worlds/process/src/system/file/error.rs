@@ -1,0 +1,52 @@
+//! Errors in a system file: each has a position, a cause and a fix.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// The byte range of an error in the file, and a message with its cause and its fix.
+pub(crate) type Mistake = (Range<usize>, String);
+
+/// An error in a system file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}:{line}:{column}: {message}", path.display())]
+pub struct SystemFileError {
+    /// The path of the file.
+    pub path: PathBuf,
+    /// The line, from 1.
+    pub line: usize,
+    /// The column, from 1, in characters.
+    pub column: usize,
+    /// The problem, and the correct form.
+    pub message: String,
+}
+
+impl SystemFileError {
+    /// Creates the error at a byte offset in the text of a file.
+    pub fn at(path: &Path, text: &str, offset: usize, message: String) -> Self {
+        let before = text.get(..offset).unwrap_or(text);
+        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
+        Self {
+            path: path.to_owned(),
+            line: before.matches('\n').count() + 1,
+            column: before[line_start..].chars().count() + 1,
+            message,
+        }
+    }
+}
+
+/// Returns the message for an unknown name of some `kind`: it suggests the closest known name, or else lists them all.
+pub(crate) fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let known: Vec<&str> = known.into_iter().collect();
+    let name: String = name.chars().take(60).collect();
+    let distances = known
+        .iter()
+        .map(|known| (strsim::damerau_levenshtein(&name, known), known));
+    match distances
+        .min()
+        .filter(|(distance, _)| *distance <= name.len().div_ceil(4))
+    {
+        Some((_, closest)) => format!("unknown {kind} {name:?}; did you mean {closest:?}?"),
+        None if known.is_empty() => format!("unknown {kind} {name:?}; the file defines none"),
+        None => format!("unknown {kind} {name:?}; expected one of: {}", known.join(", ")),
+    }
+}
