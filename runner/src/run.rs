@@ -31,6 +31,7 @@ use super::threads::blocking;
 use super::{Backend, BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files, maelstrom};
 #[doc(hidden)]
 pub use crate::compat::run;
+use tribunal_world_process::logs::LogCapture;
 use tribunal_world_process::{
     Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit,
 };
@@ -66,6 +67,8 @@ async fn run_test(
     let env = ToolEnv::new(plan.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
+    let history_clock = recorder.clone();
+    let logs = LogCapture::start(dir.path(), move || history_clock.elapsed());
     // Online checkers decide linearizability, which would accuse a system that guarantees less.
     let is_linearizable = plan
         .check
@@ -116,6 +119,9 @@ async fn run_test(
         }
     };
     let mut seen = supervise(test, clock, (&recorder, &stop), periodic, shown, running).await;
+    if let Err(error) = logs.finish() {
+        shown.notice(&format!("the report may lack log lines: {error}"));
+    }
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if let Some(system) = test.backend.system().filter(|_| !seen.interrupted) {

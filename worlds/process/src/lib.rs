@@ -21,6 +21,7 @@ pub mod env;
 pub mod error;
 pub mod helper;
 pub mod link;
+pub mod logs;
 pub mod messages;
 pub mod network;
 mod procfs;

@@ -273,7 +273,7 @@ impl System {
                 arguments.pair("--initial-cluster-state", state);
                 arguments.pair("--logger", "zap");
                 arguments.pair("--log-outputs", "stderr");
-                arguments.pair("--log-level", "warn");
+                arguments.pair("--log-level", "info");
             }
             Self::File(_) => return Vec::new(),
         }
@@ -488,7 +488,7 @@ mod tests {
             version: "3.4.23".to_owned(),
         });
         let expected =
-            format!("{COMMON} --initial-cluster-state new --logger zap --log-outputs stderr --log-level warn");
+            format!("{COMMON} --initial-cluster-state new --logger zap --log-outputs stderr --log-level info");
         assert_eq!(text(&system), expected);
     }
 
