@@ -7,6 +7,7 @@ mod cli;
 mod conformance;
 mod durable;
 mod foreign;
+mod manual;
 mod model;
 mod process_world;
 mod released;
