@@ -6,7 +6,7 @@
 export TRIBUNAL_REQUIRE_PEERS=1
 export TRIBUNAL_PEERS=${XDG_CACHE_HOME:-$HOME/.cache}/tribunal-peers
 [ -n "${TRIBUNAL_HISTORIES:-}" ] || [ ! -d ../shared/data ] || export TRIBUNAL_HISTORIES=$(cd ../shared/data && pwd)
-export PATH=$PATH:$TRIBUNAL_PEERS/linters/bin
+export PATH=$PATH:$TRIBUNAL_PEERS/linters/bin:$TRIBUNAL_PEERS/tools/bin
 
 # Debian's package for each program.
 declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromium [python3]=python3 [go]=golang-go
@@ -14,6 +14,8 @@ declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromiu
 
 # Pinned, so that a new rule in a new release does not fail an unrelated change.
 linters=(ruff==0.17.8 mypy==2.5.0 check-jsonschema==0.40.0 kubernetes-validate==1.37.0)
+# These come from conda-forge, if micromamba is installed.
+tools=(actionlint=1.7.12 cargo-deny=0.19.0 mdbook=0.5.2 shellcheck=0.11.0)
 
 # Filters for the names of the Rust tests that need each prerequisite.
 declare -A tests_that_need=(
@@ -65,6 +67,7 @@ install_peers() {
   has etcd-3.7.4 || build_etcd 3.7.4
   [ -x "$TRIBUNAL_PEERS/linters/bin/pip" ] || python3 -m venv "$TRIBUNAL_PEERS/linters"
   "$TRIBUNAL_PEERS/linters/bin/pip" install -q "${linters[@]}"
+  [ -d "$TRIBUNAL_PEERS/tools/bin" ] || micromamba create -q -y -p "$TRIBUNAL_PEERS/tools" -c conda-forge "${tools[@]}"
 }
 
 # Prints a line for each missing prerequisite. Sets TRIBUNAL_MISSING, and `skip` to the arguments for `cargo test`.
@@ -72,7 +75,7 @@ find_missing_peers() {
   local name filter
   skip=()
   export TRIBUNAL_MISSING=
-  for name in "${!packages[@]}" "${linters[@]%%=*}" etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse histories port-2379; do
+  for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse histories port-2379; do
     has "$name" && continue
     TRIBUNAL_MISSING+=" $name"
     for filter in ${tests_that_need[$name]:-}; do skip+=(--skip "$filter"); done

@@ -1,4 +1,5 @@
 # Copy to .github/workflows/tribunal.yml, with the campaign files in campaigns/.
+# Replace OWNER with the owner of Tribunal's repository.
 name: tribunal
 on:
   pull_request:
@@ -6,9 +7,6 @@ on:
     - cron: "0 1 * * *"
 permissions:
   contents: read
-# Written here, since pull requests from forks do not see the variables of the repository.
-env:
-  TRIBUNAL_SOURCE: https://github.com/OWNER/tribunal # the address of Tribunal's repository
 
 jobs:
   pull-request:
@@ -17,8 +15,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo install --locked --git "$TRIBUNAL_SOURCE" tribunal
-      # What the nights have found already is not the fault of this change.
+      - uses: OWNER/tribunal/docs/guide/ci@main
+      # Failures that the nightly campaign already found do not fail the pull request.
       - uses: actions/cache/restore@v4
         with:
           path: baseline
@@ -31,7 +29,7 @@ jobs:
           name: results
           path: results
 
-  # The shards only run; the verdict is that of the merge.
+  # A violation does not fail its shard. The merge job gives the verdict.
   shard:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-latest
@@ -42,7 +40,7 @@ jobs:
         shard: [1, 2, 3, 4]
     steps:
       - uses: actions/checkout@v4
-      - run: cargo install --locked --git "$TRIBUNAL_SOURCE" tribunal
+      - uses: OWNER/tribunal/docs/guide/ci@main
       - run: >-
           tribunal campaign campaigns/nightly.toml --block "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/4
           --budget 5h --fail-on harness --out results
@@ -58,12 +56,12 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - run: cargo install --locked --git "$TRIBUNAL_SOURCE" tribunal
+      - uses: OWNER/tribunal/docs/guide/ci@main
       - uses: actions/download-artifact@v4
         with:
           pattern: shard-*
           path: shards
-      # Last night's summary, to tell what is new.
+      # Last night's summary is the baseline for new failures.
       - uses: actions/cache/restore@v4
         with:
           path: baseline

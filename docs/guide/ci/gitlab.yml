@@ -1,7 +1,7 @@
 # Copy to .gitlab-ci.yml, with the campaign files in campaigns/.
 stages: [run, merge]
 
-# Written here, since merge requests from forks do not see the variables of the project.
+# Set the address here, because merge requests from forks cannot read the project's variables.
 variables:
   TRIBUNAL_SOURCE: https://gitlab.com/OWNER/tribunal # the address of Tribunal's repository
 
@@ -22,14 +22,13 @@ pull-request:
     reports:
       junit: results/junit.xml
 
-# The shards only run; the verdict is that of the merge.
+# A violation does not fail its shard. The merge job gives the verdict.
 shard:
   stage: run
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   parallel: 4
-  # Hosted runners end every job after 3 hours, and a job that timed out uploads nothing: building, running and uploading
-  # must fit in.
+  # Hosted runners stop a job after 3 hours, and then upload nothing. The budget leaves time to build and upload.
   timeout: 3h
   script:
     - >-
@@ -44,7 +43,7 @@ merge:
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
       when: always
-  # Last night's summary, to tell what is new.
+  # Last night's summary is the baseline for new failures.
   cache:
     key: tribunal-baseline
     paths: [baseline]

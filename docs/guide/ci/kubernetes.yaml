@@ -1,4 +1,4 @@
-# One campaign in four shards. An interrupted shard resumes, since its folder is on the volume. When all have completed:
+# Runs one campaign in four shards. An interrupted shard resumes from its directory on the volume. When all are complete, run:
 #   tribunal merge /results/block-1/shard-* --out /results/block-1/merged
 apiVersion: batch/v1
 kind: Job
@@ -9,7 +9,7 @@ spec:
   completions: 4
   parallelism: 4
   backoffLimit: 8
-  # A new pod starts only when the old one has ended: a shard's folder has one writer.
+  # Replace a pod only after it has terminated, so that two pods never write to one shard's directory.
   podReplacementPolicy: Failed
   template:
     spec:
@@ -29,7 +29,7 @@ spec:
             requests:
               cpu: "2"
               memory: 4Gi
-            # As many runs at a time as the limit has cores. Without one it would be every core of the machine.
+            # Tribunal starts one run for each core of this limit. Without a limit, it would use every core of the node.
             limits:
               cpu: "2"
           volumeMounts:
