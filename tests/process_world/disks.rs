@@ -1,12 +1,16 @@
-//! Disks for single programs: the data that a kill loses and keeps, and their faults.
+//! Disks for single programs: the data that a kill loses and keeps, their faults, and their traps.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 use tribunal::world::process::{Child, Launch, Spawner, Surroundings, try_own_disks};
-use tribunal_disk::{Control, Faults};
+use tribunal_disk::{Control, Faults, Held, Matcher, Trap};
 
 use crate::process_world::{eventually, tribunal};
 
@@ -31,6 +35,7 @@ impl Program {
             fs::create_dir(made).expect("made");
         }
         Control::new(&control).set(faults).expect("told");
+        fs::write(folder.path().join("commands"), "").expect("written");
         let spawner = Spawner::new(tribunal()).expect("a thread");
         let launch = Launch {
             program: "sh".into(),
@@ -49,6 +54,88 @@ impl Program {
             child,
             _spawner: spawner,
         })
+    }
+
+    /// Starts a shell that executes what [`Program::send`] sends.
+    fn shell() -> Option<Self> {
+        Self::start("tail -n +1 -f -s 0.01 ../commands | sh", &Faults::default())
+    }
+
+    /// Sends a command to the shell. Returns the file that will hold its output and exit code.
+    fn send(&self, command: &str) -> PathBuf {
+        let mut commands = fs::File::options()
+            .append(true)
+            .open(self.folder.path().join("commands"))
+            .expect("open");
+        let result = self
+            .folder
+            .path()
+            .join(commands.metadata().expect("a file").len().to_string());
+        let path = result.display();
+        writeln!(
+            commands,
+            "( ( {command}\n); echo \"exit $?\" ) > {path}.new 2>&1 < /dev/null; mv {path}.new {path}"
+        )
+        .expect("written");
+        result
+    }
+
+    /// Executes a command in the shell, and returns its output and exit code.
+    fn run(&self, command: &str) -> String {
+        let result = self.send(command);
+        eventually(command, || result.exists());
+        fs::read_to_string(result).expect("text")
+    }
+
+    #[track_caller]
+    fn succeeds(&self, command: &str) {
+        let output = self.run(command);
+        assert!(output.ends_with("exit 0\n"), "{command}: {output}");
+    }
+
+    #[track_caller]
+    fn fails(&self, command: &str, error: &str) {
+        let output = self.run(command);
+        assert!(
+            output.contains(error) && !output.ends_with("exit 0\n"),
+            "{command}: {output}"
+        );
+    }
+
+    fn control(&self) -> Control {
+        Control::new(self.folder.path().join("control"))
+    }
+
+    fn set(&self, change: impl FnOnce(&mut Faults)) {
+        let mut faults = Faults::default();
+        change(&mut faults);
+        self.control().set(&faults).expect("written");
+    }
+
+    /// Sets a trap, sends a command, and waits until the trap holds an operation.
+    fn trap(&self, (moment, glob, nth): (&str, &str, u32), command: &str) -> (Trap, PathBuf) {
+        let (moment, glob) = (moment.to_owned(), glob.to_owned());
+        let trap = Trap::new(1, Matcher::Nth { moment, glob, nth });
+        self.control().set_traps(std::slice::from_ref(&trap)).expect("written");
+        let result = self.send(command);
+        eventually("an operation is held", || self.control().held().is_some());
+        (trap, result)
+    }
+
+    /// Cuts the power at the operation that `trap` holds, and kills the program.
+    fn crash(&mut self, mut trap: Trap) -> Held {
+        trap.cuts_power = true;
+        self.control().set_traps(&[trap]).expect("written");
+        eventually("the power is cut", || {
+            self.control().held().is_some_and(|held| held.damage.is_some())
+        });
+        self.kill();
+        self.control().held().expect("it stays")
+    }
+
+    fn kill(&mut self) {
+        self.child.signal(Signal::SIGKILL).expect("sent");
+        self.ends();
     }
 
     fn below(&self, name: &str) -> PathBuf {
@@ -106,28 +193,213 @@ fn a_program_that_ends_by_itself_or_is_asked_to_loses_nothing() {
 }
 
 #[test]
-fn a_disk_fails_as_it_is_told() {
-    let faults = Faults {
-        sync_errors_percent: 100,
-        ..Faults::default()
-    };
-    let Some(mut program) = Program::start("echo x > a; sync a", &faults) else {
-        return;
-    };
-    assert_eq!(program.ends(), Some(1));
-    assert!(program.log().contains("Input/output error"), "{}", program.log());
-    let counts = Control::new(program.folder.path().join("control"))
-        .counts()
-        .expect("counted");
-    assert_eq!((counts.failed_syncs, counts.failed_writes), (1, 0));
+fn sync_and_write_errors_begin_and_end() {
+    let Some(shell) = Program::shell() else { return };
+    shell.set(|faults| faults.sync_errors_percent = 100);
+    shell.fails("echo x > a && sync a", "Input/output error");
+    assert_eq!(shell.durable("a").as_deref(), Some(""));
+    shell.set(|faults| faults.write_errors_percent = 100);
+    shell.fails("dd if=a of=a seek=1 bs=2 conv=notrunc", "Input/output error");
+    shell.fails("rm a", "Input/output error");
+    shell.set(|_| ());
+    shell.succeeds("echo y >> a && sync a");
+    assert_eq!(shell.durable("a").as_deref(), Some("x\ny\n"));
+    let counts = shell.control().counts().expect("counted");
+    assert_eq!((counts.failed_syncs, counts.failed_writes), (1, 2));
+}
 
-    let faults = Faults {
-        is_full: true,
-        ..Faults::default()
-    };
-    let mut program = Program::start("echo x > a", &faults).expect("as before");
-    assert_ne!(program.ends(), Some(0));
-    assert!(program.log().contains("No space left"), "{}", program.log());
+#[test]
+fn slow_syncs_begin_and_end() {
+    let Some(shell) = Program::shell() else { return };
+    shell.set(|faults| faults.sync_ms = Some((300, 300)));
+    let began = Instant::now();
+    shell.succeeds("echo x > a && sync a");
+    assert!(began.elapsed() >= Duration::from_millis(300));
+    // A sync that takes an hour blocks nothing else, and later ones are fast again.
+    shell.set(|faults| faults.sync_ms = Some((3_600_000, 3_600_000)));
+    shell.succeeds("echo y >> a; sync a &");
+    eventually("the sync has begun", || {
+        shell.control().counts().is_ok_and(|counts| counts.slow_syncs == 2)
+    });
+    shell.set(|_| ());
+    shell.succeeds("echo z > b && sync b");
+    assert_eq!(
+        [shell.durable("a"), shell.durable("b")],
+        ["x\n", "z\n"].map(|text| Some(text.to_owned()))
+    );
+}
+
+#[test]
+fn unreadable_sectors_begin_and_end() {
+    let Some(shell) = Program::shell() else { return };
+    fs::write(shell.below("a"), "x\n").expect("written");
+    shell.set(|faults| faults.unreadable_sectors = 4);
+    shell.fails("cat a", "Input/output error");
+    shell.set(|_| ());
+    assert_eq!(shell.run("cat a"), "x\nexit 0\n");
+}
+
+#[test]
+fn a_full_disk_rejects_only_what_needs_space() {
+    let Some(shell) = Program::shell() else { return };
+    shell.succeeds("for f in synced unsynced; do head -c 9000 /dev/zero > $f; done; sync synced; mkdir d; echo x > b");
+    shell.set(|faults| faults.is_full = true);
+    for growing in [
+        "touch new",
+        "mkdir new",
+        "ln -s a new",
+        "dd if=b of=b seek=1 bs=2",
+        "fallocate -l 1M b",
+    ] {
+        shell.fails(growing, "No space left");
+    }
+    for file in ["synced", "unsynced"] {
+        shell.succeeds(&format!(
+            "dd if=b of={file} bs=1 seek=4095 conv=notrunc,fsync && truncate -s 5000 {file}"
+        ));
+    }
+    shell.succeeds("truncate -s 1M b && mv synced renamed && rm unsynced && rmdir d");
+    shell.fails("dd if=b of=b bs=4096 seek=9 count=1 conv=notrunc", "No space left");
+    assert_eq!(shell.run("stat -f -c %a ."), "0\nexit 0\n");
+    shell.set(|_| ());
+    shell.succeeds("echo x > new");
+}
+
+#[test]
+fn every_way_to_sync_survives_a_kill_and_no_other_write_does() {
+    let Some(mut shell) = Program::shell() else { return };
+    shell.succeeds(
+        r#"python3 -c "
+import ctypes, mmap, os
+def file(name, flags=0): return os.open(name, os.O_RDWR | os.O_CREAT | flags)
+block = mmap.mmap(-1, 4096); block.write(b'x' * 4096)
+os.write(file('dsync', os.O_DSYNC), block)
+os.write(file('direct-dsync', os.O_DSYNC | os.O_DIRECT), block)
+os.write(file('direct', os.O_DIRECT), block)
+for name in 'msync', 'mmap':
+    f = file(name); os.posix_fallocate(f, 0, 4096); m = mmap.mmap(f, 4096); m.write(block[:])
+    if name == 'msync': m.flush()
+f = file('range'); os.write(f, block)
+assert ctypes.CDLL(None).sync_file_range(f, ctypes.c_int64(0), ctypes.c_int64(0), 7) == 0
+os.write(file('first'), block); os.link('first', 'link'); os.unlink('first'); os.fdatasync(file('link'))
+""#,
+    );
+    shell.kill();
+    let names = ["dsync", "direct-dsync", "msync", "link", "direct", "mmap", "range"];
+    let kept = names.map(|name| shell.durable(name).expect(name).matches('x').count());
+    assert_eq!(kept, [4096, 4096, 4096, 4096, 0, 0, 0]);
+}
+
+#[test]
+fn a_requested_sync_makes_everything_durable() {
+    let Some(mut shell) = Program::shell() else { return };
+    shell.succeeds("for i in $(seq 1500); do echo $i > f$i; done");
+    shell.control().request_sync().expect("written");
+    eventually("it is done", || !shell.control().is_sync_pending());
+    shell.kill();
+    assert_eq!(shell.durable("f1500").as_deref(), Some("1500\n"));
+}
+
+#[test]
+fn another_user_owns_what_it_creates_and_nothing_else() {
+    let Some(shell) = Program::shell() else { return };
+    if !nix::unistd::geteuid().is_root() {
+        // An ordinary user cannot become another one.
+        return;
+    }
+    let other = |script: &str| format!("setpriv --reuid 4242 --regid 4243 --clear-groups sh -c '{script}'");
+    shell.succeeds("mkdir -m 700 own && chown 4242 own && echo x > secret && chmod 600 secret");
+    shell.succeeds(&other(
+        "cd -P own; umask 0; echo x > f && mkdir d && ln -s f l && mkfifo p",
+    ));
+    shell.fails(&other("cat secret"), "Permission denied");
+    shell.fails(&other("touch new"), "Permission denied");
+    for (name, mode) in [("f", 0o666), ("d", 0o777), ("l", 0o777), ("p", 0o666)] {
+        let made = fs::symlink_metadata(shell.below("own").join(name)).expect(name);
+        assert_eq!(
+            (made.uid(), made.gid(), made.mode() & 0o777),
+            (4242, 4243, mode),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_trap_holds_the_nth_matching_operation_until_it_is_removed() {
+    let Some(shell) = Program::shell() else { return };
+    let command = "for f in 1.log other 2.log 3.log; do echo x > $f; sync $f; done";
+    let (_, result) = shell.trap(("before sync", "*.log", 2), command);
+    let held = shell.control().held().expect("held");
+    assert_eq!([held.point, held.operation], ["before sync *.log", "before sync 2.log"]);
+    let durable = ["other", "2.log", "3.log"].map(|name| shell.durable(name));
+    assert_eq!(durable, [Some("x\n".to_owned()), Some(String::new()), None]);
+    assert_eq!(shell.control().points().get("after sync other"), Some(&1));
+    shell.control().set_traps(&[]).expect("written");
+    eventually("the program continues", || result.exists());
+    assert_eq!(shell.durable("3.log").as_deref(), Some("x\n"));
+}
+
+#[test]
+fn a_power_failure_after_a_write_tears_it() {
+    let Some(mut shell) = Program::shell() else { return };
+    let (trap, _) = shell.trap(
+        ("after write", "a", 2),
+        "echo x > a; dd if=/dev/zero bs=3000 count=1 >> a",
+    );
+    let damage = shell.crash(trap).damage;
+    assert_eq!(damage.as_deref(), Some("the write was torn after 1022 of 3000 bytes"));
+    assert_eq!(shell.durable("a"), Some(format!("x\n{}", "\0".repeat(1022))));
+}
+
+#[test]
+fn a_power_failure_reverts_the_name_changes_since_the_last_sync() {
+    for (sync, expected) in [
+        ("", [Some("old\n"), Some("new\n"), Some("gone\n"), None]),
+        ("sync .;", [Some("new\n"), None, None, Some("")]),
+    ] {
+        let Some(mut shell) = Program::shell() else { return };
+        let command = format!(
+            "for f in old new gone; do echo $f > $f; sync $f; done; \
+             python3 -c \"import os; os.rename('new', 'old'); os.unlink('gone'); open('made', 'w')\"; {sync} touch last"
+        );
+        let (trap, _) = shell.trap(("before create", "last", 1), &command);
+        shell.crash(trap);
+        let durable = ["old", "new", "gone", "made"].map(|name| shell.durable(name));
+        assert_eq!(durable.each_ref().map(Option::as_deref), expected);
+    }
+}
+
+/// Root repeats the tests of this file as an ordinary user. A private mount namespace gives that user a FUSE device of
+/// its own, and a way to the binaries.
+#[test]
+fn all_of_this_works_for_an_ordinary_user() {
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    if let Err(reason) = try_own_disks(&tribunal()) {
+        return crate::support::skip(reason);
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).expect("changed");
+    let script = r#"
+        set -e
+        mount -t tmpfs -o mode=755 tmpfs "$0"; cd "$0"
+        mknod -m 666 fuse c 10 229; mount --bind fuse /dev/fuse
+        touch tests tribunal; mount --bind "$1" tests; mount --bind "$2" tribunal
+        mkdir -m 1777 tmp
+        export TRIBUNAL_BIN="$0/tribunal" TMPDIR="$0/tmp" PATH=/usr/local/bin:/usr/bin:/bin
+        exec setpriv --reuid 65534 --regid 65534 --clear-groups ./tests process_world::disks::
+    "#;
+    let output = Command::new("unshare")
+        .args(["--mount", "sh", "-c", script])
+        .args([directory.path(), &std::env::current_exe().expect("a path"), &tribunal()])
+        .output()
+        .expect("unshare");
+    assert!(
+        output.status.success() && said(&output).contains("a_full_disk"),
+        "{}",
+        said(&output)
+    );
 }
 
 /// A program cannot distinguish the disk from others: the same script runs there and in a plain folder.
@@ -140,14 +412,29 @@ fn a_program_sees_a_usual_file_system() {
         dd if=/dev/zero of=big bs=1000 count=300 status=none; printf end >> big; tail -c 5 big | od -An -c
         exec 3<>open; printf there >&3; rm open; printf ' still' >&3; cat /proc/self/fd/3; exec 3>&-
         mv d g; mv big g/big; ls -R; cat g/f | wc -c; rmdir g/e; [ ! -e d ]; [ ! -e big ]
-        ln g/f link 2>/dev/null && rm link; chmod 600 g/f; stat -c '%a %s %F' g g/f
+        ln g/f link; printf more >> link; stat -c '%h %s' g/f; [ link -ef g/f ]; rm link; stat -c %h g/f
+        ln -s g/f soft; ln -s nowhere broken; readlink soft; wc -c < soft; touch -h -d @9 broken; stat -c '%Y %F' broken
+        mkfifo pipe; echo through > pipe & cat pipe; wait
+        echo x > t; touch -d @1000 t; sync t; stat -c %Y t; echo y >> t; [ $(stat -c %Y t) -gt 1000 ]
+        yes | head -c 20000 > h; fallocate -p -o 100 -l 9000 h; fallocate -n -l 50000 h; cksum h; cp h i; cksum i
+        python3 -c \"
+import fcntl, os, socket
+server = socket.socket(socket.AF_UNIX); server.bind('socket'); server.listen()
+client = socket.socket(socket.AF_UNIX); client.connect('socket'); client.send(b'hi'); print(server.accept()[0].recv(2), flush=True)
+locked = open('t', 'w'); fcntl.lockf(locked, fcntl.LOCK_EX)
+if os.fork() == 0:
+    try: fcntl.lockf(open('t', 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError: print('locked')
+else: os.wait(); os.unlink('t'); os.fchmod(locked.fileno(), 0o400); print(os.fstat(locked.fileno()).st_mode)
+\"
+        chmod 600 g/f; stat -c '%a %s %F' g g/f
         flock g/f true; fallocate -l 5000 a; wc -c < a; rm -r g a; ls; cat nothing 2>/dev/null || echo none
     ";
     let Some(mut program) = Program::start(script, &Faults::default()) else {
         return;
     };
     let plain = tempfile::tempdir().expect("a folder");
-    let expected = std::process::Command::new("sh")
+    let expected = Command::new("sh")
         .args(["-c", script])
         .current_dir(plain.path())
         .output()

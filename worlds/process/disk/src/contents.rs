@@ -3,9 +3,15 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
+use nix::unistd::{Whence, lseek};
+
 const PAGE: u64 = 4096;
+
+/// The unit that a disk writes atomically.
+const SECTOR: u64 = 512;
 
 type Page = Box<[u8; PAGE as usize]>;
 
@@ -118,19 +124,62 @@ impl Contents {
         self.length = length;
     }
 
+    /// Returns true if writing these bytes needs no new space, because they replace data that was written before.
+    pub(crate) fn is_allocated(&self, file: &File, bytes: Range<u64>) -> bool {
+        let is_durable = |start: u64| {
+            let offset = start.cast_signed();
+            start < self.kept && lseek(file, offset, Whence::SeekData) == Ok(offset)
+        };
+        bytes.end <= self.length
+            && (bytes.start / PAGE..bytes.end.div_ceil(PAGE))
+                .all(|number| self.pages.contains_key(&number) || is_durable(number * PAGE))
+    }
+
+    /// Fills a range with zeros without changing the length.
+    pub(crate) fn zero(&mut self, file: &File, bytes: Range<u64>) -> io::Result<()> {
+        let (mut at, end) = (bytes.start, bytes.end.min(self.length));
+        while at < end {
+            let to = end.min((at / PAGE + 1) * PAGE);
+            if self.is_allocated(file, at..to) {
+                self.write(file, at, &[0; PAGE as usize][..(to - at) as usize])?;
+            }
+            at = to;
+        }
+        Ok(())
+    }
+
+    /// Simulates a power failure during the write-back of the last write, which covered `written`: the file becomes
+    /// durable up to a sector boundary near the middle of that write, or up to its end if it has no boundary. Returns
+    /// the number of its bytes that are durable. The contents must not be used afterwards.
+    pub(crate) fn tear(&mut self, file: &File, written: Range<u64>) -> io::Result<u64> {
+        let middle = written.start.midpoint(written.end) / SECTOR * SECTOR;
+        let boundary = [middle, middle + SECTOR]
+            .into_iter()
+            .find(|boundary| written.start < *boundary && *boundary < written.end);
+        let end = boundary.unwrap_or(written.end);
+        // The sector in which an untorn write ends is written completely.
+        self.write_back(file, end.next_multiple_of(SECTOR).min(self.length))?;
+        Ok(end - written.start)
+    }
+
+    /// Applies a pending truncation, and writes the unsynced bytes before `end` to the underlying file.
+    fn write_back(&self, file: &File, end: u64) -> io::Result<()> {
+        if self.kept < file.metadata()?.len() {
+            file.set_len(self.kept)?;
+        }
+        for (number, page) in self.pages.range(..end.div_ceil(PAGE)) {
+            let start = number * PAGE;
+            file.write_all_at(&page[..(end - start).min(PAGE) as usize], start)?;
+        }
+        Ok(())
+    }
+
     /// Makes the contents durable. If this fails or is interrupted, only a part of them is.
     pub(crate) fn sync(&mut self, file: &File) -> io::Result<()> {
         if !self.is_changed {
             return Ok(());
         }
-        if self.kept < file.metadata()?.len() {
-            file.set_len(self.kept)?;
-        }
-        for (number, page) in &self.pages {
-            let start = number * PAGE;
-            let length = self.length.saturating_sub(start).min(PAGE) as usize;
-            file.write_all_at(&page[..length], start)?;
-        }
+        self.write_back(file, self.length)?;
         file.set_len(self.length)?;
         self.pages.clear();
         self.kept = self.length;
@@ -152,6 +201,7 @@ mod tests {
             bytes: Vec<u8>,
         },
         SetLength(u64),
+        Zero(u64, u64),
         Sync,
         /// A power failure.
         Fail,
@@ -164,12 +214,31 @@ mod tests {
             4 => (place(), prop::collection::vec(1..=255_u8, 0..5_000))
                 .prop_map(|(offset, bytes)| Step::Write { offset, bytes }),
             2 => place().prop_map(Step::SetLength),
+            1 => (place(), place()).prop_map(|(from, to)| Step::Zero(from.min(to), from.max(to))),
             2 => Just(Step::Sync),
             1 => Just(Step::Fail),
         ]
     }
 
     proptest! {
+        /// Goal: a torn write leaves every sector either old or new, and never damages other synced data.
+        #[test]
+        fn a_write_is_torn_only_between_sectors(synced in 0..9_000_usize, offset in 0..9_000_u64, length in 1..9_000_u64) {
+            let file = tempfile::tempfile()?;
+            let mut contents = Contents::of(&file)?;
+            contents.write(&file, 0, &vec![1; synced])?;
+            contents.sync(&file)?;
+            contents.write(&file, offset, &vec![2; length as usize])?;
+            let kept = contents.tear(&file, offset..offset + length)?;
+            let crosses = offset / SECTOR != (offset + length - 1) / SECTOR;
+            prop_assert_eq!(kept < length, crosses);
+            prop_assert!(kept > 0 && (!crosses || (offset + kept).is_multiple_of(SECTOR)));
+            let mut expected = vec![1; synced];
+            expected.resize(synced.max((offset + kept) as usize), 0);
+            expected[offset as usize..(offset + kept) as usize].fill(2);
+            prop_assert!(Contents::of(&file)?.read(&file, 0, u64::MAX)? == expected);
+        }
+
         /// Goal: readers see every write, and after a power failure what was synced last. Method: random steps,
         /// compared with two plain vectors.
         #[test]
@@ -190,6 +259,10 @@ mod tests {
                     Step::SetLength(length) => {
                         contents.set_length(length);
                         seen.resize(length as usize, 0);
+                    }
+                    Step::Zero(from, to) => {
+                        contents.zero(&file, from..to)?;
+                        seen.iter_mut().take(to as usize).skip(from as usize).for_each(|byte| *byte = 0);
                     }
                     Step::Sync => {
                         contents.sync(&file)?;

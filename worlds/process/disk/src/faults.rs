@@ -1,14 +1,13 @@
-//! Disk faults, set through one file and counted in another, so that no connection is needed.
+//! Disk faults: errors, delays and lack of space.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
+
+use crate::control::{COUNTS, Control, FAULTS, Watched};
 
 /// The faults of a disk. By default nothing fails and nothing takes time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,59 +44,11 @@ pub struct Counts {
     pub failed_reads: u64,
 }
 
-/// The folder with the files that set and count the faults of a disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Control(PathBuf);
-
-impl Control {
-    /// Creates a control for this folder, which must exist.
-    pub fn new(folder: impl Into<PathBuf>) -> Self {
-        Self(folder.into())
-    }
-
-    /// Returns the folder.
-    pub fn folder(&self) -> &Path {
-        &self.0
-    }
-
-    /// Sets the faults from the disk's next operation on.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
-    pub fn set(&self, faults: &Faults) -> io::Result<()> {
-        replace(&self.faults(), &serde_json::to_vec(faults)?)
-    }
-
-    /// Returns the faults injected so far; zeros if the disk has not written any counts yet.
-    ///
-    /// # Errors
-    /// If the counts cannot be read.
-    pub fn counts(&self) -> io::Result<Counts> {
-        match fs::read(self.0.join("counts.json")) {
-            Ok(text) => Ok(serde_json::from_slice(&text)?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Counts::default()),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn faults(&self) -> PathBuf {
-        self.0.join("faults.json")
-    }
-}
-
-/// Replaces a file atomically: readers find the old or the new text.
-fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_extension("new");
-    File::create(&unfinished)?.write_all(text)?;
-    fs::rename(unfinished, path)
-}
-
 /// Fault injection on the disk's side.
 #[derive(Debug)]
 pub(crate) struct Misbehaviour {
     control: Control,
-    read_at: Option<SystemTime>,
-    faults: Faults,
+    faults: Watched<Faults>,
     counts: Counts,
     /// The unreadable sectors: inode and offset.
     unreadable: Vec<(u64, u64)>,
@@ -108,37 +59,32 @@ impl Misbehaviour {
     pub(crate) fn new(control: Control) -> Self {
         Self {
             counts: control.counts().unwrap_or_default(),
+            faults: Watched::new(&control, FAULTS),
             control,
-            read_at: None,
-            faults: Faults::default(),
             unreadable: Vec::new(),
             // Each incarnation fails at other places.
-            rng: ChaCha8Rng::seed_from_u64(std::process::id().into()),
+            rng: ChaCha8Rng::seed_from_u64(
+                SystemTime::UNIX_EPOCH
+                    .elapsed()
+                    .map_or(0, |time| time.as_nanos() as u64),
+            ),
         }
     }
 
-    /// Returns the faults that are set. A file that cannot be parsed changes nothing.
     fn now(&mut self) -> Faults {
-        let path = self.control.faults();
-        let changed = fs::metadata(&path).and_then(|metadata| metadata.modified()).ok();
-        if changed != self.read_at {
-            self.read_at = changed;
-            if let Some(faults) = fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok()) {
-                self.faults = faults;
-            }
-        }
-        self.faults
+        self.faults.get().copied().unwrap_or_default()
     }
 
-    /// Returns the duration of the next sync, or an error if it fails.
-    pub(crate) fn of_sync(&mut self) -> Result<Duration, ()> {
+    /// Returns the duration of the next sync, or an error if it fails. A normal sync with nothing to write takes no time.
+    pub(crate) fn of_sync(&mut self, has_work: bool) -> Result<Duration, ()> {
         let faults = self.now();
         if self.is_drawn(faults.sync_errors_percent) {
             self.count(|counts| &mut counts.failed_syncs);
             return Err(());
         }
         let (least, most) = match faults.sync_ms {
-            None => faults.usual_sync_ms,
+            None if has_work => faults.usual_sync_ms,
+            None => (0, 0),
             Some(late) => {
                 self.count(|counts| &mut counts.slow_syncs);
                 late
@@ -148,10 +94,10 @@ impl Misbehaviour {
         Ok(Duration::from_millis(least.saturating_add(self.rng.next_u64() % range)))
     }
 
-    /// Returns an error if the next write or name change fails.
-    pub(crate) fn of_write(&mut self) -> Result<(), fuser::Errno> {
+    /// Returns an error if the next write or name change fails. `needs_space` is called only if the disk is full.
+    pub(crate) fn of_write(&mut self, needs_space: impl FnOnce() -> bool) -> Result<(), fuser::Errno> {
         let faults = self.now();
-        if faults.is_full {
+        if faults.is_full && needs_space() {
             self.count(|counts| &mut counts.refused_writes);
             return Err(fuser::Errno::ENOSPC);
         }
@@ -191,9 +137,7 @@ impl Misbehaviour {
     fn count(&mut self, which: impl FnOnce(&mut Counts) -> &mut u64) {
         *which(&mut self.counts) += 1;
         // If this fails, the fault is reported as one without effect.
-        if let Ok(text) = serde_json::to_vec(&self.counts) {
-            let _ = replace(&self.control.0.join("counts.json"), &text);
-        }
+        let _ = self.control.write(COUNTS, &self.counts);
     }
 }
 
@@ -206,7 +150,10 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let control = Control::new(folder.path());
         let mut disk = Misbehaviour::new(control.clone());
-        assert_eq!((disk.of_sync(), disk.of_write()), (Ok(Duration::ZERO), Ok(())));
+        assert_eq!(
+            (disk.of_sync(true), disk.of_write(|| true)),
+            (Ok(Duration::ZERO), Ok(()))
+        );
         assert_eq!(control.counts().expect("nothing yet"), Counts::default());
 
         let faults = Faults {
@@ -215,15 +162,16 @@ mod tests {
             ..Faults::default()
         };
         control.set(&faults).expect("written");
-        assert_eq!(disk.of_sync(), Err(()));
+        assert_eq!(disk.of_sync(true), Err(()));
         assert_eq!(
-            disk.of_write().map_err(|errno| errno.code()),
+            disk.of_write(|| true).map_err(|errno| errno.code()),
             Err(fuser::Errno::ENOSPC.code())
         );
+        assert_eq!(disk.of_write(|| false), Ok(()), "an overwrite fits");
         let counts = control.counts().expect("written");
         assert_eq!((counts.failed_syncs, counts.refused_writes), (1, 1));
 
-        fs::write(control.faults(), "{").expect("written");
-        assert_eq!(disk.of_sync(), Err(()), "half a text changes nothing");
+        control.write(FAULTS, &"{").expect("written");
+        assert_eq!(disk.of_sync(true), Err(()), "an invalid file changes nothing");
     }
 }

@@ -2,31 +2,36 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::IntoRawFd as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::thread;
+use std::time::Duration;
 
-use fuser::{Config, MountOption, Session};
+use fuser::{Config, MountOption, Session, SessionACL};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use nix::unistd::{getegid, geteuid};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use crate::faults::Control;
+use crate::control::{Control, SYNC_REQUEST};
 use crate::serve::Disk;
+
+/// Limit of open files that the disk requests. Some programs allocate memory in proportion to the limit they inherit.
+const OPEN_FILES_MAX: u64 = 1 << 16;
+
+/// Interval between checks for [`Control::request_sync`].
+const SYNC_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Error returned by [`run`].
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// The process could not enter its own mount namespace.
-    #[error(
-        "the system gives this process no mount namespace ({0}): a disk that forgets needs root, or user namespaces for \
-         everybody"
-    )]
+    #[error("cannot create a mount namespace ({0}); the volatile disk needs root or unprivileged user namespaces")]
     Namespace(io::Error),
     /// The file system could not be mounted.
     #[error("the file system cannot be mounted on {}: {source}; it needs /dev/fuse", folder.display())]
@@ -45,8 +50,58 @@ pub enum DiskError {
         source: io::Error,
     },
     /// The program ended, but its unsynced writes could not be kept.
-    #[error("what the program wrote last cannot be kept: {0}")]
+    #[error("cannot keep the last writes of the program: {0}")]
     Keep(io::Error),
+}
+
+/// A volatile disk that threads of this process serve. Dropping it does not unmount it: it ends with the process, and
+/// its unsynced writes are then lost.
+#[derive(Debug)]
+pub struct Mounted(Disk);
+
+impl Mounted {
+    /// Mounts a disk over the directory `data`, in the mount namespace of the caller. Every user may enter it as far as
+    /// its permissions allow. The calling process must not use the disk itself.
+    ///
+    /// # Errors
+    /// Returns an error if the file system cannot be mounted.
+    pub fn new(data: &Path, control: Control) -> Result<Self, DiskError> {
+        let unmounted = |source| DiskError::Mount {
+            folder: data.to_owned(),
+            source,
+        };
+        // Every open or unsynced file takes a descriptor. If the limit stays low, only programs with many files fail.
+        let _ = rlimit::increase_nofile_limit(OPEN_FILES_MAX);
+        // Through its descriptor, the directory stays reachable under the mount.
+        let below = File::open(data).map_err(unmounted)?.into_raw_fd();
+        let disk = Disk::new(PathBuf::from(format!("/proc/self/fd/{below}")), control.clone());
+        let mut config = Config::default();
+        config.acl = SessionACL::All;
+        config.mount_options = vec![
+            MountOption::FSName("tribunal".to_owned()),
+            MountOption::DefaultPermissions,
+        ];
+        let session = Session::new(disk.clone(), data, &config).map_err(unmounted)?;
+        std::mem::forget(session.spawn().map_err(unmounted)?);
+        let served = disk.clone();
+        thread::spawn(move || {
+            loop {
+                thread::sleep(SYNC_REQUEST_INTERVAL);
+                if control.is_sync_pending() && served.sync_all().is_ok() {
+                    control.remove(SYNC_REQUEST);
+                }
+            }
+        });
+        Ok(Self(disk))
+    }
+
+    /// Makes everything durable, as a machine does that keeps running after the program has exited.
+    ///
+    /// # Errors
+    /// Returns an error if the underlying directory cannot be written.
+    pub fn sync_all(&self) -> io::Result<()> {
+        self.0.sync_all()
+    }
 }
 
 /// Runs `program` until it ends. The program sees a disk in place of the folder `data`: unsynced writes are lost if
@@ -65,21 +120,7 @@ pub fn run(data: &Path, control: Control, program: &mut Command) -> Result<ExitS
     }
     enter_namespace().map_err(DiskError::Namespace)?;
 
-    let unmounted = |source| DiskError::Mount {
-        folder: data.to_owned(),
-        source,
-    };
-    // Through its descriptor, the folder stays reachable under the mount.
-    let below = File::open(data).map_err(unmounted)?;
-    let disk = Disk::new(PathBuf::from(format!("/proc/self/fd/{}", below.as_raw_fd())), control);
-    let mut config = Config::default();
-    config.mount_options = vec![
-        MountOption::FSName("tribunal".to_owned()),
-        MountOption::DefaultPermissions,
-    ];
-    let session = Session::new(disk.clone(), data, &config).map_err(unmounted)?;
-    let session = session.spawn().map_err(unmounted)?;
-
+    let disk = Mounted::new(data, control)?;
     let ended = program.status().map_err(|source| DiskError::Start {
         program: program.get_program().to_string_lossy().into_owned(),
         source,
@@ -88,8 +129,6 @@ pub fn run(data: &Path, control: Control, program: &mut Command) -> Result<ExitS
     if ended.signal() != Some(Signal::SIGKILL as i32) {
         disk.sync_all().map_err(DiskError::Keep)?;
     }
-    // Processes that the program left behind may still use the disk. The mount ends with the namespace.
-    std::mem::forget(session);
     Ok(ended)
 }
 

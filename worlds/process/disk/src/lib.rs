@@ -1,27 +1,35 @@
 //! A file system that loses unsynced data when its program is killed, for programs of any kind.
 //!
-//! [`run`] gives a program its own disk: in its mount namespace, a file system in user space (FUSE) covers its data
-//! folder. Writes stay in the memory of the process that serves the file system until they are synced to the underlying
-//! folder. A kill of the program also kills that process, and unsynced data is gone, as after a power failure. A
-//! program that ends by itself loses nothing, since its machine goes on.
+//! [`Mounted`] covers a data directory with a file system in user space (FUSE), and [`run`] does so for one program in
+//! a mount namespace of its own. Writes stay in the memory of the serving process until they are synced to the
+//! underlying directory. Killing the program also kills that process, so unsynced data is lost, as after a power
+//! failure. A program that exits on its own loses nothing, because its machine keeps running.
 //!
-//! Name changes are durable at once: a file that was created, renamed or deleted stays so. A sync that is interrupted
-//! by the kill leaves torn writes.
+//! [`Control`] sets faults and traps from outside. A [`Trap`] holds a file operation, so that the program can be killed
+//! at exactly that point. Only such a kill tears a write or reverts unsynced name changes; any other kill keeps all
+//! names.
 //!
-//! The namespace and its mount end with the last process in it, however that ends. The file system is invisible
-//! outside, and needs no root where users may create namespaces and open `/dev/fuse`.
+//! The mount is invisible outside its namespace and ends with it. It needs no root where users may create namespaces
+//! and open `/dev/fuse`.
 //!
-//! Not supported: hard links, extended attributes, devices.
+//! The kernel does not forward `sync(2)` and `syncfs(2)` to such a file system, so they make nothing durable. Extended
+//! attributes, device files, `O_TMPFILE` and `RENAME_EXCHANGE` are not supported.
 #![expect(
     clippy::disallowed_methods,
     reason = "a process of its own, with real time and threads: it serves other programs"
 )]
 
 mod contents;
+mod control;
 mod faults;
 mod host;
+mod journal;
 mod nodes;
 mod serve;
+mod state;
+mod traps;
 
-pub use faults::{Control, Counts, Faults};
-pub use host::{DiskError, run};
+pub use control::Control;
+pub use faults::{Counts, Faults};
+pub use host::{DiskError, Mounted, run};
+pub use traps::{Held, Matcher, Trap};

@@ -1,21 +1,24 @@
-//! Files and folders by inode number.
+//! Files and directories by inode number.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use fuser::{Errno, INodeNo};
 
 use crate::contents::Contents;
 
-/// A file or folder.
+/// A file, directory, symbolic link, socket or pipe.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Path relative to the root; none once the file is deleted.
-    pub(crate) path: Option<PathBuf>,
+    /// The known paths relative to the root: several for hard links, none for a deleted file.
+    pub(crate) paths: Vec<PathBuf>,
     /// The file, if it is open or has unsynced data.
     pub(crate) open: Option<Open>,
+    /// The number of the underlying inode; none once its last link is deleted, since the number may be reused.
+    below: Option<u64>,
     handles: u64,
     /// References held by the kernel.
     lookups: u64,
@@ -26,15 +29,26 @@ pub(crate) struct Node {
 pub(crate) struct Open {
     pub(crate) file: File,
     pub(crate) contents: Contents,
+    /// The modification time, if the underlying file does not have it yet.
+    pub(crate) modified: Option<SystemTime>,
 }
 
-/// All inodes that the kernel knows.
+impl Open {
+    /// Makes the contents durable.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        self.contents.sync(&self.file)?;
+        self.modified.take().map_or(Ok(()), |time| self.file.set_modified(time))
+    }
+}
+
+/// All inodes that the kernel knows, and those with unsynced data.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    /// The underlying folder.
+    /// The underlying directory.
     root: PathBuf,
     by_number: BTreeMap<u64, Node>,
     by_path: BTreeMap<PathBuf, u64>,
+    by_below: BTreeMap<u64, u64>,
     last: u64,
 }
 
@@ -42,8 +56,9 @@ impl Nodes {
     pub(crate) fn new(root: PathBuf) -> Self {
         let top = INodeNo::ROOT.0;
         let node = Node {
-            path: Some(PathBuf::new()),
+            paths: vec![PathBuf::new()],
             open: None,
+            below: None,
             handles: 0,
             lookups: 1,
         };
@@ -51,11 +66,12 @@ impl Nodes {
             root,
             by_number: BTreeMap::from([(top, node)]),
             by_path: BTreeMap::from([(PathBuf::new(), top)]),
+            by_below: BTreeMap::new(),
             last: top,
         }
     }
 
-    /// Returns the location of `path` in the underlying folder.
+    /// Returns the location of `path` in the underlying directory.
     pub(crate) fn below(&self, path: &Path) -> PathBuf {
         self.root.join(path)
     }
@@ -64,26 +80,34 @@ impl Nodes {
         self.by_number.get_mut(&number.0).ok_or(Errno::ENOENT)
     }
 
-    pub(crate) fn path(&self, number: INodeNo) -> Result<&Path, Errno> {
-        let node = self.by_number.get(&number.0).ok_or(Errno::ENOENT)?;
-        node.path.as_deref().ok_or(Errno::ENOENT)
+    pub(crate) fn file(&mut self, number: INodeNo) -> Result<&mut Open, Errno> {
+        self.node(number)?.open.as_mut().ok_or(Errno::EBADF)
     }
 
-    /// Returns the inode number of `path`; a new one if it has none yet.
-    pub(crate) fn number(&mut self, path: &Path) -> INodeNo {
+    pub(crate) fn path(&self, number: INodeNo) -> Result<&Path, Errno> {
+        let node = self.by_number.get(&number.0).ok_or(Errno::ENOENT)?;
+        node.paths.last().map(PathBuf::as_path).ok_or(Errno::ENOENT)
+    }
+
+    /// Returns the inode number of `path`, whose underlying inode is `below`. Hard links have the same number.
+    pub(crate) fn number(&mut self, path: &Path, below: u64) -> INodeNo {
         if let Some(number) = self.by_path.get(path) {
             return INodeNo(*number);
         }
-        self.last += 1;
-        let node = Node {
-            path: Some(path.to_owned()),
+        let number = *self.by_below.entry(below).or_insert_with(|| {
+            self.last += 1;
+            self.last
+        });
+        let node = self.by_number.entry(number).or_insert(Node {
+            paths: Vec::new(),
             open: None,
+            below: Some(below),
             handles: 0,
             lookups: 0,
-        };
-        self.by_number.insert(self.last, node);
-        self.by_path.insert(path.to_owned(), self.last);
-        INodeNo(self.last)
+        });
+        node.paths.push(path.to_owned());
+        self.by_path.insert(path.to_owned(), number);
+        INodeNo(number)
     }
 
     /// Counts one more reference held by the kernel.
@@ -105,12 +129,16 @@ impl Nodes {
         let gone = || io::Error::from(io::ErrorKind::NotFound);
         let node = self.by_number.get_mut(&number.0).ok_or_else(gone)?;
         if node.open.is_none() {
-            let below = self.root.join(node.path.as_ref().ok_or_else(gone)?);
+            let below = self.root.join(node.paths.last().ok_or_else(gone)?);
             let writable = OpenOptions::new().read(true).write(true).open(&below);
             // The kernel itself rejects writes to a file that was opened for reading.
             let file = writable.or_else(|_| File::open(&below))?;
             let contents = Contents::of(&file)?;
-            node.open = Some(Open { file, contents });
+            node.open = Some(Open {
+                file,
+                contents,
+                modified: None,
+            });
         }
         node.handles += 1;
         Ok(())
@@ -128,50 +156,48 @@ impl Nodes {
         let Some(node) = self.by_number.get_mut(&number.0) else {
             return;
         };
-        let is_kept = node.path.is_some() && node.open.as_ref().is_some_and(|open| open.contents.is_changed());
+        let is_kept = node.below.is_some() && node.open.as_ref().is_some_and(|open| open.contents.is_changed());
         if node.handles == 0 && !is_kept {
             node.open = None;
             if node.lookups == 0 && number != INodeNo::ROOT {
-                if let Some(path) = node.path.take() {
-                    self.by_path.remove(&path);
+                for path in &node.paths {
+                    self.by_path.remove(path);
+                }
+                if let Some(below) = node.below {
+                    self.by_below.remove(&below);
                 }
                 self.by_number.remove(&number.0);
             }
         }
     }
 
-    /// Removes what is at `path`. Open handles of it stay valid.
-    pub(crate) fn remove(&mut self, path: &Path) {
-        if let Some(number) = self.by_path.remove(path) {
-            if let Some(node) = self.by_number.get_mut(&number) {
-                node.path = None;
+    /// Removes the name `path`. Open handles and other links stay valid.
+    pub(crate) fn remove(&mut self, path: &Path, is_last_link: bool) {
+        let Some(number) = self.by_path.remove(path) else {
+            return;
+        };
+        if let Some(node) = self.by_number.get_mut(&number) {
+            node.paths.retain(|known| known != path);
+            if let Some(below) = node.below.take_if(|_| is_last_link) {
+                self.by_below.remove(&below);
             }
-            self.tidy(INodeNo(number));
         }
+        self.tidy(INodeNo(number));
     }
 
-    /// Moves `from` and everything in it to `to`, replacing what was there.
+    /// Moves `from` and everything in it to `to`, which must have been removed.
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) {
-        self.remove(to);
-        let moved: Vec<PathBuf> = self
-            .by_path
-            .range(from.to_owned()..)
-            .map(|(path, _)| path)
-            .take_while(|path| path.starts_with(from))
-            .cloned()
-            .collect();
+        let moved = self.by_path.range(from.to_owned()..).map(|(path, _)| path);
+        let moved: Vec<PathBuf> = moved.take_while(|path| path.starts_with(from)).cloned().collect();
         for path in moved {
             let Some(number) = self.by_path.remove(&path) else {
                 continue;
             };
-            let rest = path.strip_prefix(from).unwrap_or(Path::new(""));
-            let new = if rest.as_os_str().is_empty() {
-                to.to_owned()
-            } else {
-                to.join(rest)
-            };
+            let rest = path.components().skip(from.components().count());
+            let new: PathBuf = to.components().chain(rest).collect();
             if let Some(node) = self.by_number.get_mut(&number) {
-                node.path = Some(new.clone());
+                node.paths.retain(|known| *known != path);
+                node.paths.push(new.clone());
             }
             self.by_path.insert(new, number);
         }
@@ -188,16 +214,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_takes_its_files_along() {
+    fn a_renamed_directory_takes_its_files_along() {
         let mut nodes = Nodes::new(PathBuf::from("/nowhere"));
-        let numbers = ["a", "a/x", "a/y/z", "ab"].map(|path| nodes.number(Path::new(path)));
-        let replaced = nodes.number(Path::new("b"));
-        nodes.refer(replaced);
+        let numbers =
+            [("a", 1), ("a/x", 2), ("a/y/z", 3), ("ab", 4)].map(|(path, below)| nodes.number(Path::new(path), below));
         nodes.rename(Path::new("a"), Path::new("b"));
         let paths = numbers.map(|number| nodes.path(number).map(Path::to_owned).ok());
         assert_eq!(paths, ["b", "b/x", "b/y/z", "ab"].map(|path| Some(PathBuf::from(path))));
-        assert!(nodes.path(replaced).is_err(), "it was replaced");
-        assert_eq!(nodes.number(Path::new("b/x")), numbers[1]);
-        assert_ne!(nodes.number(Path::new("a")), numbers[0]);
+        assert_eq!(nodes.number(Path::new("b/x"), 2), numbers[1]);
+        assert_ne!(nodes.number(Path::new("a"), 5), numbers[0]);
+    }
+
+    #[test]
+    fn hard_links_share_a_number_until_the_last_one_is_deleted() {
+        let mut nodes = Nodes::new(PathBuf::from("/nowhere"));
+        let first = nodes.number(Path::new("a"), 7);
+        nodes.refer(first);
+        nodes.remove(Path::new("a"), false);
+        assert_eq!(nodes.number(Path::new("b"), 7), first);
+        nodes.remove(Path::new("b"), true);
+        assert_ne!(
+            nodes.number(Path::new("c"), 7),
+            first,
+            "the underlying number was reused"
+        );
     }
 }

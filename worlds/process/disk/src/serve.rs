@@ -1,231 +1,74 @@
-//! The file system that the kernel calls through FUSE.
+//! The adapter between FUSE requests and the operations of the file system.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, DirBuilder, FileTimes, Metadata, OpenOptions, Permissions};
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
-    ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
+    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
+use nix::fcntl::OFlag;
+use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
-use crate::contents::Contents;
-use crate::faults::{Control, Misbehaviour};
-use crate::nodes::{Nodes, Open};
+use crate::control::Control;
+use crate::state::{Listing, NewAttributes, State, errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
 const KEPT: Duration = Duration::from_secs(3600);
 
-/// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
-/// do.
-const UNSYNCED_BYTES_MAX: u64 = 512 << 20;
-
 /// A disk; clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Disk(Arc<Mutex<State>>);
-
-#[derive(Debug)]
-struct State {
-    nodes: Nodes,
-    misbehaviour: Misbehaviour,
-    /// Entries of open folders, as read when the folder was opened.
-    listings: BTreeMap<u64, Vec<(INodeNo, FileType, OsString)>>,
-    handles: u64,
+pub(crate) struct Disk {
+    state: Arc<Mutex<State>>,
+    /// Entries of open directories by handle, as they were when the program began to read them.
+    listings: Arc<Mutex<BTreeMap<u64, Listing>>>,
 }
 
 impl Disk {
     pub(crate) fn new(root: PathBuf, control: Control) -> Self {
-        Self(Arc::new(Mutex::new(State {
-            nodes: Nodes::new(root),
-            misbehaviour: Misbehaviour::new(control),
-            listings: BTreeMap::new(),
-            handles: 0,
-        })))
+        Self {
+            state: Arc::new(Mutex::new(State::new(root, control))),
+            listings: Arc::default(),
+        }
     }
 
-    /// Makes everything durable: the program has ended, but its machine goes on.
+    /// Makes everything durable.
     pub(crate) fn sync_all(&self) -> io::Result<()> {
-        let mut state = self.lock();
-        let mut result = Ok(());
-        for Open { file, contents } in state.nodes.files() {
-            result = result.and(contents.sync(file));
-        }
-        result
+        self.lock().sync_all()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl State {
-    fn attributes(&mut self, number: INodeNo) -> Result<FileAttr, Errno> {
-        let node = self.nodes.node(number)?;
-        let length = node.open.as_ref().map(|open| open.contents.length());
-        let metadata = match (&node.path, &node.open) {
-            (Some(path), _) => {
-                let path = path.clone();
-                fs::symlink_metadata(self.nodes.below(&path))
-            }
-            (None, Some(open)) => open.file.metadata(),
-            (None, None) => return Err(Errno::ENOENT),
-        };
-        let metadata = metadata.map_err(errno)?;
-        let mut attributes = of_metadata(number, &metadata).ok_or(Errno::EIO)?;
-        if let Some(length) = length {
-            attributes.size = length;
-        }
-        Ok(attributes)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks up `name` in a folder and counts the kernel's reference to it.
-    fn entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
-        let path = self.nodes.path(parent)?.join(name);
-        fs::symlink_metadata(self.nodes.below(&path)).map_err(errno)?;
-        let number = self.nodes.number(&path);
-        let attributes = self.attributes(number)?;
-        self.nodes.refer(number);
-        Ok(attributes)
+    fn listings(&self) -> MutexGuard<'_, BTreeMap<u64, Listing>> {
+        self.listings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open_file(&mut self, number: INodeNo) -> Result<&mut Open, Errno> {
-        self.nodes.node(number)?.open.as_mut().ok_or(Errno::EBADF)
-    }
-
-    fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
-        let Open { file, contents } = self.open_file(number)?;
-        let bytes = contents.read(file, offset, size.into()).map_err(errno)?;
-        self.misbehaviour
-            .of_read(number.0, offset..offset + bytes.len() as u64)?;
-        Ok(bytes)
-    }
-
-    fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
-        self.misbehaviour.of_write()?;
-        let Open { file, contents } = self.open_file(number)?;
-        contents.write(file, offset, bytes).map_err(errno)?;
-        // Checked after every write, since the check costs little beside the write.
-        if contents.bytes() >= UNSYNCED_BYTES_MAX {
-            contents.sync(file).map_err(errno)?;
-        }
-        Ok(())
-    }
-
-    fn set_length(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
-        // A file can be truncated by path, without being open.
-        self.nodes.open(number).map_err(errno)?;
-        let result = self.open_file(number).map(|open| open.contents.set_length(length));
-        self.nodes.close(number);
-        result
-    }
-
-    fn sync(&mut self, number: INodeNo) -> Result<(), Errno> {
-        let Open { file, contents } = self.open_file(number)?;
-        contents.sync(file).map_err(errno)
-    }
-
-    fn create(&mut self, parent: INodeNo, name: &OsStr, mode: u32, is_new: bool) -> Result<FileAttr, Errno> {
-        self.misbehaviour.of_write()?;
-        let path = self.nodes.path(parent)?.join(name);
-        let mut options = OpenOptions::new();
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .create_new(is_new)
-            .mode(mode);
-        options.open(self.nodes.below(&path)).map_err(errno)?;
-        let number = self.nodes.number(&path);
-        self.nodes.open(number).map_err(errno)?;
-        self.nodes.refer(number);
-        self.attributes(number)
-    }
-
-    fn list(&mut self, number: INodeNo) -> Result<Vec<(INodeNo, FileType, OsString)>, Errno> {
-        let path = self.nodes.path(number)?.to_owned();
-        let mut listing = vec![
-            (number, FileType::Directory, OsString::from(".")),
-            (number, FileType::Directory, OsString::from("..")),
-        ];
-        for entry in fs::read_dir(self.nodes.below(&path)).map_err(errno)? {
-            let entry = entry.map_err(errno)?;
-            if let Some(kind) = entry.file_type().ok().and_then(FileType::from_std) {
-                listing.push((
-                    self.nodes.number(&path.join(entry.file_name())),
-                    kind,
-                    entry.file_name(),
-                ));
+    /// Syncs a file or directory, and passes the result to `reply`. A slow sync does not block other requests.
+    fn sync(&self, number: INodeNo, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
+        let begun = self.lock().begin_sync(number);
+        match begun {
+            Err(errno) => reply(Err(errno)),
+            Ok(Duration::ZERO) => reply(self.lock().finish_sync(number)),
+            Ok(wait) => {
+                let disk = self.clone();
+                thread::spawn(move || {
+                    thread::sleep(wait);
+                    reply(disk.lock().finish_sync(number));
+                });
             }
         }
-        Ok(listing)
     }
-
-    fn rename(&mut self, from: (INodeNo, &OsStr), to: (INodeNo, &OsStr), flags: RenameFlags) -> Result<(), Errno> {
-        let from = self.nodes.path(from.0)?.join(from.1);
-        let to = self.nodes.path(to.0)?.join(to.1);
-        self.misbehaviour.of_write()?;
-        let (old, new) = (self.nodes.below(&from), self.nodes.below(&to));
-        if flags.contains(RenameFlags::RENAME_NOREPLACE) && fs::symlink_metadata(&new).is_ok() {
-            return Err(Errno::EEXIST);
-        }
-        if flags.contains(RenameFlags::RENAME_EXCHANGE) {
-            return Err(Errno::EINVAL);
-        }
-        fs::rename(old, new).map_err(errno)?;
-        self.nodes.rename(&from, &to);
-        Ok(())
-    }
-
-    fn remove(&mut self, parent: INodeNo, name: &OsStr, is_folder: bool) -> Result<(), Errno> {
-        self.misbehaviour.of_write()?;
-        let path = self.nodes.path(parent)?.join(name);
-        let below = self.nodes.below(&path);
-        let removed = if is_folder {
-            fs::remove_dir(below)
-        } else {
-            fs::remove_file(below)
-        };
-        removed.map_err(errno)?;
-        self.nodes.remove(&path);
-        Ok(())
-    }
-}
-
-fn errno(error: io::Error) -> Errno {
-    error.raw_os_error().map_or(Errno::EIO, Errno::from_i32)
-}
-
-fn of_metadata(number: INodeNo, metadata: &Metadata) -> Option<FileAttr> {
-    let time = |seconds: i64, nanos: i64| {
-        let since = Duration::new(u64::try_from(seconds).unwrap_or(0), u32::try_from(nanos).unwrap_or(0));
-        UNIX_EPOCH + since
-    };
-    let changed = time(metadata.ctime(), metadata.ctime_nsec());
-    Some(FileAttr {
-        ino: number,
-        size: metadata.size(),
-        blocks: metadata.blocks(),
-        atime: time(metadata.atime(), metadata.atime_nsec()),
-        mtime: time(metadata.mtime(), metadata.mtime_nsec()),
-        ctime: changed,
-        crtime: changed,
-        kind: FileType::from_std(metadata.file_type())?,
-        perm: (metadata.mode() & 0o7777) as u16,
-        nlink: u32::try_from(metadata.nlink()).unwrap_or(u32::MAX),
-        uid: metadata.uid(),
-        gid: metadata.gid(),
-        rdev: 0,
-        blksize: 4096,
-        flags: 0,
-    })
 }
 
 /// Replies with the value or the error of a result.
@@ -238,10 +81,17 @@ macro_rules! answer {
     };
 }
 
+fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
+    answer!(reply, result, attributes => reply.entry(&KEPT, &attributes, Generation(0)));
+}
+
+fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
+    answer!(reply, result, () => reply.ok());
+}
+
 impl Filesystem for Disk {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = self.lock().entry(parent, name);
-        answer!(reply, found, attributes => reply.entry(&KEPT, &attributes, Generation(0)));
+        reply_entry(reply, self.lock().entry(parent, name));
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
@@ -272,59 +122,86 @@ impl Filesystem for Disk {
         _: bool,
         reply: ReplyAttr,
     ) {
-        let mut state = self.lock();
-        let mut change = || {
-            if let Some(size) = size {
-                state.misbehaviour.of_write()?;
-                state.set_length(number, size)?;
-            }
-            if mode.is_some() || user.is_some() || group.is_some() || accessed.is_some() || modified.is_some() {
-                let path = state.nodes.path(number)?.to_owned();
-                let below = state.nodes.below(&path);
-                if let Some(mode) = mode {
-                    fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(errno)?;
-                }
-                if user.is_some() || group.is_some() {
-                    chown(&below, user, group).map_err(errno)?;
-                }
-                let at = |time| match time {
-                    TimeOrNow::SpecificTime(time) => time,
-                    TimeOrNow::Now => SystemTime::now(),
-                };
-                let mut times = FileTimes::new();
-                times = accessed.map_or(times, |time| times.set_accessed(at(time)));
-                times = modified.map_or(times, |time| times.set_modified(at(time)));
-                if accessed.is_some() || modified.is_some() {
-                    let file = fs::File::open(&below).map_err(errno)?;
-                    file.set_times(times).map_err(errno)?;
-                }
-            }
-            state.attributes(number)
+        let new = NewAttributes {
+            mode,
+            user,
+            group,
+            size,
+            accessed,
+            modified,
         };
-        answer!(reply, change(), attributes => reply.attr(&KEPT, &attributes));
+        let changed = self.lock().set_attributes(number, &new);
+        answer!(reply, changed, attributes => reply.attr(&KEPT, &attributes));
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: Owner, reply: ReplyEntry) {
+    fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
+        let state = self.lock();
+        let target = state
+            .nodes
+            .path(number)
+            .and_then(|path| fs::read_link(state.nodes.below(path)).map_err(errno));
+        answer!(reply, target, target => reply.data(target.as_os_str().as_bytes()));
+    }
+
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let kind = SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits());
+        if ![SFlag::S_IFREG, SFlag::S_IFIFO, SFlag::S_IFSOCK].contains(&kind) {
+            return reply.error(Errno::EPERM);
+        }
+        let make = |path: &Path| Ok(mknod(path, kind, Mode::empty(), 0)?);
+        reply_entry(
+            reply,
+            self.lock()
+                .create((parent, name), (Some(owner), Some(mode & !umask)), make),
+        );
+    }
+
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let make = |path: &Path| fs::create_dir(path);
+        reply_entry(
+            reply,
+            self.lock()
+                .create((parent, name), (Some(owner), Some(mode & !umask)), make),
+        );
+    }
+
+    fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+        let make = |path: &Path| std::os::unix::fs::symlink(target, path);
+        reply_entry(reply, self.lock().create((parent, name), (Some(owner), None), make));
+    }
+
+    fn link(&self, _: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.lock();
-        let mut make = || {
-            state.misbehaviour.of_write()?;
-            let path = state.nodes.path(parent)?.join(name);
-            let mut builder = DirBuilder::new();
-            builder.mode(mode & !umask & 0o7777);
-            builder.create(state.nodes.below(&path)).map_err(errno)?;
-            state.entry(parent, name)
-        };
-        answer!(reply, make(), attributes => reply.entry(&KEPT, &attributes, Generation(0)));
+        let original = state.nodes.path(number).map(|path| state.nodes.below(path));
+        let link = |original| state.create((parent, name), (None, None), |path| fs::hard_link(original, path));
+        reply_entry(reply, original.and_then(link));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let removed = self.lock().remove(parent, name, false);
-        answer!(reply, removed, () => reply.ok());
+        reply_empty(reply, self.lock().remove(parent, name));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let removed = self.lock().remove(parent, name, true);
-        answer!(reply, removed, () => reply.ok());
+        reply_empty(reply, self.lock().remove(parent, name));
     }
 
     fn rename(
@@ -338,8 +215,7 @@ impl Filesystem for Disk {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let renamed = self.lock().rename((parent, name), (new_parent, new_name), flags);
-        answer!(reply, renamed, () => reply.ok());
+        reply_empty(reply, self.lock().rename((parent, name), (new_parent, new_name), flags));
     }
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -347,6 +223,7 @@ impl Filesystem for Disk {
         answer!(reply, opened, () => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE));
     }
 
+    /// The kernel sends this only for a name that does not exist.
     fn create(
         &self,
         _: &Request,
@@ -354,14 +231,16 @@ impl Filesystem for Disk {
         name: &OsStr,
         mode: u32,
         umask: u32,
-        flags: i32,
+        _: i32,
         _: bool,
-        _: Owner,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
-        let is_new = flags & nix::fcntl::OFlag::O_EXCL.bits() != 0;
-        let created = self.lock().create(parent, name, mode & !umask & 0o7777, is_new);
-        answer!(reply, created, attributes => {
+        let mut state = self.lock();
+        let make = |path: &Path| File::create_new(path).map(drop);
+        let created = state.create((parent, name), (Some(owner), Some(mode & !umask)), make);
+        let opened = created.and_then(|made| state.nodes.open(made.ino).map(|()| made).map_err(errno));
+        answer!(reply, opened, attributes => {
             reply.created(&KEPT, &attributes, Generation(0), FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
         });
     }
@@ -389,12 +268,18 @@ impl Filesystem for Disk {
         offset: u64,
         bytes: &[u8],
         _: WriteFlags,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let written = self.lock().write(number, offset, bytes);
-        answer!(reply, written, () => reply.written(bytes.len() as u32));
+        let (written, length) = (self.lock().write(number, offset, bytes), bytes.len() as u32);
+        let reply = move |result| answer!(reply, result, () => reply.written(length));
+        // The kernel follows a write with `O_DSYNC` by a sync, unless it is direct and asynchronous.
+        if written.is_ok() && OFlag::from_bits_retain(flags.0).contains(OFlag::O_DSYNC | OFlag::O_DIRECT) {
+            self.sync(number, reply);
+        } else {
+            reply(written);
+        }
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
@@ -415,45 +300,28 @@ impl Filesystem for Disk {
         reply.ok();
     }
 
-    /// Syncs a file. A slow sync does not block other requests.
     fn fsync(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let wait = self.lock().misbehaviour.of_sync();
-        let Ok(wait) = wait else {
-            reply.error(Errno::EIO);
-            return;
+        self.sync(number, move |result| reply_empty(reply, result));
+    }
+
+    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let mut listings = self.listings();
+        let handle = listings.last_key_value().map_or(1, |(last, _)| last + 1);
+        listings.insert(handle, Listing::new());
+        reply.opened(FileHandle(handle), FopenFlags::empty());
+    }
+
+    fn readdir(&self, _: &Request, number: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectory) {
+        let mut listings = self.listings();
+        let Some(listing) = listings.get_mut(&handle.0) else {
+            return reply.error(Errno::EBADF);
         };
-        let disk = self.clone();
-        let sync = move || {
-            let synced = disk.lock().sync(number);
-            answer!(reply, synced, () => reply.ok());
-        };
-        if wait.is_zero() {
-            sync();
-        } else {
-            thread::spawn(move || {
-                thread::sleep(wait);
-                sync();
-            });
+        if offset == 0 || listing.is_empty() {
+            match self.lock().list(number) {
+                Ok(current) => *listing = current,
+                Err(errno) => return reply.error(errno),
+            }
         }
-    }
-
-    fn opendir(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let mut state = self.lock();
-        let listed = state.list(number);
-        answer!(reply, listed, listing => {
-            state.handles += 1;
-            let handle = state.handles;
-            state.listings.insert(handle, listing);
-            reply.opened(FileHandle(handle), FopenFlags::empty());
-        });
-    }
-
-    fn readdir(&self, _: &Request, _: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let state = self.lock();
-        let Some(listing) = state.listings.get(&handle.0) else {
-            reply.error(Errno::EBADF);
-            return;
-        };
         let first = usize::try_from(offset).unwrap_or(usize::MAX);
         for (index, (number, kind, name)) in listing.iter().enumerate().skip(first) {
             if reply.add(*number, index as u64 + 1, *kind, name) {
@@ -464,14 +332,12 @@ impl Filesystem for Disk {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.lock().listings.remove(&handle.0);
+        self.listings().remove(&handle.0);
         reply.ok();
     }
 
-    /// Syncs nothing, since name changes are durable at once.
-    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let wait = self.lock().misbehaviour.of_sync();
-        answer!(reply, wait.map_err(|()| Errno::EIO), _ => reply.ok());
+    fn fsyncdir(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(number, move |result| reply_empty(reply, result));
     }
 
     fn fallocate(
@@ -484,27 +350,13 @@ impl Filesystem for Disk {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let mut state = self.lock();
-        let mut allocate = || {
-            state.misbehaviour.of_write()?;
-            if mode != 0 {
-                return Err(Errno::EOPNOTSUPP);
-            }
-            let contents: &mut Contents = &mut state.open_file(number)?.contents;
-            let end = offset.saturating_add(length);
-            if end > contents.length() {
-                contents.set_length(end);
-            }
-            Ok(())
-        };
-        answer!(reply, allocate(), () => reply.ok());
+        reply_empty(reply, self.lock().allocate(number, offset, length, mode));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let mut state = self.lock();
         let is_full = state.misbehaviour.is_full();
-        let root = state.nodes.below(std::path::Path::new(""));
-        let found = statvfs(&root).map_err(|errno| Errno::from_i32(errno as i32));
+        let found = statvfs(&state.nodes.below(Path::new(""))).map_err(errno);
         answer!(reply, found, all => {
             let free = if is_full { 0 } else { all.blocks_available() };
             reply.statfs(

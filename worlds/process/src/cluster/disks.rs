@@ -15,6 +15,9 @@ use crate::helper;
 /// Time for a node to exit after its disk failed in the last moment of a fault.
 const EXIT_WITHIN: Duration = Duration::from_secs(2);
 
+/// Time limit for making a whole disk durable.
+const SYNC_WITHIN: Duration = Duration::from_secs(30);
+
 /// A disk fault in force.
 #[derive(Debug)]
 pub(super) struct DiskFault {
@@ -70,6 +73,23 @@ impl Shared {
     /// Returns the control files of a node's disk.
     pub(super) fn disk_control(&self, node: NodeId) -> Control {
         Control::new(self.directory(node).join("disk"))
+    }
+
+    /// Makes everything durable that a running node has written.
+    #[expect(dead_code, reason = "for the lifecycle of system files")]
+    pub(super) async fn sync_disk(&self, node: NodeId) -> io::Result<()> {
+        if !self.config.own_disks {
+            return Ok(());
+        }
+        let (control, deadline) = (self.disk_control(node), Instant::now() + SYNC_WITHIN);
+        control.request_sync()?;
+        while control.is_sync_pending() {
+            if Instant::now() > deadline {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the disk did not sync"));
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
     }
 
     pub(super) fn begin_disk_fault(

@@ -1,0 +1,140 @@
+//! The files through which a disk is controlled from outside. They need no connection and survive a restart.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::faults::{Counts, Faults};
+use crate::traps::{Held, Trap};
+
+pub(crate) const FAULTS: &str = "faults.json";
+pub(crate) const COUNTS: &str = "counts.json";
+pub(crate) const TRAPS: &str = "traps.json";
+pub(crate) const HELD: &str = "held.json";
+pub(crate) const POINTS: &str = "points.json";
+pub(crate) const SYNC_REQUEST: &str = "sync";
+
+/// The directory with the control files of a disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Control(PathBuf);
+
+impl Control {
+    /// Creates a control for this directory, which must exist.
+    pub fn new(folder: impl Into<PathBuf>) -> Self {
+        Self(folder.into())
+    }
+
+    /// Returns the directory.
+    pub fn folder(&self) -> &Path {
+        &self.0
+    }
+
+    /// Sets the faults from the disk's next operation on.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set(&self, faults: &Faults) -> io::Result<()> {
+        self.write(FAULTS, faults)
+    }
+
+    /// Returns the faults injected so far; zeros if the disk has not written any counts yet.
+    ///
+    /// # Errors
+    /// If the counts cannot be read.
+    pub fn counts(&self) -> io::Result<Counts> {
+        self.read(COUNTS)
+    }
+
+    /// Replaces the traps. Removing a trap releases the operation that it holds. From the first call on, even with no
+    /// traps, the disk counts its [points](Control::points).
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set_traps(&self, traps: &[Trap]) -> io::Result<()> {
+        self.write(TRAPS, &traps)
+    }
+
+    /// Returns the operation that a trap holds, or held when the disk was killed.
+    pub fn held(&self) -> Option<Held> {
+        self.read(HELD).ok().flatten()
+    }
+
+    /// Returns how often the disk has passed each kind of point, such as `before rename *.snap`. The counts may be a
+    /// fraction of a second old.
+    pub fn points(&self) -> BTreeMap<String, u64> {
+        self.read(POINTS).unwrap_or_default()
+    }
+
+    /// Asks the disk to make everything durable. It has done so once [`Control::is_sync_pending`] returns false.
+    ///
+    /// # Errors
+    /// If the request cannot be written.
+    pub fn request_sync(&self) -> io::Result<()> {
+        fs::write(self.0.join(SYNC_REQUEST), "")
+    }
+
+    /// Returns true if a requested sync has not been completed.
+    pub fn is_sync_pending(&self) -> bool {
+        self.0.join(SYNC_REQUEST).exists()
+    }
+
+    /// Replaces a file atomically.
+    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        let path = self.0.join(name);
+        let unfinished = path.with_extension("new");
+        fs::write(&unfinished, serde_json::to_vec(value)?)?;
+        fs::rename(unfinished, path)
+    }
+
+    pub(crate) fn remove(&self, name: &str) {
+        // A file that remains makes its reader time out.
+        let _ = fs::remove_file(self.0.join(name));
+    }
+
+    fn read<T: DeserializeOwned + Default>(&self, name: &str) -> io::Result<T> {
+        match fs::read(self.0.join(name)) {
+            Ok(text) => Ok(serde_json::from_slice(&text)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A control file that is parsed again whenever it was replaced.
+#[derive(Debug)]
+pub(crate) struct Watched<T> {
+    path: PathBuf,
+    /// The file that was parsed last, and its inode number. While it is open, no newer version can get that number.
+    parsed: Option<(fs::File, u64)>,
+    value: Option<T>,
+}
+
+impl<T: DeserializeOwned> Watched<T> {
+    pub(crate) fn new(control: &Control, name: &str) -> Self {
+        Self {
+            path: control.0.join(name),
+            parsed: None,
+            value: None,
+        }
+    }
+
+    /// Returns the latest valid value, or `None` if there has never been one.
+    pub(crate) fn get(&mut self) -> Option<&T> {
+        let inode = fs::metadata(&self.path).map(|metadata| metadata.ino()).ok();
+        if inode != self.parsed.as_ref().map(|(_, inode)| *inode)
+            && let Ok(file) = fs::File::open(&self.path)
+            && let Ok(metadata) = file.metadata()
+        {
+            if let Ok(value) = serde_json::from_reader(io::BufReader::new(&file)) {
+                self.value = Some(value);
+            }
+            self.parsed = Some((file, metadata.ino()));
+        }
+        self.value.as_ref()
+    }
+}

@@ -1,0 +1,380 @@
+//! The operations of the file system.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{DirEntryExt as _, MetadataExt as _, PermissionsExt as _, chown, lchown};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use fuser::{Errno, FileAttr, FileType, INodeNo, Owner, RenameFlags, TimeOrNow};
+use nix::fcntl::{AT_FDCWD, FallocateFlags};
+use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
+use nix::sys::time::TimeSpec;
+
+use crate::control::Control;
+use crate::faults::Misbehaviour;
+use crate::journal::{Change, Journal};
+use crate::nodes::{Nodes, Open};
+use crate::traps::Traps;
+
+/// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
+/// do.
+const UNSYNCED_BYTES_MAX: u64 = 512 << 20;
+
+/// The entries of a directory.
+pub(crate) type Listing = Vec<(INodeNo, FileType, OsString)>;
+
+/// The attributes that a request changes.
+#[derive(Debug)]
+pub(crate) struct NewAttributes {
+    pub(crate) mode: Option<u32>,
+    pub(crate) user: Option<u32>,
+    pub(crate) group: Option<u32>,
+    pub(crate) size: Option<u64>,
+    pub(crate) accessed: Option<TimeOrNow>,
+    pub(crate) modified: Option<TimeOrNow>,
+}
+
+/// A disk's files, faults and traps.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) nodes: Nodes,
+    pub(crate) misbehaviour: Misbehaviour,
+    traps: Traps,
+    journal: Journal,
+}
+
+/// Crash points.
+impl State {
+    /// Passes the point before an operation. A power failure there reverts the name changes that are not durable.
+    fn before(&mut self, operation: &str, paths: &[&Path]) {
+        let revert = || match self.journal.revert() {
+            Ok(0) => String::new(),
+            Ok(1) => "1 unsynced name change was reverted".to_owned(),
+            Ok(count) => format!("{count} unsynced name changes were reverted"),
+            Err(error) => format!("some unsynced name changes were reverted ({error})"),
+        };
+        self.traps.pass(&format!("before {operation}"), paths, revert);
+    }
+
+    /// Passes the point after an operation, before its response. A power failure there keeps all name changes.
+    fn after(&mut self, operation: &str, paths: &[&Path]) {
+        self.traps.pass(&format!("after {operation}"), paths, String::new);
+    }
+
+    /// Returns the path by which traps know a file.
+    fn name(&self, number: INodeNo) -> PathBuf {
+        self.nodes.path(number).unwrap_or(Path::new("(deleted)")).to_owned()
+    }
+}
+
+/// Contents.
+impl State {
+    pub(crate) fn new(root: PathBuf, control: Control) -> Self {
+        Self {
+            nodes: Nodes::new(root),
+            misbehaviour: Misbehaviour::new(control.clone()),
+            traps: Traps::new(control),
+            journal: Journal::default(),
+        }
+    }
+
+    pub(crate) fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
+        let Open { file, contents, .. } = self.nodes.file(number)?;
+        let bytes = contents.read(file, offset, size.into()).map_err(errno)?;
+        self.misbehaviour
+            .of_read(number.0, offset..offset + bytes.len() as u64)?;
+        Ok(bytes)
+    }
+
+    pub(crate) fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+        let (name, range) = (self.name(number), offset..offset.saturating_add(bytes.len() as u64));
+        self.before("write", &[&name]);
+        let open = self.nodes.file(number)?;
+        self.misbehaviour
+            .of_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
+        open.contents.write(&open.file, offset, bytes).map_err(errno)?;
+        open.modified = Some(SystemTime::now());
+        self.traps.pass("after write", &[&name], || {
+            match open.contents.tear(&open.file, range) {
+                Ok(kept) if kept == bytes.len() as u64 => "the write reached the disk".to_owned(),
+                Ok(kept) => format!("the write was torn after {kept} of {} bytes", bytes.len()),
+                Err(error) => format!("the write was torn ({error})"),
+            }
+        });
+        if open.contents.bytes() >= UNSYNCED_BYTES_MAX {
+            open.sync().map_err(errno)?;
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
+        let name = self.name(number);
+        self.before("truncate", &[&name]);
+        // Extending a file leaves a hole, which takes no space.
+        self.misbehaviour.of_write(|| false)?;
+        // A file can be truncated by path, without being open.
+        self.nodes.open(number).map_err(errno)?;
+        let open = self.nodes.file(number)?;
+        open.contents.set_length(length);
+        open.modified = Some(SystemTime::now());
+        self.nodes.close(number);
+        self.after("truncate", &[&name]);
+        Ok(())
+    }
+
+    pub(crate) fn allocate(&mut self, number: INodeNo, offset: u64, length: u64, mode: i32) -> Result<(), Errno> {
+        let mode = FallocateFlags::from_bits_retain(mode);
+        let zeroing = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE;
+        if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
+            return Err(Errno::EOPNOTSUPP);
+        }
+        let Open { file, contents, .. } = self.nodes.file(number)?;
+        let range = offset..offset.saturating_add(length);
+        let frees = mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE);
+        self.misbehaviour
+            .of_write(|| !frees && !contents.is_allocated(file, range.clone()))?;
+        if mode.intersects(zeroing) {
+            contents.zero(file, range.clone()).map_err(errno)?;
+        }
+        if range.end > contents.length() && !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) {
+            contents.set_length(range.end);
+        }
+        Ok(())
+    }
+
+    /// Begins a sync of a file or directory, and returns how long it takes.
+    pub(crate) fn begin_sync(&mut self, number: INodeNo) -> Result<Duration, Errno> {
+        let name = self.name(number);
+        self.before("sync", &[&name]);
+        let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
+        let has_work = is_changed || !self.journal.is_empty();
+        self.misbehaviour.of_sync(has_work).map_err(|()| Errno::EIO)
+    }
+
+    /// Makes the contents of a file and all name changes durable.
+    pub(crate) fn finish_sync(&mut self, number: INodeNo) -> Result<(), Errno> {
+        self.journal.commit();
+        if let Ok(open) = self.nodes.file(number) {
+            open.sync().map_err(errno)?;
+        }
+        let name = self.name(number);
+        self.after("sync", &[&name]);
+        Ok(())
+    }
+
+    /// Makes everything durable.
+    pub(crate) fn sync_all(&mut self) -> io::Result<()> {
+        self.journal.commit();
+        let mut result = Ok(());
+        for open in self.nodes.files() {
+            result = result.and(open.sync());
+        }
+        result
+    }
+}
+
+/// Attributes.
+impl State {
+    pub(crate) fn attributes(&mut self, number: INodeNo) -> Result<FileAttr, Errno> {
+        let Ok(open) = self.nodes.file(number) else {
+            let metadata = fs::symlink_metadata(self.nodes.below(self.nodes.path(number)?));
+            return of_metadata(number, &metadata.map_err(errno)?);
+        };
+        let mut attributes = of_metadata(number, &open.file.metadata().map_err(errno)?)?;
+        attributes.size = open.contents.length();
+        // Programs such as `cp` skip what they take for holes.
+        attributes.blocks = attributes.blocks.max(open.contents.bytes() / 512);
+        attributes.mtime = open.modified.unwrap_or(attributes.mtime);
+        Ok(attributes)
+    }
+
+    pub(crate) fn set_attributes(&mut self, number: INodeNo, new: &NewAttributes) -> Result<FileAttr, Errno> {
+        if let Some(size) = new.size {
+            self.truncate(number, size)?;
+        }
+        // An open file may have no name any more. Its link in /proc must be followed, unlike a link of the program.
+        let (below, follows) = match self.nodes.file(number) {
+            Ok(open) => {
+                open.modified = open.modified.filter(|_| new.modified.is_none());
+                (PathBuf::from(format!("/proc/self/fd/{}", open.file.as_raw_fd())), true)
+            }
+            Err(_) => (self.nodes.below(self.nodes.path(number)?), false),
+        };
+        if new.user.is_some() || new.group.is_some() {
+            let change = if follows { chown } else { lchown };
+            change(&below, new.user, new.group).map_err(errno)?;
+        }
+        if let Some(mode) = new.mode {
+            fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(errno)?;
+        }
+        if new.accessed.is_some() || new.modified.is_some() {
+            let spec = |time| match time {
+                None => TimeSpec::UTIME_OMIT,
+                Some(TimeOrNow::Now) => TimeSpec::UTIME_NOW,
+                Some(TimeOrNow::SpecificTime(time)) => time.duration_since(UNIX_EPOCH).unwrap_or_default().into(),
+            };
+            let flags = if follows {
+                UtimensatFlags::FollowSymlink
+            } else {
+                UtimensatFlags::NoFollowSymlink
+            };
+            utimensat(AT_FDCWD, &below, &spec(new.accessed), &spec(new.modified), flags).map_err(errno)?;
+        }
+        self.attributes(number)
+    }
+}
+
+/// Names.
+impl State {
+    /// Looks up `name` in a directory and counts the kernel's reference to it.
+    pub(crate) fn entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
+        let path = self.nodes.path(parent)?.join(name);
+        let metadata = fs::symlink_metadata(self.nodes.below(&path)).map_err(errno)?;
+        let number = self.nodes.number(&path, metadata.ino());
+        let attributes = self.attributes(number)?;
+        self.nodes.refer(number);
+        Ok(attributes)
+    }
+
+    pub(crate) fn list(&mut self, number: INodeNo) -> Result<Listing, Errno> {
+        let path = self.nodes.path(number)?.to_owned();
+        let mut listing = Vec::from([".", ".."].map(|name| (number, FileType::Directory, OsString::from(name))));
+        for entry in fs::read_dir(self.nodes.below(&path)).map_err(errno)? {
+            let entry = entry.map_err(errno)?;
+            if let Some(kind) = entry.file_type().ok().and_then(FileType::from_std) {
+                // On overlay file systems, `readdir` and `stat` may report different inode numbers.
+                let below = entry.metadata().map_or(entry.ino(), |metadata| metadata.ino());
+                listing.push((
+                    self.nodes.number(&path.join(entry.file_name()), below),
+                    kind,
+                    entry.file_name(),
+                ));
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Creates a name with `make`, which gets the underlying path. A hard link has no `owner` or `mode` of its own, and
+    /// a symbolic link no `mode`.
+    pub(crate) fn create(
+        &mut self,
+        (parent, name): (INodeNo, &OsStr),
+        (owner, mode): (Option<Owner>, Option<u32>),
+        make: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<FileAttr, Errno> {
+        let path = self.nodes.path(parent)?.join(name);
+        let below = self.nodes.below(&path);
+        self.before("create", &[&path]);
+        self.misbehaviour.of_write(|| true)?;
+        make(&below).map_err(errno)?;
+        let made = fs::symlink_metadata(&below).map_err(errno)?;
+        let inherited = u32::from(self.attributes(parent)?.perm) & Mode::S_ISGID.bits();
+        if let Some(owner) = owner {
+            let group = Some(owner.gid).filter(|gid| inherited == 0 && *gid != made.gid());
+            if owner.uid != made.uid() || group.is_some() {
+                lchown(&below, Some(owner.uid), group).map_err(errno)?;
+            }
+        }
+        if let Some(mode) = mode {
+            // The umask of this process must not apply.
+            let mode = mode & 0o7777 | if made.is_dir() { inherited } else { 0 };
+            fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(errno)?;
+        }
+        self.journal.record((!made.is_dir()).then_some(Change::Created(below)));
+        self.after("create", &[&path]);
+        self.entry(parent, name)
+    }
+
+    pub(crate) fn rename(
+        &mut self,
+        from: (INodeNo, &OsStr),
+        to: (INodeNo, &OsStr),
+        flags: RenameFlags,
+    ) -> Result<(), Errno> {
+        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
+            return Err(Errno::EINVAL);
+        }
+        let from = self.nodes.path(from.0)?.join(from.1);
+        let to = self.nodes.path(to.0)?.join(to.1);
+        let (old, new) = (self.nodes.below(&from), self.nodes.below(&to));
+        let target = fs::symlink_metadata(&new).ok();
+        if flags.contains(RenameFlags::RENAME_NOREPLACE) && target.is_some() {
+            return Err(Errno::EEXIST);
+        }
+        self.before("rename", &[&to, &from]);
+        self.misbehaviour.of_write(|| false)?;
+        let replaced = target.as_ref().and_then(|target| self.keep(&new, target));
+        fs::rename(&old, &new).map_err(errno)?;
+        self.nodes.remove(&to, target.as_ref().is_none_or(is_last_link));
+        self.nodes.rename(&from, &to);
+        let is_revertible = target.is_none() || replaced.is_some();
+        self.journal.record(is_revertible.then_some(Change::Renamed {
+            from: old,
+            to: new,
+            replaced,
+        }));
+        self.after("rename", &[&to, &from]);
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
+        let path = self.nodes.path(parent)?.join(name);
+        let below = self.nodes.below(&path);
+        let metadata = fs::symlink_metadata(&below).map_err(errno)?;
+        self.before("delete", &[&path]);
+        self.misbehaviour.of_write(|| false)?;
+        let deleted = self.keep(&below, &metadata);
+        let remove = if metadata.is_dir() {
+            fs::remove_dir
+        } else {
+            fs::remove_file
+        };
+        remove(below.clone()).map_err(errno)?;
+        self.nodes.remove(&path, is_last_link(&metadata));
+        self.journal.record(deleted.map(|file| Change::Deleted(below, file)));
+        self.after("delete", &[&path]);
+        Ok(())
+    }
+
+    /// Opens a file that is about to lose its name, if a power failure at a trap could bring it back.
+    fn keep(&mut self, below: &Path, metadata: &Metadata) -> Option<File> {
+        let is_needed = metadata.is_file() && metadata.nlink() == 1 && self.traps.are_in_use();
+        is_needed.then(|| File::open(below).ok()).flatten()
+    }
+}
+
+fn is_last_link(metadata: &Metadata) -> bool {
+    metadata.is_dir() || metadata.nlink() <= 1
+}
+
+pub(crate) fn errno(error: impl Into<io::Error>) -> Errno {
+    error.into().raw_os_error().map_or(Errno::EIO, Errno::from_i32)
+}
+
+fn of_metadata(number: INodeNo, metadata: &Metadata) -> Result<FileAttr, Errno> {
+    let time = |seconds: i64, nanos: i64| {
+        let since = Duration::new(u64::try_from(seconds).unwrap_or(0), u32::try_from(nanos).unwrap_or(0));
+        UNIX_EPOCH + since
+    };
+    let changed = time(metadata.ctime(), metadata.ctime_nsec());
+    Ok(FileAttr {
+        ino: number,
+        size: metadata.size(),
+        blocks: metadata.blocks(),
+        atime: time(metadata.atime(), metadata.atime_nsec()),
+        mtime: time(metadata.mtime(), metadata.mtime_nsec()),
+        ctime: changed,
+        crtime: changed,
+        kind: FileType::from_std(metadata.file_type()).ok_or(Errno::EIO)?,
+        perm: (metadata.mode() & 0o7777) as u16,
+        nlink: u32::try_from(metadata.nlink()).unwrap_or(u32::MAX),
+        uid: metadata.uid(),
+        gid: metadata.gid(),
+        rdev: 0,
+        blksize: 4096,
+        flags: 0,
+    })
+}
