@@ -31,6 +31,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
             "world-simulation",
         ],
     ),
+    ("agent", &["disk"]),
     ("disk", &[]),
     ("history", &[]),
     ("maelstrom", &[]),
@@ -61,6 +62,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
     (
         "world-process",
         &[
+            "agent",
             "disk",
             "env",
             "history",
@@ -89,6 +91,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
 
 /// The only files that may allow themselves to use real time, threads and sleep.
 const REAL_WORLD: &[&str] = &[
+    "worlds/process/agent/src/",
     "worlds/process/disk/src/",
     "store/src/real/",
     "worlds/process/src/",

@@ -57,7 +57,7 @@ impl UserProgram {
             is_piped: true,
             ..Surroundings::default()
         };
-        let spawner = Spawner::new(helper::path()).map_err(|error| cannot_start(&error))?;
+        let spawner = Spawner::of_trees(helper::path()).map_err(|error| cannot_start(&error))?;
         let mut child = spawner
             .start_in(launch, options)
             .map_err(|error| cannot_start(&error))?;

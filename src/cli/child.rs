@@ -9,6 +9,7 @@
 //! exits. If the program cannot be executed, the exit status is that of a shell.
 //!
 //! With `--disk` it keeps running, serves the program a disk of its own (`tribunal-disk`), and exits like the program.
+//! With `--tree` it keeps running as the program's keeper (`tribunal-agent`), so that no descendant outlives the program.
 
 use std::ffi::OsString;
 use std::io;
@@ -42,6 +43,9 @@ pub struct ChildArgs {
     /// Folder with the control files of that disk
     #[arg(long, value_name = "FOLDER")]
     disk_control: Option<PathBuf>,
+    /// Kill all descendants of the program when it exits
+    #[arg(long, conflicts_with = "disk")]
+    tree: bool,
     /// Program to execute, with its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     program: Vec<OsString>,
@@ -51,6 +55,7 @@ pub struct ChildArgs {
 pub fn run(args: ChildArgs) -> u8 {
     let (code, message) = match follow_parent(&args) {
         Err(failed) => failed,
+        Ok(()) if args.tree => return tribunal_agent::keep(args.parent.cast_unsigned(), &args.program),
         Ok(()) => match (&args.disk, &args.disk_control) {
             (Some(disk), Some(control)) => match serve_disk(disk, control, &args.program) {
                 Ok(code) => return code,

@@ -130,6 +130,10 @@ pub fn main() -> ExitCode {
 
 fn execute() -> Exit {
     let words = words().map_err(usage)?;
+    // The agent starts for every command on a node, so it skips the parser.
+    if words.get(1).is_some_and(|verb| verb == tribunal_agent::VERB) {
+        return Ok(tribunal_agent::main(&words[2..]));
+    }
     let cli = match Cli::try_parse_from(words) {
         Ok(cli) => cli,
         Err(error) => {

@@ -92,7 +92,7 @@ impl Nodes {
             first_client,
             network,
             recorder,
-            spawner: Spawner::new(helper::path()).map_err(io::Error::other)?,
+            spawner: Spawner::of_trees(helper::path()).map_err(io::Error::other)?,
             processes: Mutex::default(),
         }))
     }
@@ -298,10 +298,7 @@ impl Nodes {
 
     /// Returns true if every thread of the node's process is stopped.
     pub fn is_stopped(&self, node: NodeId) -> bool {
-        let is_all = |(stopped, all)| stopped == all;
-        self.is(node, |process| {
-            process.child.process().stopped_threads().is_ok_and(is_all)
-        })
+        self.is(node, |process| process.child.is_stopped())
     }
 
     /// Calls `change` for each of `nodes` that is up. Signals to it fail only if it has just exited, which its reader

@@ -4,10 +4,9 @@
 //! them all and lives as long as they may: neither a killed Tribunal nor a dropped [`Spawner`] leaves a child behind. A
 //! pid is only signalled before it is reaped; until then the kernel does not reuse it.
 //!
-//! Each child leads its own process group. Signals go to the whole group, so that they also reach a node started by a
-//! script, and the rest of the group is killed when its leader has ended.
-//!
-//! Not covered: daemons that leave their group; and the children of a child, if Tribunal itself is killed.
+//! Each child leads its own process group. Signals reach the group and all descendants, and the rest of the group is
+//! killed when its leader has exited. A daemon escapes from that, unless the child has a keeper
+//! ([`Spawner::of_trees`]). The nodes of a cluster are not children of this kind: an agent runs them (`tribunal-agent`).
 
 use std::ffi::OsString;
 use std::fmt;
@@ -20,9 +19,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
+pub use tribunal_agent::{CANNOT_EXECUTE, NOT_FOUND};
+use tribunal_agent::{Shape, Tree};
 
 use super::error::WorldError;
 pub use super::procfs::Process;
@@ -64,14 +63,10 @@ pub struct Spawner {
     requests: mpsc::Sender<Request>,
 }
 
-/// Additional environment variables of a child.
-pub(crate) type Variables = Vec<(&'static str, OsString)>;
-
 #[derive(Debug)]
 struct Request {
     launch: Launch,
     surroundings: Surroundings,
-    variables: Variables,
     answer: mpsc::Sender<Result<Child, WorldError>>,
 }
 
@@ -81,6 +76,21 @@ impl Spawner {
     /// # Errors
     /// Returns an error if the system refuses to create a thread.
     pub fn new(trampoline: PathBuf) -> Result<Self, WorldError> {
+        Self::start_thread(trampoline, false)
+    }
+
+    /// Like [`Spawner::new`], but each child is a keeper that runs the program. Signals then reach daemons too, and no
+    /// descendant outlives the program or Tribunal. This needs the `tribunal` program as the helper, and does not apply
+    /// to a child that leaves others or has a disk.
+    ///
+    /// # Errors
+    /// Returns an error if no thread can be created.
+    pub fn of_trees(trampoline: PathBuf) -> Result<Self, WorldError> {
+        let has_keepers = crate::helper::is_tribunal(&trampoline);
+        Self::start_thread(trampoline, has_keepers)
+    }
+
+    fn start_thread(trampoline: PathBuf, has_keepers: bool) -> Result<Self, WorldError> {
         let (requests, inbox) = mpsc::channel::<Request>();
         let program = trampoline.clone();
         thread::Builder::new()
@@ -89,7 +99,7 @@ impl Spawner {
                 for request in inbox {
                     // The caller may be gone. Dropping the child then reaps nothing, but the child dies with this
                     // thread.
-                    let child = spawn(&trampoline, &request.launch, &request.surroundings, request.variables);
+                    let child = spawn(&trampoline, &request.launch, &request.surroundings, has_keepers);
                     let _ = request.answer.send(child);
                 }
             })
@@ -111,16 +121,6 @@ impl Spawner {
     /// # Errors
     /// Returns the same errors as [`Spawner::start`].
     pub fn start_in(&self, launch: Launch, surroundings: Surroundings) -> Result<Child, WorldError> {
-        self.start_with(launch, surroundings, Variables::new())
-    }
-
-    /// Like [`Spawner::start_in`], with additional environment variables.
-    pub(crate) fn start_with(
-        &self,
-        launch: Launch,
-        surroundings: Surroundings,
-        variables: Variables,
-    ) -> Result<Child, WorldError> {
         let (answer, answers) = mpsc::channel();
         let gone = |program| WorldError::Spawn {
             program,
@@ -131,7 +131,6 @@ impl Spawner {
             .send(Request {
                 launch,
                 surroundings,
-                variables,
                 answer,
             })
             .map_err(|_| gone(program.clone()))?;
@@ -139,27 +138,27 @@ impl Spawner {
     }
 }
 
-/// Exit status of a trampoline whose program exists but cannot be executed, as in a shell.
-pub const CANNOT_EXECUTE: u8 = 126;
-
-/// Exit status of a trampoline whose program does not exist, as in a shell.
-pub const NOT_FOUND: u8 = 127;
-
 fn spawn(
     trampoline: &Path,
     launch: &Launch,
     surroundings: &Surroundings,
-    variables: Variables,
+    has_keepers: bool,
 ) -> Result<Child, WorldError> {
     let open = || OpenOptions::new().create(true).append(true).open(&launch.log);
     let output = open().map_err(WorldError::file("open", &launch.log))?;
     let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
     let disk = surroundings.disk.as_ref();
-    let mut command = crate::helper::command(trampoline, disk.map(|(data, control)| (&**data, &**control)));
+    let mut command = crate::helper::without_program(trampoline, disk.map(|(data, control)| (&**data, &**control)));
+    let shape = match (surroundings.leaves_others, has_keepers && disk.is_none()) {
+        (true, _) => Shape::OpenGroup,
+        (false, true) => Shape::Kept,
+        (false, false) => Shape::Group,
+    };
     command
+        .args((shape == Shape::Kept).then_some("--tree"))
+        .arg("--")
         .arg(&launch.program)
         .args(&launch.arguments)
-        .envs(variables)
         .stdin(Stdio::null())
         .stdout(output)
         .stderr(errors)
@@ -178,10 +177,7 @@ fn spawn(
         program: trampoline.to_owned(),
         source,
     })?;
-    let child = Child::of(child).map(|child| Child {
-        leaves_others: surroundings.leaves_others,
-        ..child
-    });
+    let child = Tree::new(child, shape).map(Child);
     child.map_err(|source| WorldError::Spawn {
         program: launch.program.clone(),
         source,
@@ -190,57 +186,33 @@ fn spawn(
 
 /// A child process, and its exit status once it is reaped.
 #[derive(Debug)]
-pub struct Child {
-    inner: process::Child,
-    process: Process,
-    ending: Option<Ending>,
-    leaves_others: bool,
-}
+pub struct Child(Tree);
 
 impl Child {
-    fn of(mut inner: process::Child) -> io::Result<Self> {
-        match Process::with_pid(inner.id()) {
-            Ok(process) => Ok(Self {
-                inner,
-                process,
-                ending: None,
-                leaves_others: false,
-            }),
-            Err(error) => {
-                // Without /proc no effect on it can be proved.
-                let _ = inner.kill();
-                let _ = inner.wait();
-                Err(error)
-            }
-        }
-    }
-
-    /// Returns the process, which may have ended.
+    /// Returns the process, which may have ended. It is the keeper, if the child has one.
     pub fn process(&self) -> Process {
-        self.process
+        self.0.root()
     }
 
     /// Reaps the child if it has ended, and returns its exit status.
     pub fn poll(&mut self) -> Option<Ending> {
-        if self.ending.is_none() {
-            // Until it is reaped, no other process can get its pid, nor its group's.
-            let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-            if !self.leaves_others && !matches!(waitid(Id::Pid(self.pid()), look), Ok(WaitStatus::StillAlive)) {
-                let _ = killpg(self.pid(), Signal::SIGKILL);
-            }
-            // An error would mean that it is not our child, which cannot be.
-            self.ending = self.inner.try_wait().ok().flatten().map(Ending);
-        }
-        self.ending
+        self.0.poll().map(Ending)
+    }
+
+    /// Returns whether every thread of the program and of its descendants is stopped.
+    pub fn is_stopped(&self) -> bool {
+        let states = self.0.states();
+        !states.is_empty() && states.iter().all(|state| state.stopped_threads == state.threads)
     }
 
     /// Returns our ends of its standard input and output, if it was started with pipes and they have not been taken
     /// yet.
     pub fn take_pipes(&mut self) -> Option<(process::ChildStdin, process::ChildStdout)> {
-        self.inner.stdin.take().zip(self.inner.stdout.take())
+        let (input, output) = self.0.take_pipes();
+        input.zip(output)
     }
 
-    /// Kills the child's process group, and waits a moment to reap the child.
+    /// Kills the child and its descendants, and waits a moment to reap the child.
     pub fn kill_and_reap(&mut self) {
         let _ = self.signal(Signal::SIGKILL);
         let deadline = Instant::now() + Duration::from_millis(100);
@@ -249,24 +221,21 @@ impl Child {
         }
     }
 
-    fn pid(&self) -> Pid {
-        Pid::from_raw(i32::try_from(self.process.pid).expect("a pid is a positive i32"))
-    }
-
-    /// Signals the child's process group, unless the child has been reaped; a signal to a zombie has no effect.
+    /// Signals the child and its descendants, unless the child has been reaped; a signal to a zombie has no effect.
     ///
     /// # Errors
     /// Returns an error if it has been reaped, or if the system refuses, since it may have changed its user.
     pub fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {
+        let pid = self.process().pid;
         let failed = |reason: String| WorldError::Signal {
             signal: signal.as_str(),
-            pid: self.process.pid,
+            pid,
             reason,
         };
-        if let Some(ending) = self.ending {
+        if let Some(ending) = self.0.status().map(Ending) {
             return Err(failed(format!("it has ended: {ending}")));
         }
-        killpg(self.pid(), signal).map_err(|errno| failed(errno.to_string()))
+        self.0.signal(signal).map_err(|error| failed(error.to_string()))
     }
 }
 
@@ -275,6 +244,11 @@ impl Child {
 pub struct Ending(ExitStatus);
 
 impl Ending {
+    /// Creates an ending from a status of wait(2).
+    pub(crate) fn from_raw(status: i32) -> Self {
+        Self(ExitStatus::from_raw(status))
+    }
+
     /// Returns the signal that ended it, if any.
     pub fn signal(self) -> Option<i32> {
         self.0.signal()

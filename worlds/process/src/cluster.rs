@@ -12,6 +12,7 @@ mod clocks;
 mod damage;
 mod described;
 mod disks;
+mod halts;
 mod leaders;
 mod links;
 mod named;

@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod env;
 pub mod error;
 pub mod helper;
+mod host;
 pub mod link;
 pub mod logs;
 pub mod messages;
@@ -27,7 +28,6 @@ pub mod network;
 mod procfs;
 mod sock_diag;
 pub mod system;
-mod vdso;
 mod world;
 
 pub use addresses::Addresses;

@@ -1,148 +1,18 @@
-//! Processes and their sockets in `/proc`; see proc(5).
+//! The sockets of processes in `/proc`; see proc(5).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
-use std::time::Duration;
+
+pub use tribunal_agent::Process;
 
 use crate::sock_diag;
 
-/// A process, identified by pid and start time, since pids are reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Process {
-    /// The pid.
-    pub pid: u32,
-    /// The start time, in clock ticks since the machine started (field 22 of `/proc/PID/stat`).
-    pub started_ticks: u64,
-}
-
-impl Process {
-    /// Returns the current process with this pid.
-    ///
-    /// # Errors
-    /// Returns an error if there is none, or there is no `/proc`.
-    pub fn with_pid(pid: u32) -> io::Result<Self> {
-        let started_ticks = Stat::read(format!("/proc/{pid}/stat"))?.started_ticks;
-        Ok(Self { pid, started_ticks })
-    }
-
-    /// Returns whether the pid still belongs to this process; a zombie keeps its pid.
-    pub fn is_current(&self) -> bool {
-        Self::with_pid(self.pid).is_ok_and(|now| now == *self)
-    }
-
-    /// Returns the processor time that all of its threads have used so far.
-    ///
-    /// # Errors
-    /// Returns an error if the process is gone.
-    pub fn processor_time(&self) -> io::Result<Duration> {
-        let ticks = Stat::read(format!("/proc/{}/stat", self.pid))?.processor_ticks;
-        // Always 100 ticks per second, whatever the kernel uses internally.
-        Ok(Duration::from_millis(ticks * 10))
-    }
-
-    /// Returns the number of stopped threads (state T), and the number of all threads.
-    ///
-    /// # Errors
-    /// Returns an error if the process is gone.
-    pub fn stopped_threads(&self) -> io::Result<(usize, usize)> {
-        let states = self.thread_states()?;
-        Ok((states.matches('T').count(), states.len()))
-    }
-
-    /// Returns whether no thread can run after a SIGSTOP: each is stopped, or waits uninterruptibly for a disk.
-    pub(crate) fn is_halted(&self) -> bool {
-        self.thread_states()
-            .is_ok_and(|states| states.chars().all(|state| matches!(state, 'T' | 'D')))
-    }
-
-    /// Returns a process that still runs in the group of this one, which has been reaped.
-    pub(crate) fn survivor(&self) -> Option<Self> {
-        // A pid is only reused once its group is empty.
-        Self::with_pid(self.pid).err()?;
-        let runs = |process: &Self| {
-            process
-                .thread_states()
-                .is_ok_and(|states| states.contains(|state| state != 'Z'))
-        };
-        followers(&[self.pid].into())
-            .into_iter()
-            .map(|(_, process)| process)
-            .find(runs)
-    }
-
-    /// Returns the state of each thread, as a letter.
-    fn thread_states(&self) -> io::Result<String> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten();
-        // A thread may end between the listing and the read.
-        let stats = threads.filter_map(|thread| Stat::read(thread.path().join("stat")).ok());
-        Ok(stats.map(|stat| stat.state).collect())
-    }
-
-    /// Returns the inodes of its open sockets; none if the process is gone.
-    pub fn sockets(&self) -> BTreeSet<u64> {
-        let Ok(descriptors) = fs::read_dir(format!("/proc/{}/fd", self.pid)) else {
-            return BTreeSet::new();
-        };
-        let links = descriptors
-            .flatten()
-            .filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-        links
-            .filter_map(|link| {
-                let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
-                inode.parse().ok()
-            })
-            .collect()
-    }
-}
-
-/// The fields of `/proc/PID/stat` that we use.
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    state: char,
-    group: u32,
-    /// User and system time.
-    processor_ticks: u64,
-    started_ticks: u64,
-}
-
-impl Stat {
-    fn read(path: impl AsRef<Path>) -> io::Result<Self> {
-        let text = fs::read_to_string(path)?;
-        Self::parse(&text).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, text))
-    }
-
-    /// The second field is the program's name in parentheses and may contain spaces and parentheses itself, so the
-    /// fields are counted from the last closing one.
-    fn parse(text: &str) -> Option<Self> {
-        let (_, fields) = text.rsplit_once(')')?;
-        let mut fields = fields.split_ascii_whitespace();
-        let state = fields.next()?.chars().next()?;
-        let group = fields.nth(1)?.parse().ok()?;
-        let (user, system): (u64, u64) = (fields.nth(8)?.parse().ok()?, fields.next()?.parse().ok()?);
-        let started_ticks = fields.nth(6)?.parse().ok()?;
-        Some(Self {
-            state,
-            group,
-            processor_ticks: user + system,
-            started_ticks,
-        })
-    }
-}
-
-/// Returns the other processes in the groups of these leaders, each with its group.
+/// Returns the descendants of these processes, each with the pid of its ancestor among them.
 pub(super) fn followers(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
-    let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let follower = |pid: u32| {
-        let Stat {
-            group, started_ticks, ..
-        } = Stat::read(format!("/proc/{pid}/stat")).ok()?;
-        (group != pid && leaders.contains(&group)).then_some((group, Process { pid, started_ticks }))
-    };
-    pids.filter_map(follower).collect()
+    let roots = leaders.iter().filter_map(|pid| Process::with_pid(*pid).ok());
+    let of_root = |root: Process| root.descendants().into_iter().map(move |process| (root.pid, process));
+    roots.flat_map(of_root).collect()
 }
 
 /// Returns the inodes of the TCP sockets with these local and remote addresses, in this network namespace.
@@ -202,34 +72,6 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-
-    #[test]
-    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
-        let fields: Vec<String> = (4..=52).map(|field| field.to_string()).collect();
-        let text = format!("7 (a ) b (c) T {}\n", fields.join(" "));
-        let expected = Stat {
-            state: 'T',
-            group: 5,
-            processor_ticks: 14 + 15,
-            started_ticks: 22,
-        };
-        assert_eq!(Stat::parse(&text), Some(expected));
-        assert_eq!(Stat::parse("7 (cut) T 4 5"), None);
-    }
-
-    #[test]
-    fn we_are_current_and_not_stopped() {
-        let own = Process::with_pid(std::process::id()).expect("we run");
-        assert!(own.is_current());
-        let earlier = Process {
-            started_ticks: own.started_ticks - 1,
-            ..own
-        };
-        assert!(!earlier.is_current());
-        let (stopped, all) = own.stopped_threads().expect("we run");
-        assert_eq!(stopped, 0);
-        assert!(all >= 1);
-    }
 
     #[test]
     fn our_own_socket_is_found_from_the_other_side() {

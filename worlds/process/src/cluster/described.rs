@@ -1,6 +1,7 @@
 //! Nodes of a system that a file describes: its own commands start, check and fault them.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,9 @@ use tribunal_nemesis::{Effect, FaultError};
 
 use super::node::{Node, log_tail};
 use super::shared::Shared;
-use crate::children::{Child, Ending, Launch, Surroundings, Variables};
+use crate::children::{Child, Ending, Launch, Surroundings};
 use crate::error::WorldError;
+use crate::host::{self, Job, Output};
 use crate::messages::{ClientStart, MessageClient};
 use crate::system::System;
 use crate::system::file::{ClientKind, FaultCommands, Nodes, SystemFile};
@@ -102,7 +104,7 @@ impl Shared {
         std::fs::create_dir_all(folder).map_err(WorldError::file("make", folder))?;
         let log = folder.join("build.log");
         let values = Values::of_endpoint(NodeId(1), &file.folder, "");
-        let built = self.command(file, build, &values, &log, BUILD_WITHIN).await;
+        let built = self.command(file, build, None, &values, &log, BUILD_WITHIN).await;
         built.map(drop).map_err(|reason| WorldError::Build {
             reason,
             tail: log_tail(&log, 15),
@@ -125,53 +127,28 @@ impl Shared {
         Values::of_node(node, (&file.folder, &data), self.addresses.client(node), &places)
     }
 
-    pub(super) fn start_described(
-        &self,
-        file: &SystemFile,
-        launch: Launch,
-        node: NodeId,
-        variables: Variables,
-    ) -> Result<Child, WorldError> {
+    /// Writes a node's files, and returns the job that starts it.
+    pub(super) fn start_described(&self, file: &SystemFile, node: NodeId) -> Result<Job, WorldError> {
         let Nodes::Started(command) = &file.nodes else {
             return Err(WorldError::Closed);
         };
         let values = self.values(file, node);
         for (name, text) in &command.files {
-            let path = self.data(node).join(name);
             // The system may have modified its settings there, and must find them again.
-            if !path.exists() {
-                std::fs::write(&path, values.fill(text)).map_err(WorldError::file("write", &path))?;
-            }
+            self.host(node)
+                .write_new(&self.data(node).join(name), values.fill(text).as_bytes())?;
         }
-        let surroundings = Surroundings {
-            directory: Some(file.folder.clone()),
-            ..self.surroundings(node)
-        };
-        self.start_words(&command.command, &values, launch.log, surroundings, variables)
+        let job = self.job(node, command.command.render(&values), self.log(node));
+        Ok(job.directory(&file.folder))
     }
 
-    fn start_words(
-        &self,
-        command: &Template,
-        values: &Values,
-        log: PathBuf,
-        surroundings: Surroundings,
-        variables: Variables,
-    ) -> Result<Child, WorldError> {
-        let mut words = command.render(values).into_iter();
-        let launch = Launch {
-            program: words.next().unwrap_or_default().into(),
-            arguments: words.collect(),
-            log,
-        };
-        self.spawner.start_with(launch, surroundings, variables)
-    }
-
-    /// Runs a command to its end, and returns the beginning of its output. The error is human-readable.
+    /// Runs a command to its end, and returns the beginning of its output. It runs on `node`, if Tribunal
+    /// starts that. The error is human-readable.
     async fn command(
         &self,
         file: &SystemFile,
         command: &Template,
+        node: Option<NodeId>,
         values: &Values,
         log: &Path,
         within: Duration,
@@ -181,7 +158,7 @@ impl Shared {
             output_max: OUTPUT_MAX,
             leaves_others: false,
         };
-        self.command_with(file, command, values, log, limits).await
+        self.command_with(file, command, node, values, log, limits).await
     }
 
     /// Like [`Shared::command`], with other limits.
@@ -189,29 +166,27 @@ impl Shared {
         &self,
         file: &SystemFile,
         command: &Template,
+        node: Option<NodeId>,
         values: &Values,
         log: &Path,
         limits: Limits,
     ) -> Result<String, String> {
         let name = command.program();
-        let surroundings = Surroundings {
-            directory: Some(file.folder.clone()),
-            is_piped: true,
-            leaves_others: limits.leaves_others,
-            disk: None,
+        let words = command.render(values);
+        let output = match node.filter(|_| !self.config.system.is_running()) {
+            Some(node) => {
+                let job = self.job(node, words, log.to_owned()).directory(&file.folder);
+                let job = if limits.leaves_others { job.leaves_others() } else { job };
+                let Limits { within, output_max, .. } = limits;
+                let ran = self.host(node).run(job, host::Limits { within, output_max }).await;
+                ran.map_err(|error| error.to_string())?
+            }
+            None => self.run_here(file, words, log, limits).await?,
         };
-        let child = self.start_words(command, values, log.to_owned(), surroundings, Variables::new());
-        let mut child = Guard(child.map_err(|error| error.to_string())?);
-        let (input, output) = child.0.take_pipes().ok_or("it has no pipes")?;
-        drop(input);
-        let output = pipe::Receiver::from_owned_fd(output.into()).map_err(|error| error.to_string())?;
-        let mut printed = Vec::new();
-        let ended = read_to_end(&mut child.0, output, limits.output_max, &mut printed);
-        let ended = tokio::time::timeout(limits.within, ended).await;
-        let printed = || String::from_utf8_lossy(&printed).trim().to_owned();
-        match ended {
-            Ok(ending) if ending.code() == Some(0) => Ok(printed()),
-            Ok(ending) => {
+        let printed = || String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        match output.ending {
+            Some(ending) if ending.code() == Some(0) => Ok(printed()),
+            Some(ending) => {
                 let last = log_tail(log, 1);
                 let said = if last.is_empty() { printed() } else { last };
                 Err(format!(
@@ -219,8 +194,40 @@ impl Shared {
                     tribunal_maelstrom::excerpt(said.as_bytes())
                 ))
             }
-            Err(_) => Err(format!("{name:?} did not end within {} s", limits.within.as_secs())),
+            None => Err(format!("{name:?} did not end within {} s", limits.within.as_secs())),
         }
+    }
+
+    /// Runs a command on this machine, outside of any node. What it leaves running, such as a server that it restarted,
+    /// is the user's.
+    async fn run_here(
+        &self,
+        file: &SystemFile,
+        words: Vec<OsString>,
+        log: &Path,
+        limits: Limits,
+    ) -> Result<Output, String> {
+        let surroundings = Surroundings {
+            directory: Some(file.folder.clone()),
+            is_piped: true,
+            leaves_others: limits.leaves_others,
+            disk: None,
+        };
+        let mut words = words.into_iter();
+        let launch = Launch {
+            program: words.next().unwrap_or_default().into(),
+            arguments: words.collect(),
+            log: log.to_owned(),
+        };
+        let child = self.spawner.start_in(launch, surroundings);
+        let mut child = Guard(child.map_err(|error| error.to_string())?);
+        let (input, output) = child.0.take_pipes().ok_or("it has no pipes")?;
+        drop(input);
+        let output = pipe::Receiver::from_owned_fd(output.into()).map_err(|error| error.to_string())?;
+        let mut stdout = Vec::new();
+        let ended = read_to_end(&mut child.0, output, limits.output_max, &mut stdout);
+        let ending = tokio::time::timeout(limits.within, ended).await.ok();
+        Ok(Output { ending, stdout })
     }
 
     fn hook_log(&self, node: NodeId) -> PathBuf {
@@ -278,7 +285,10 @@ impl Shared {
     async fn is_ready(&self, file: &SystemFile, node: NodeId) -> Result<(), String> {
         if let Some(ready) = &file.ready {
             let (values, log) = (self.values(file, node), self.hook_log(node));
-            return self.command(file, ready, &values, &log, LOOK_WITHIN).await.map(drop);
+            return self
+                .command(file, ready, Some(node), &values, &log, LOOK_WITHIN)
+                .await
+                .map(drop);
         }
         let client = match file.endpoint(node) {
             Some(endpoint) => endpoint.to_owned(),
@@ -305,7 +315,8 @@ impl Shared {
         let hosts = self.hosts();
         let answers = self.able_to_answer().into_iter().map(|node| async move {
             let (values, log) = (self.values(file, node), self.hook_log(node));
-            self.command(file, leader, &values, &log, LEADER_WITHIN).await
+            self.command(file, leader, Some(node), &values, &log, LEADER_WITHIN)
+                .await
         });
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for named in futures_util::future::join_all(answers).await.into_iter().flatten() {
@@ -355,7 +366,7 @@ impl Shared {
                 output_max: HOLDS_MAX,
                 leaves_others: false,
             };
-            let printed = self.command_with(file, holds, &values, &log, limits).await;
+            let printed = self.command_with(file, holds, Some(node), &values, &log, limits).await;
             (node, printed.map(|text| text.lines().map(str::to_owned).collect()))
         });
         Some(futures_util::future::join_all(answers).await.into_iter().collect())
@@ -412,7 +423,9 @@ impl Shared {
                 output_max: OUTPUT_MAX,
                 leaves_others: true,
             };
-            let ended = self.command_with(file, command, &values, &log, limits).await;
+            let ended = self
+                .command_with(file, command, Some(*node), &values, &log, limits)
+                .await;
             ended.map_err(|reason| FaultError(format!("{node}: {reason}")))
         });
         let ended = futures_util::future::join_all(runs).await;
@@ -437,7 +450,7 @@ impl Shared {
         let mut proofs = Vec::new();
         for node in nodes {
             let (values, log) = (self.values(file, *node), self.hook_log(*node));
-            match self.command(file, check, &values, &log, LOOK_WITHIN).await {
+            match self.command(file, check, Some(*node), &values, &log, LOOK_WITHIN).await {
                 Ok(printed) => proofs.push(format!("{node}: {}", tribunal_maelstrom::excerpt(printed.as_bytes()))),
                 Err(reason) => return Effect::NotYet(format!("{node}: {reason}")),
             }

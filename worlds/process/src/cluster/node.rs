@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tribunal_history::{Incarnation, NodeId};
 
-use crate::children::{Child, Ending, Process};
+use crate::children::Ending;
+use crate::host::Running;
 
 /// A node of the cluster and its state.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub(super) enum Lifecycle {
     Up(Up),
     /// Its child process has been reaped.
     Down {
-        process: Process,
+        pid: u32,
         ending: Ending,
         /// True if we ended it, or damaged its files.
         by_us: bool,
@@ -42,7 +44,7 @@ pub(super) enum Lifecycle {
 /// A child process that has not been reaped.
 #[derive(Debug)]
 pub(super) struct Up {
-    pub(super) child: Child,
+    pub(super) child: Arc<dyn Running>,
     /// True if it has answered once.
     pub(super) ready: bool,
     /// True if we sent SIGSTOP.

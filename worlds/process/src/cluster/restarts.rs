@@ -1,5 +1,6 @@
 //! Faults that slow down, restart or upgrade a node's program.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -13,7 +14,6 @@ use tribunal_nemesis::{Effect, FaultError};
 use super::node::Lifecycle;
 use super::shared::Shared;
 use crate::error::WorldError;
-use crate::procfs::{Process, followers};
 
 /// The period in which a slowed process is stopped and continued once.
 const RHYTHM: Duration = Duration::from_millis(100);
@@ -158,28 +158,27 @@ impl Shared {
     pub(super) async fn renew(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut proofs = Vec::new();
         for &node in nodes {
-            let before = self.process(node);
+            let before = self.lock().node(node).incarnation;
             let took = self
                 .renew_one(node)
                 .await
                 .map_err(|error| FaultError(error.to_string()))?;
             let Some(took) = took else { continue };
-            let now = self.process(node).filter(|now| Some(*now) != before);
+            let is_new = self.lock().node(node).incarnation != before;
+            let now = self.running(node).filter(|_| is_new);
             let Some(now) = now else {
                 if self.membership.member(node).is_none() {
                     continue;
                 }
                 return Err(FaultError(format!("{node} did not start again")));
             };
-            let program = self.program_of(node);
-            let is_its = |process: &Process| {
-                let runs = std::fs::read_link(format!("/proc/{}/exe", process.pid));
-                runs.is_ok_and(|runs| std::fs::canonicalize(&program).is_ok_and(|program| program == runs))
-            };
-            // The program may be a child of the process that serves the node's disk.
-            let children = followers(&[now.pid].into()).into_iter().map(|(_, process)| process);
-            if matches!(fault, Fault::Upgrade { .. }) && !std::iter::once(now).chain(children).any(|one| is_its(&one)) {
-                return Err(FaultError(format!("{node} does not run {}", program.display())));
+            if matches!(fault, Fault::Upgrade { .. }) {
+                let program = self.program_of(node);
+                let path = std::fs::canonicalize(&program).unwrap_or_default();
+                let processes = now.processes().await.map_err(FaultError)?;
+                if processes.iter().all(|process| path != Path::new(&process.program)) {
+                    return Err(FaultError(format!("{node} does not run {}", program.display())));
+                }
             }
             let what = match fault {
                 Fault::Upgrade { .. } => format!(" of {}", self.title_of(node)),
@@ -188,7 +187,7 @@ impl Shared {
             proofs.push(format!(
                 "{node} ended after {} ms and runs as process {}{what}",
                 took.as_millis(),
-                now.pid
+                now.pid()
             ));
         }
         if proofs.is_empty() {
@@ -249,10 +248,6 @@ impl Shared {
             tokio::time::sleep(LOOK).await;
         }
         serves() == Some(true)
-    }
-
-    fn process(&self, node: NodeId) -> Option<Process> {
-        self.lock().node(node).up().map(|up| up.child.process())
     }
 
     pub(super) fn renewed_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {

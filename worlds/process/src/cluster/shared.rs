@@ -1,12 +1,13 @@
 //! The state of a cluster, protected by a lock, and the operations on it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fmt;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use nix::sys::signal::Signal;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tribunal_history::evidence::MAGIC;
-use tribunal_history::{FaultKind, Incarnation, MemberId, NodeId, NodeState};
+use tribunal_history::{ClockEffect, FaultKind, Incarnation, MemberId, NodeId, NodeState};
 
 use super::ClusterConfig;
 use super::damage::Damage;
@@ -28,15 +29,14 @@ use super::restarts::{Renewed, Slowed};
 use super::status::{NodeStatus, ask, channel, name_leaders};
 use super::target::PendingRequest;
 use crate::addresses::Addresses;
-use crate::children::{Launch, Spawner, Surroundings};
+use crate::children::Spawner;
 use crate::client::ClientCuts;
 use crate::error::WorldError;
+use crate::host::{Host, Job, Local, Running};
 use crate::link::{LinkEnd, Links};
 use crate::messages::Troubles;
-use crate::procfs::Process;
 use crate::system::file::Details;
 use crate::system::{NodeStart, System};
-use crate::vdso::Skewed;
 use tribunal_nemesis::links::Pair;
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
@@ -55,7 +55,9 @@ pub(super) struct Shared {
     pub(super) details: Details,
     pub(super) addresses: Addresses,
     pub(super) membership: Arc<Membership>,
+    /// Starts clients, and commands that belong to no started node.
     pub(super) spawner: Arc<Spawner>,
+    hosts: BTreeMap<NodeId, Box<dyn Host>>,
     pub(super) troubles: Troubles,
     pub(super) client_cuts: ClientCuts,
     pub(super) recorder: Arc<dyn ClusterRecorder>,
@@ -72,8 +74,8 @@ pub(super) struct State {
     pub(super) link_faults: Vec<LinkFault>,
     /// The disk faults in force.
     pub(super) disk_faults: Vec<DiskFault>,
-    /// The processes with clocks of their own, by node.
-    pub(super) skewed: BTreeMap<NodeId, Vec<Skewed>>,
+    /// The nodes with clocks of their own.
+    pub(super) skewed: BTreeMap<NodeId, ClockEffect>,
     /// The slowed nodes.
     pub(super) slowed: Vec<Slowed>,
     /// The restarted nodes.
@@ -139,9 +141,15 @@ impl Shared {
             joined: false,
             leaving: false,
         };
+        let agents = Arc::new(Spawner::new(config.trampoline.clone())?);
+        let host = |id: NodeId| -> Box<dyn Host> {
+            let log = config.run_dir.join("nodes").join(id.to_string()).join("log");
+            Box::new(Local::new(Arc::clone(&agents), config.trampoline.clone(), log))
+        };
         Ok(Self {
             details: config.system.details()?,
-            spawner: Arc::new(Spawner::new(config.trampoline.clone())?),
+            spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
+            hosts: ids.iter().map(|&id| (id, host(id))).collect(),
             troubles: Troubles::default(),
             client_cuts: ClientCuts::default(),
             recorder,
@@ -237,15 +245,24 @@ impl Shared {
             .map_err(WorldError::file("make", data))
     }
 
-    /// Returns a node's simulated disk, if it has one.
-    pub(super) fn surroundings(&self, node: NodeId) -> Surroundings {
-        // The node may be started in another directory than ours.
-        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let disk = || (absolute(&self.data(node)), absolute(self.disk_control(node).folder()));
-        Surroundings {
-            disk: self.config.own_disks.then(disk),
-            ..Surroundings::default()
-        }
+    /// Returns the place where a node runs.
+    pub(super) fn host(&self, node: NodeId) -> &dyn Host {
+        &*self.hosts[&node]
+    }
+
+    /// Returns what a fault would need that some node's host does not have.
+    pub(super) fn lacks(&self, fault: FaultKind) -> Option<String> {
+        self.hosts.values().find_map(|host| host.lacks(fault))
+    }
+
+    /// Returns the job that runs a program or a command on a node.
+    pub(super) fn job(&self, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
+        Job::new(words, log).data(self.data(node))
+    }
+
+    /// Returns the program of a node that is up.
+    pub(super) fn running(&self, node: NodeId) -> Option<Arc<dyn Running>> {
+        self.lock().node(node).up().map(|up| Arc::clone(&up.child))
     }
 
     /// Starts the next incarnation of a node that is not up.
@@ -290,24 +307,24 @@ impl Shared {
         {
             arguments.drain(place..place + 2);
         }
-        let launch = Launch {
-            program: system.program().to_owned(),
-            arguments,
-            log: self.log(id),
-        };
         // Some SDKs truncate this file when they start, so each incarnation has its own.
         let assertions = self
             .directory(id)
             .join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
         let assertions = std::path::absolute(&assertions).unwrap_or(assertions);
-        let variables = vec![("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions.into())];
-        let child = match &self.config.system {
-            System::File(file) => self.start_described(file, launch, id, variables)?,
+        let mut job = match &self.config.system {
+            System::File(file) => self.start_described(file, id)?,
             System::Builtin(_) | System::Etcd(_) => {
-                self.spawner.start_with(launch, self.surroundings(id), variables)?
+                self.job(id, [vec![system.program().into()], arguments].concat(), self.log(id))
             }
         };
-        let process = child.process();
+        if self.config.own_disks {
+            job = job.disk(self.disk_control(id).folder());
+        }
+        let child = self
+            .host(id)
+            .start(job.env("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions))?;
+        let (pid, root) = (child.pid(), child.root());
         node.incarnation = incarnation;
         node.lifecycle = Lifecycle::Up(Up {
             child,
@@ -320,13 +337,13 @@ impl Shared {
             state.restarted = Some(id);
         }
         if let Some(links) = &state.links {
-            links.set_process(id, Some(process));
+            links.set_process(id, root);
         }
         self.recorder.node(
             id,
             incarnation,
             NodeState::Started,
-            &format!("process {} at {client}", process.pid),
+            &format!("process {pid} at {client}"),
         );
         Ok(())
     }
@@ -350,9 +367,15 @@ impl Shared {
         let processes: Vec<_> = {
             let state = self.lock();
             let up = state.nodes.values().filter_map(Node::up);
-            up.map(|up| up.child.process()).collect()
+            up.map(|up| up.child.root()).collect()
         };
-        processes.iter().map(Process::processor_time).sum()
+        let mut sum = Duration::ZERO;
+        for root in processes {
+            let root = root.ok_or_else(|| io::Error::other("a node does not run on this machine"))?;
+            let others = root.descendants().into_iter();
+            sum += root.processor_time()? + others.filter_map(|one| one.processor_time().ok()).sum();
+        }
+        Ok(sum)
     }
 
     /// Returns the address that a node's peers use.
@@ -370,7 +393,7 @@ impl Shared {
                 continue;
             };
             let Some(ending) = up.child.poll() else { continue };
-            let process = up.child.process();
+            let pid = up.child.pid();
             self.close_evidence(node.id, node.incarnation);
             // Exiting is correct for a node whose disk fails.
             let by_disk = state.disk_faults.iter().any(|fault| fault.may_end(node.id));
@@ -416,7 +439,7 @@ impl Shared {
                 state.exits.push(exit);
             }
             node.lifecycle = Lifecycle::Down {
-                process,
+                pid,
                 ending,
                 by_us: by_us || is_damaged,
             };
@@ -455,18 +478,16 @@ impl Shared {
                 let mut state = self.lock();
                 self.reap(&mut state);
                 nodes.iter().find_map(|id| match &state.node(*id).lifecycle {
-                    Lifecycle::Up(up) if up.killed => Some(up.child.process()),
-                    // The program may keep its ports for a moment after the process that served its disk has ended.
-                    Lifecycle::Down { process, .. } if self.config.own_disks => process.survivor(),
+                    Lifecycle::Up(up) if up.killed => Some(up.child.pid()),
                     _ => None,
                 })
             };
             match left {
                 None => return Ok(()),
-                Some(process) if Instant::now() > deadline => {
+                Some(pid) if Instant::now() > deadline => {
                     return Err(WorldError::Signal {
                         signal: "SIGKILL",
-                        pid: process.pid,
+                        pid,
                         reason: format!("it is still there after {REAP_TIMEOUT:?}"),
                     });
                 }
@@ -587,6 +608,7 @@ impl Shared {
         while self.any_up() && Instant::now() < deadline {
             thread::sleep(LOOK);
         }
+        self.hosts.values().for_each(|host| host.close());
         let links = self.lock().links.take();
         drop(links);
     }

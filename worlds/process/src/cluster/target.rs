@@ -18,7 +18,6 @@ use super::shared::{Shared, State};
 use super::status::{NodeStatus, ask};
 use crate::error::WorldError;
 use crate::system::System;
-use crate::vdso::IS_POSSIBLE;
 use tribunal_world::operator::{Answer, Change, Operator, Order};
 
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.
@@ -145,50 +144,6 @@ impl ClusterTarget {
         }
         result
     }
-
-    fn kill_effect(&self, nodes: &[NodeId]) -> Effect {
-        let mut state = self.shared.lock();
-        let mut proofs = Vec::new();
-        for &id in nodes {
-            match &state.node(id).lifecycle {
-                Lifecycle::Down {
-                    process,
-                    ending,
-                    by_us: true,
-                } => proofs.push(format!("{id} (process {}) {ending}", process.pid)),
-                Lifecycle::Down { ending, .. } => {
-                    return Effect::NotYet(format!("{id} had ended by itself: {ending}"));
-                }
-                Lifecycle::Gone => return Effect::NotYet(format!("the member of {id} was removed")),
-                Lifecycle::Up(_) | Lifecycle::Unborn => return Effect::NotYet(format!("{id} is running")),
-            }
-        }
-        Effect::Proved(proofs.join(", "))
-    }
-
-    fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
-        let mut state = self.shared.lock();
-        let mut proofs = Vec::new();
-        for &id in nodes {
-            let Some(up) = state.node(id).up() else {
-                return Effect::NotYet(format!("{id} is down"));
-            };
-            let process = up.child.process();
-            match process.stopped_threads() {
-                Ok((stopped, all)) if all > 0 && stopped == all => {
-                    proofs.push(format!(
-                        "{id} (process {}) has all of its {all} threads stopped",
-                        process.pid
-                    ));
-                }
-                Ok((stopped, all)) => {
-                    return Effect::NotYet(format!("{id} has {stopped} of {all} threads stopped"));
-                }
-                Err(error) => return Effect::NotYet(format!("{id} cannot be looked at: {error}")),
-            }
-        }
-        Effect::Proved(proofs.join(", "))
-    }
 }
 
 /// Faults that are requests to the store.
@@ -270,7 +225,7 @@ impl Target for ClusterTarget {
             .filter(|kind| links || !["partition", "link"].contains(&kind.group()))
             .filter(|kind| self.shared.config.own_disks || kind.group() != "disk" || *kind == FaultKind::BitRot)
             .filter(|kind| self.shared.config.upgrade_to.is_some() || *kind != FaultKind::Upgrade)
-            .filter(|kind| IS_POSSIBLE || kind.group() != "clock")
+            .filter(|kind| self.shared.lacks(*kind).is_none())
             .collect()
     }
 
@@ -339,14 +294,14 @@ impl Target for ClusterTarget {
             return self.shared.fault_effect(fault.kind(), nodes).await;
         }
         match fault {
-            Fault::Kill { .. } => self.kill_effect(nodes),
-            Fault::Pause { .. } => self.pause_effect(nodes),
+            Fault::Kill { .. } => self.shared.kill_effect(nodes).await,
+            Fault::Pause { .. } => self.shared.pause_effect(nodes).await,
             Fault::Slow { .. } => self.shared.slow_effect(fault, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => self.shared.renewed_effect(fault, nodes),
             damage if is_damage(damage) => self.shared.damage_effect(nodes),
             of_links if links::is_of_links(of_links) => links::effect(&self.shared, of_links, nodes),
             Fault::Disk { .. } => self.shared.disk_effect(fault, nodes),
-            Fault::Clock { .. } => self.shared.clock_effect(nodes),
+            Fault::Clock { .. } => self.shared.clock_effect(nodes).await,
             Fault::CutClients { .. } => match self.shared.client_cuts.held(nodes) {
                 0 => Effect::NotYet("no client has used the node since".to_owned()),
                 held => Effect::Proved(format!("connections of clients held: {held}")),

@@ -9,7 +9,7 @@
 //! does not run on the thread that forwards. One scan for each connection would be too slow for five nodes: diallers
 //! would give up before their connection is forwarded and dial again, and no connection would ever succeed.
 //!
-//! A node may be a script that starts servers. These are in its process group, and are scanned if the node itself does
+//! A node may be a script that starts servers. These are its descendants, and are scanned if the node itself does
 //! not have the socket.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedRe
     }
 }
 
-/// Returns the diallers of these connections, as far as they are known. `known` has the other processes in the groups
+/// Returns the diallers of these connections, as far as they are known. `known` has the descendants
 /// of nodes; it is renewed only if a socket belongs to none of them.
 fn diallers(
     ends: &BTreeSet<Ends>,

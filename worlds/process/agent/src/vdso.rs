@@ -5,6 +5,8 @@
 //! functions that return the time are made to jump to ones that ask the kernel and skew its answer. That works for
 //! programs in any language, linked statically or not, and needs no root for child processes.
 //!
+//! A forked child inherits the copy; a program that is executed later gets the true clocks.
+//!
 //! The kernel still wakes sleepers by the true clocks: a thread that sleeps until an absolute time of a clock that is
 //! ahead wakes late. Not covered: machines other than x86-64, and time stamps that the kernel makes.
 
@@ -15,15 +17,19 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use nix::time::ClockId;
-use tribunal_history::ClockEffect;
+use serde::{Deserialize, Serialize};
 
-use super::procfs::Process;
+use crate::process::Process;
 
-/// True if this is supported on machines like this one.
-pub(crate) const IS_POSSIBLE: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"));
+/// True if clocks can be skewed on machines like this one.
+pub const IS_POSSIBLE: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"));
 
 /// The functions that are replaced, each with the offset of its replacement in [`CODE`].
-const FUNCTIONS: [(&str, usize); 2] = [("__vdso_clock_gettime", 0), ("__vdso_gettimeofday", 0x5a)];
+const FUNCTIONS: [(&str, usize); 3] = [
+    ("__vdso_clock_gettime", 0),
+    ("__vdso_gettimeofday", 0x5a),
+    ("__vdso_time", 0x83),
+];
 
 /// The replacements, followed in memory by their [`parameters`]. They return
 /// `time + offset + (time - origin) * ppm / 10^6` for each clock that has an origin.
@@ -36,7 +42,7 @@ const CODE: &[u8] = &[
     0x83, 0xff, 0x07,                         // cmp edi, 0x7
     0x77, 0x49,                               // ja end
     0x89, 0xff,                               // mov edi, edi
-    0x4c, 0x8d, 0x15, 0x6a, 0x00, 0x00, 0x00, // lea r10, [parameters]
+    0x4c, 0x8d, 0x15, 0x8b, 0x00, 0x00, 0x00, // lea r10, [parameters]
     0x4d, 0x8b, 0x44, 0xfa, 0x10,             // mov r8, [r10+rdi*8+0x10]
     0x4d, 0x85, 0xc0,                         // test r8, r8
     0x74, 0x36,                               // je end
@@ -70,84 +76,124 @@ const CODE: &[u8] = &[
     0x48, 0x89, 0x46, 0x08,                   // mov [rsi+0x8], rax
     0x31, 0xc0,                               // xor eax, eax
     0xc3,                                     // ret
+    0x57,                                     // time: push rdi
+    0x48, 0x83, 0xec, 0x10,                   // sub rsp, 0x10
+    0x48, 0x89, 0xe6,                         // mov rsi, rsp
+    0x31, 0xff,                               // xor edi, edi
+    0xe8, 0x6e, 0xff, 0xff, 0xff,             // call clock_gettime
+    0x48, 0x8b, 0x04, 0x24,                   // mov rax, [rsp]
+    0x48, 0x83, 0xc4, 0x10,                   // add rsp, 0x10
+    0x5f,                                     // pop rdi
+    0x48, 0x85, 0xff,                         // test rdi, rdi
+    0x74, 0x03,                               // je done
+    0x48, 0x89, 0x07,                         // mov [rdi], rax
+    0xc3,                                     // done: ret
 ];
 
 /// Length of a jump instruction. In many kernels a function of the vDSO is no longer than that.
 const JUMP_BYTES: usize = 5;
 
-/// A process with clocks of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Skewed {
-    pub(crate) process: Process,
-    pub(crate) effect: ClockEffect,
-    /// The address and the original bytes of each jump.
-    replaced: Vec<(u64, Vec<u8>)>,
+/// A change to a process's clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Skew {
+    /// All clocks run fast or slow, by so many parts per million.
+    Drift(i32),
+    /// All clocks jump forward, by so many milliseconds.
+    Jump(u64),
+    /// The wall clock jumps forward or back, by so many milliseconds.
+    WallJump(i64),
 }
 
-/// Skews the clocks of a process that was sent SIGSTOP. Fails with `WouldBlock` if a thread is in the way.
-pub(crate) fn skew(process: Process, effect: ClockEffect) -> io::Result<Skewed> {
-    let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
-    // Symbols come from our own vDSO, since an earlier fault may have overwritten the end of the other one.
-    let own = vdso("self")?;
-    let mut image = vec![0; (own.end - own.start) as usize];
-    File::open("/proc/self/mem")?.read_exact_at(&mut image, own.start)?;
-    let mut header = [0; 64];
-    memory.read_exact_at(&mut header, start)?;
-    if !image.starts_with(&header) {
-        return Err(unusable("it is not a 64-bit program".to_owned()));
+/// The code and the parameters for a skew that begins now. All processes of a node get the same ones, so that their
+/// clocks agree.
+pub(crate) struct Patch(Vec<u8>);
+
+impl Patch {
+    pub(crate) fn new(skew: Skew) -> io::Result<Self> {
+        Ok(Self([CODE, &parameters(skew)?].concat()))
     }
-    // The vDSO ends with section headers and padding, which no running program needs.
-    let code = [CODE, &parameters(effect)?].concat();
-    let code_at = image.len() - code.len();
-    let mut jumps = Vec::new();
-    for (name, offset) in FUNCTIONS {
-        let at = function(&image, name).ok_or_else(|| unusable(format!("the vDSO has no {name}")))? as usize;
-        jumps.push((at, (code_at + offset - at - JUMP_BYTES) as u32));
-    }
-    memory.write_all_at(&code, start + code_at as u64)?;
-    let mut replaced = Vec::new();
-    for (at, distance) in jumps {
-        memory.write_all_at(&[&[0xe9][..], &distance.to_le_bytes()].concat(), start + at as u64)?;
-        replaced.push((start + at as u64, image[at..at + JUMP_BYTES].to_vec()));
-    }
-    Ok(Skewed {
-        process,
-        effect,
-        replaced,
-    })
 }
 
-impl Skewed {
-    /// Returns whether the process still has clocks of its own.
-    pub(crate) fn acts(&self) -> bool {
-        let is_changed = |memory: &File, (address, before): &(u64, Vec<u8>)| {
-            let mut now = vec![0; before.len()];
-            memory.read_exact_at(&mut now, *address).is_ok() && now != *before
+/// Our own vDSO, which has the symbols and the original code. An earlier fault may have overwritten both in another
+/// process.
+pub(crate) struct Image {
+    bytes: Vec<u8>,
+    /// The offset of each function, and that of its replacement in [`CODE`].
+    functions: Vec<(usize, usize)>,
+}
+
+impl Image {
+    pub(crate) fn read() -> io::Result<Self> {
+        if !IS_POSSIBLE {
+            return Err(unusable("clock faults need an x86-64 machine".to_owned()));
+        }
+        let own = vdso("self")?;
+        let mut bytes = vec![0; (own.end - own.start) as usize];
+        File::open("/proc/self/mem")?.read_exact_at(&mut bytes, own.start)?;
+        let find = |(name, offset)| match function(&bytes, name) {
+            Some(at) => Ok((at as usize, offset)),
+            None => Err(unusable(format!("the vDSO has no {name}"))),
         };
-        let memory = memory(self.process);
-        memory.is_ok_and(|memory| self.replaced.iter().all(|part| is_changed(&memory, part)))
+        let functions = FUNCTIONS.into_iter().map(find).collect::<io::Result<_>>()?;
+        Ok(Self { bytes, functions })
     }
 
-    /// Restores the clocks, under the same conditions as [`skew`].
-    pub(crate) fn undo(&self) -> io::Result<()> {
-        let memory = memory(self.process)?;
-        idle_vdso(self.process)?;
-        self.replaced
-            .iter()
-            .try_for_each(|(address, before)| memory.write_all_at(before, *address))
+    /// Skews the clocks of a process that was sent SIGSTOP. Fails with `WouldBlock` if a thread is in the way.
+    pub(crate) fn skew(&self, process: Process, Patch(code): &Patch) -> io::Result<()> {
+        let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
+        if !self.is_mapped(&memory, start)? {
+            return Err(unusable("it is not a 64-bit program".to_owned()));
+        }
+        // The vDSO ends with section headers and padding, which no running program needs.
+        let code_at = self.bytes.len() - code.len();
+        memory.write_all_at(code, start + code_at as u64)?;
+        self.functions.iter().try_for_each(|(at, offset)| {
+            let distance = (code_at + offset - at - JUMP_BYTES) as u32;
+            memory.write_all_at(&[&[0xe9][..], &distance.to_le_bytes()].concat(), start + *at as u64)
+        })
+    }
+
+    /// Returns whether a process has skewed clocks, which it may have inherited.
+    pub(crate) fn is_skewed(&self, process: Process) -> bool {
+        let look = || -> io::Result<bool> {
+            let (memory, start) = (memory(process)?, vdso(&process.pid.to_string())?.start);
+            let mut is_changed = false;
+            for &(at, _) in &self.functions {
+                let mut now = [0; JUMP_BYTES];
+                memory.read_exact_at(&mut now, start + at as u64)?;
+                is_changed |= now != self.bytes[at..at + JUMP_BYTES];
+            }
+            Ok(is_changed && self.is_mapped(&memory, start)?)
+        };
+        look().unwrap_or(false)
+    }
+
+    /// Restores the clocks, under the same conditions as [`Image::skew`].
+    pub(crate) fn restore(&self, process: Process) -> io::Result<()> {
+        let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
+        let restore = |&(at, _): &(usize, _)| memory.write_all_at(&self.bytes[at..at + JUMP_BYTES], start + at as u64);
+        self.functions.iter().try_for_each(restore)
+    }
+
+    /// Returns whether the vDSO at `start` is of the same kind as ours.
+    fn is_mapped(&self, memory: &File, start: u64) -> io::Result<bool> {
+        let mut header = [0; 64];
+        memory.read_exact_at(&mut header, start)?;
+        Ok(self.bytes.starts_with(&header))
     }
 }
 
 /// Returns the offset, the ppm, and the origins of clocks 0 to 7. Times are in nanoseconds.
-fn parameters(effect: ClockEffect) -> io::Result<Vec<u8>> {
+fn parameters(skew: Skew) -> io::Result<Vec<u8>> {
     // The ids of `CLOCK_REALTIME` and its coarse variant; and of these and the monotonic clocks.
     // `CLOCK_BOOTTIME` stays true, so that the evidence of different nodes can be ordered.
     const WALL: &[i32] = &[0, 5];
     const ALL: &[i32] = &[0, 1, 4, 5, 6];
-    let (offset_ms, ppm, clocks) = match effect {
-        ClockEffect::Drift { ppm } => (0, ppm.into(), ALL),
-        ClockEffect::Jump { by_ms } => (by_ms.cast_signed(), 0, ALL),
-        ClockEffect::WallJump { by_ms } => (by_ms, 0, WALL),
+    let (offset_ms, ppm, clocks) = match skew {
+        Skew::Drift(ppm) => (0, ppm.into(), ALL),
+        Skew::Jump(by_ms) => (by_ms.cast_signed(), 0, ALL),
+        Skew::WallJump(by_ms) => (by_ms, 0, WALL),
     };
     let mut origins = [0; 8];
     for &clock in clocks {
@@ -307,28 +353,27 @@ mod tests {
         let mut bash = Command::new("bash");
         bash.args(["-c", "while read; do echo ${EPOCHREALTIME/[.,]/}000 >&2; done"]);
         for mut reader in [&mut this_test, &mut bash].map(Reader::start) {
+            let image = Image::read().expect("a vDSO");
+            let process = Process::with_pid(reader.0.id()).expect("it runs");
             reader.shows(|_, time| [time; 2]);
             for (effect, offsets, ppm) in [
-                (
-                    ClockEffect::WallJump { by_ms: -86_400_500 },
-                    [-86_400 * SECOND - SECOND / 2, 0],
-                    0,
-                ),
-                (ClockEffect::Jump { by_ms: 60_000 }, [60 * SECOND; 2], 0),
-                (ClockEffect::Drift { ppm: 300_000 }, [0; 2], 300_000),
-                (ClockEffect::Drift { ppm: -300_000 }, [0; 2], -300_000),
+                (Skew::WallJump(-86_400_500), [-86_400 * SECOND - SECOND / 2, 0], 0),
+                (Skew::Jump(60_000), [60 * SECOND; 2], 0),
+                (Skew::Drift(300_000), [0; 2], 300_000),
+                (Skew::Drift(-300_000), [0; 2], -300_000),
             ] {
                 let earliest = clocks();
-                let skewed = reader.when_idle(|process| skew(process, effect));
+                let patch = Patch::new(effect).expect("the clocks are read");
+                reader.when_idle(|process| image.skew(process, &patch));
                 let origins = [earliest, clocks()];
-                assert!(skewed.acts());
+                assert!(image.is_skewed(process));
                 std::thread::sleep(Duration::from_millis(100));
                 reader.shows(|clock, time| {
                     let [a, b] = origins.map(|origin| time + offsets[clock] + (time - origin[clock]) * ppm / 1_000_000);
                     [a.min(b), a.max(b)]
                 });
-                reader.when_idle(|_| skewed.undo());
-                assert!(!skewed.acts());
+                reader.when_idle(|process| image.restore(process));
+                assert!(!image.is_skewed(process));
                 reader.shows(|_, time| [time; 2]);
             }
             assert!(reader.0.wait().expect("it exits").success());

@@ -1,0 +1,155 @@
+//! The namespaces of a node, and the thread that starts processes in them.
+//!
+//! PID, mount and IPC namespaces belong to a thread. One thread of the agent creates them and starts every job. Its
+//! first child becomes process 1. The other threads keep the machine's `/proc`, and so use the machine's pids.
+
+use std::io::{self, Read as _, Write as _};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+
+use nix::errno::Errno;
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+
+use crate::user::Ids;
+use crate::{cannot, mounts, stage};
+
+/// The environment variable that turns the namespaces of nodes off, if it is `off`.
+pub const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
+
+/// The environment variable with the paths that a new `/dev/shm` must not hide.
+const NEEDED_VARIABLE: &str = "TRIBUNAL_AGENT_PATHS";
+
+type Request = (Command, mpsc::Sender<io::Result<Child>>);
+
+/// The thread that starts all jobs. They get their death signal when it ends, which is when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Enclosure {
+    requests: mpsc::Sender<Request>,
+    /// Process 1, if there are namespaces. It exits when its standard input closes.
+    init: Option<Child>,
+}
+
+/// Gives this process the right to create namespaces, and returns its real ids if it now appears as root. The process
+/// must have no other threads.
+///
+/// # Errors
+/// Returns the reason why nodes cannot have namespaces. The process is unchanged then.
+pub(crate) fn prepare() -> Result<Option<Ids>, String> {
+    if std::env::var_os(NAMESPACES_VARIABLE).is_some_and(|value| value == "off") {
+        return Err(format!("{NAMESPACES_VARIABLE} is off"));
+    }
+    let own = Ids::own();
+    if own.user == 0 {
+        return Ok(None);
+    }
+    // A process cannot leave a user namespace that turns out to be useless, as under Ubuntu's AppArmor rule.
+    let probe = stage("probe").stdin(Stdio::null()).output();
+    let probe = probe.map_err(|error| error.to_string())?;
+    if !probe.status.success() {
+        let said = String::from_utf8_lossy(&probe.stderr);
+        return Err(said.trim().trim_start_matches("tribunal: ").to_owned());
+    }
+    Ids::ROOT.appear().map_err(|error| error.to_string())?;
+    Ok(Some(own))
+}
+
+/// Tries every step that an ordinary user's node needs.
+pub(crate) fn probe() -> io::Result<u8> {
+    let own = Ids::own();
+    Ids::ROOT.appear().map_err(cannot("create a user namespace"))?;
+    let mut init = enter(&[])?;
+    let nested = own.appear();
+    drop(init.stdin.take());
+    init.wait()?;
+    match nested {
+        // This process has no entry in the new `/proc`. It is enough that the namespace was created.
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot("nest user namespaces")(error)),
+        _ => Ok(0),
+    }
+}
+
+impl Enclosure {
+    /// Starts the thread without namespaces.
+    pub(crate) fn open() -> io::Result<Self> {
+        Self::start(|| Ok(None))
+    }
+
+    /// Starts the thread with namespaces. `needed` are paths that must stay reachable.
+    pub(crate) fn closed(needed: Vec<PathBuf>) -> io::Result<Self> {
+        Self::start(move || enter(&needed).map(Some))
+    }
+
+    fn start(set_up: impl FnOnce() -> io::Result<Option<Child>> + Send + 'static) -> io::Result<Self> {
+        let (requests, inbox) = mpsc::channel::<Request>();
+        let (report, reported) = mpsc::channel();
+        thread::Builder::new().name("agent-spawner".to_owned()).spawn(move || {
+            let _ = report.send(set_up());
+            for (mut command, answer) in inbox {
+                let _ = answer.send(command.spawn());
+            }
+        })?;
+        let init = reported.recv().map_err(io::Error::other)??;
+        Ok(Self { requests, init })
+    }
+
+    pub(crate) fn spawn(&self, command: Command) -> io::Result<Child> {
+        let (answer, answers) = mpsc::channel();
+        let _ = self.requests.send((command, answer));
+        answers.recv().map_err(io::Error::other)?
+    }
+
+    pub(crate) fn has_namespaces(&self) -> bool {
+        self.init.is_some()
+    }
+}
+
+/// Creates the namespaces for the calling thread's children, and returns their process 1.
+fn enter(needed: &[PathBuf]) -> io::Result<Child> {
+    mounts::make_private().map_err(cannot("create a mount namespace"))?;
+    unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(cannot("create a PID namespace"))?;
+    let needed = needed.iter().filter(|path| path.starts_with("/dev/shm"));
+    let mut init = stage("init")
+        .env(NEEDED_VARIABLE, std::env::join_paths(needed).unwrap_or_default())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let mut failure = Vec::new();
+    if let Some(mut output) = init.stdout.take() {
+        let mut byte = [0];
+        if output.read(&mut byte)? == 1 && byte == *b"\n" {
+            return Ok(init);
+        }
+        failure.extend(byte);
+        output.read_to_end(&mut failure)?;
+    }
+    init.wait()?;
+    Err(io::Error::other(String::from_utf8_lossy(&failure).into_owned()))
+}
+
+/// Runs process 1. It prints an empty line when the namespaces are ready, or else the reason.
+pub(crate) fn init() -> io::Result<u8> {
+    set_pdeathsig(Signal::SIGKILL)?;
+    let needed = std::env::var_os(NEEDED_VARIABLE).unwrap_or_default();
+    let needed: Vec<PathBuf> = std::env::split_paths(&needed).collect();
+    let mounted = mounts::mount_proc().map_err(cannot("mount /proc"));
+    if let Err(error) = mounted.and_then(|()| mounts::mount_shared_memory(&needed).map_err(cannot("mount /dev/shm"))) {
+        write!(io::stdout(), "{error}")?;
+        return Ok(1);
+    }
+    let children = SigSet::from(Signal::SIGCHLD);
+    children.thread_block()?;
+    thread::spawn(move || {
+        while children.wait().is_ok() {
+            let reap = || waitpid(None, Some(WaitPidFlag::WNOHANG));
+            while !matches!(reap(), Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD)) {}
+        }
+    });
+    writeln!(io::stdout())?;
+    io::copy(&mut io::stdin(), &mut io::sink())?;
+    Ok(0)
+}

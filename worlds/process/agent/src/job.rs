@@ -1,0 +1,116 @@
+//! A program to run on a node.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+/// A program to run on a node, with its environment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub(crate) words: Vec<OsString>,
+    // Paths are stored as `OsString`, since serde rejects a path that is not UTF-8.
+    pub(crate) log: OsString,
+    pub(crate) directory: Option<OsString>,
+    pub(crate) variables: Vec<(OsString, OsString)>,
+    pub(crate) user: Option<String>,
+    pub(crate) data: Option<OsString>,
+    pub(crate) data_at: Option<OsString>,
+    pub(crate) disk_control: Option<OsString>,
+    pub(crate) leaves_others: bool,
+}
+
+impl Job {
+    /// Creates a job from a program and its arguments. Its output is appended to `log`.
+    pub fn new(words: impl IntoIterator<Item = impl Into<OsString>>, log: impl Into<PathBuf>) -> Self {
+        Self {
+            words: words.into_iter().map(Into::into).collect(),
+            log: absolute(log),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the working directory.
+    #[must_use]
+    pub fn directory(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.directory = Some(absolute(directory));
+        self
+    }
+
+    /// Sets an environment variable.
+    #[must_use]
+    pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
+        self.variables.push((name.into(), value.into()));
+        self
+    }
+
+    /// Sets the user, by name or id. Root really becomes that user. Anyone else only appears as that user, in a user
+    /// namespace.
+    #[must_use]
+    pub fn user(mut self, user: Option<String>) -> Self {
+        self.user = user;
+        self
+    }
+
+    /// Names the node's data directory, which is handed over to the job's user.
+    #[must_use]
+    pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.data = Some(absolute(directory));
+        self
+    }
+
+    /// Also mounts the data directory at `path`, for this job only. The parent of `path` must exist and not be `/`.
+    #[must_use]
+    pub fn data_at(mut self, path: impl Into<PathBuf>) -> Self {
+        self.data_at = Some(absolute(path));
+        self
+    }
+
+    /// Serves the data directory as a volatile disk. `control` is the directory with the disk's control files.
+    #[must_use]
+    pub fn disk(mut self, control: impl Into<PathBuf>) -> Self {
+        self.disk_control = Some(absolute(control));
+        self
+    }
+
+    /// Lets the processes that a command leaves behind run until the agent exits.
+    #[must_use]
+    pub fn leaves_others(mut self) -> Self {
+        self.leaves_others = true;
+        self
+    }
+
+    /// Returns the program and its arguments.
+    pub fn words(&self) -> &[OsString] {
+        &self.words
+    }
+
+    /// Returns the program.
+    pub fn program(&self) -> &Path {
+        self.words.first().map_or(Path::new(""), Path::new)
+    }
+
+    /// Returns the path of the log.
+    pub fn log(&self) -> &Path {
+        Path::new(&self.log)
+    }
+
+    /// Returns the paths that must stay reachable for the job, whatever is mounted over their parents.
+    pub(crate) fn needed_paths(&self) -> Vec<PathBuf> {
+        let own = [&self.directory, &self.data, &self.disk_control].into_iter().flatten();
+        let inherited = std::env::var_os("PATH");
+        let values = self.variables.iter().map(|(_, value)| value).chain(&inherited);
+        let paths = own.chain(&self.words).chain([&self.log]).map(PathBuf::from);
+        let paths = paths.chain(values.flat_map(std::env::split_paths));
+        let paths = paths.chain(std::env::current_dir());
+        let absolute: Vec<PathBuf> = paths.filter(|path| path.is_absolute()).collect();
+        let resolved: Vec<PathBuf> = absolute.iter().filter_map(|path| path.canonicalize().ok()).collect();
+        [absolute, resolved].concat()
+    }
+}
+
+/// Makes a path independent of the working directory.
+fn absolute(path: impl Into<PathBuf>) -> OsString {
+    let path = path.into();
+    std::path::absolute(&path).unwrap_or(path).into()
+}

@@ -1,0 +1,95 @@
+//! The node agent: runs a node's program and commands as process trees, and applies faults to them.
+//!
+//! Tribunal starts one agent for each node and sends it [orders](wire) on a pipe. When the pipe closes, the agent kills
+//! everything that it started and exits.
+//!
+//! ```text
+//! agent                  takes orders; sees the machine's process ids
+//! ├─ init                process 1 of the node's PID namespace; the kernel kills the namespace when it exits
+//! ├─ keeper              one for each job; a subreaper, so daemons stay in its tree
+//! │  └─ the program and its descendants
+//! └─ keeper ─ disk server ─ keeper ─ the program of a job with a volatile disk
+//! ```
+//!
+//! The PID, mount and IPC namespaces last as long as the agent. Pid files therefore stay valid across restarts and in
+//! one-off commands. Where namespaces are not allowed, the keepers still find every descendant, but shared memory
+//! segments can outlive the run.
+//!
+//! Not covered: processes that a program has another service start for it, such as systemd or a container engine.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a process of its own, with real time and threads: it supervises other programs"
+)]
+
+mod clocks;
+mod enclosure;
+mod job;
+mod keeper;
+mod mounts;
+mod process;
+mod serve;
+mod tree;
+mod user;
+mod vdso;
+pub mod wire;
+
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+pub use enclosure::NAMESPACES_VARIABLE;
+pub use job::Job;
+pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
+pub use process::{Process, ProcessState};
+pub use serve::serve_embedded;
+pub use tree::{Shape, Tree};
+pub use vdso::{IS_POSSIBLE as CAN_SKEW_CLOCKS, Skew};
+
+/// The first argument of a program that acts as the agent.
+pub const VERB: &str = "__agent";
+
+/// The running binary, even if its file has been replaced or deleted.
+const OWN_EXECUTABLE: &str = "/proc/self/exe";
+
+/// Exit code of a process of the agent that could not do its work.
+const FAILED: u8 = 125;
+
+/// Runs one of the agent's processes and returns its exit code. `words` are the arguments after [`VERB`].
+///
+/// The calling process must have no other threads, and must call this function whenever it is started with [`VERB`].
+pub fn main(words: &[OsString]) -> u8 {
+    let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
+    let result = match words[..] {
+        ["serve"] => serve::serve(),
+        ["probe"] => enclosure::probe(),
+        ["init"] => enclosure::init(),
+        ["keep"] => keeper::keep_assigned(),
+        ["disk"] => keeper::serve_disk(),
+        _ => Err(io::Error::other("the agent is started by Tribunal, not by hand")),
+    };
+    exit_code(result)
+}
+
+/// Prints the error, if there is one, and returns the exit code.
+fn exit_code(result: io::Result<u8>) -> u8 {
+    result.unwrap_or_else(|error| {
+        let _ = writeln!(io::stderr(), "tribunal: {error}");
+        FAILED
+    })
+}
+
+/// Returns the command that starts another process of the agent.
+fn stage(name: &str) -> Command {
+    let mut command = Command::new(OWN_EXECUTABLE);
+    command.arg0("tribunal").args([VERB, name]);
+    command
+}
+
+/// Returns a function that prefixes an error with the action that failed.
+fn cannot<E: Into<io::Error>>(action: impl std::fmt::Display) -> impl FnOnce(E) -> io::Error {
+    move |error| {
+        let error = error.into();
+        io::Error::new(error.kind(), format!("cannot {action}: {error}"))
+    }
+}

@@ -1,0 +1,145 @@
+//! Mounts in a private mount namespace. They are invisible outside, and end with the namespace's last process.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::cannot;
+use crate::job::Job;
+use crate::user::Ids;
+
+const NOTHING: Option<&str> = None;
+
+/// Moves the calling thread into a new mount namespace, from which no mount propagates.
+pub(crate) fn make_private() -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    Ok(mount(
+        NOTHING,
+        "/",
+        NOTHING,
+        MsFlags::MS_REC | MsFlags::MS_SLAVE,
+        NOTHING,
+    )?)
+}
+
+/// Mounts the `/proc` of the caller's PID namespace.
+pub(crate) fn mount_proc() -> io::Result<()> {
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    Ok(mount(Some("proc"), "/proc", Some("proc"), flags, NOTHING)?)
+}
+
+/// Mounts an empty `/dev/shm`, except for the entries that lead to one of `needed`.
+pub(crate) fn mount_shared_memory(needed: &[PathBuf]) -> io::Result<()> {
+    let directory = Path::new("/dev/shm");
+    if !directory.is_dir() || needed.iter().any(|path| path == directory) {
+        return Ok(());
+    }
+    cover(directory, "mode=1777", entries_toward(directory, needed))
+}
+
+/// Mounts the data directory at the job's private path, if it has one.
+pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
+    let (Some(data), Some(target)) = (&job.data, &job.data_at) else {
+        return Ok(());
+    };
+    let target = Path::new(target);
+    let mounted = make_private().and_then(|()| {
+        if let Some(parent) = target.parent().filter(|_| !target.exists()) {
+            let entries = fs::read_dir(parent)?.flatten().map(|entry| entry.file_name());
+            cover(parent, "mode=755", entries.collect())?;
+            fs::create_dir(target)?;
+        }
+        bind(Path::new(data), target)
+    });
+    mounted.map_err(cannot(format_args!("mount the data directory at {target:?}")))
+}
+
+/// Lets a user pass through the directories above the job's paths that are closed to them, such as `/root`. Of such a
+/// directory, the user sees only the entries that lead to those paths.
+pub(crate) fn open_paths(job: &Job, ids: Ids) -> io::Result<()> {
+    let needed = &job.needed_paths();
+    let is_data = |path: &&Path| {
+        [&job.data, &job.data_at]
+            .into_iter()
+            .flatten()
+            .any(|data| path.starts_with(data))
+    };
+    let is_closed = |directory: &&Path| {
+        fs::symlink_metadata(directory).is_ok_and(|metadata| {
+            let search = match (metadata.uid() == ids.user, metadata.gid() == ids.group) {
+                (true, _) => 0o100,
+                (false, true) => 0o010,
+                (false, false) => 0o001,
+            };
+            metadata.is_dir() && metadata.mode() & search == 0
+        })
+    };
+    // In this order, parents come before their children.
+    let closed: BTreeSet<&Path> = needed
+        .iter()
+        .flat_map(|path| path.ancestors())
+        .filter(|path| !is_data(path))
+        .filter(is_closed)
+        .collect();
+    if !closed.is_empty() {
+        make_private()?;
+    }
+    let working_directory = std::env::current_dir()?;
+    for directory in closed {
+        let mut entries = entries_toward(directory, needed);
+        // The directory of the system file has the programs.
+        if needed.iter().any(|path| path == directory) && directory.parent() != Some(Path::new("/")) {
+            entries.extend(fs::read_dir(directory)?.flatten().map(|entry| entry.file_name()));
+        }
+        cover(directory, "mode=755", entries)?;
+    }
+    std::env::set_current_dir(working_directory)
+}
+
+/// Returns the names in `directory` through which one of `paths` leads.
+fn entries_toward(directory: &Path, paths: &[PathBuf]) -> BTreeSet<OsString> {
+    let below = paths.iter().filter_map(|path| path.strip_prefix(directory).ok());
+    let names = below.filter_map(|rest| rest.iter().next());
+    names.filter(|name| *name != "..").map(ToOwned::to_owned).collect()
+}
+
+/// Mounts an empty file system over a directory, and mounts these of its entries in it again.
+fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Result<()> {
+    // Through its descriptor, the directory stays reachable under the mount.
+    let below = File::open(directory)?;
+    let source = PathBuf::from(format!("/proc/self/fd/{}", below.as_raw_fd()));
+    mount(
+        Some("tmpfs"),
+        directory,
+        Some("tmpfs"),
+        MsFlags::MS_NOSUID,
+        Some(options),
+    )?;
+    for name in entries {
+        let (from, to) = (source.join(&name), directory.join(&name));
+        match fs::symlink_metadata(&from) {
+            Ok(metadata) if metadata.is_symlink() => symlink(fs::read_link(&from)?, &to)?,
+            Ok(metadata) if metadata.is_dir() => fs::create_dir(&to).and_then(|()| bind(&from, &to))?,
+            Ok(_) => File::create(&to).and_then(|_| bind(&from, &to))?,
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn bind(from: &Path, to: &Path) -> io::Result<()> {
+    Ok(mount(
+        Some(from),
+        to,
+        NOTHING,
+        MsFlags::MS_BIND | MsFlags::MS_REC,
+        NOTHING,
+    )?)
+}

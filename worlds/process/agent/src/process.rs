@@ -1,0 +1,249 @@
+//! Processes in `/proc`; see proc(5).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+/// A process, identified by pid and start time, since pids are reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Process {
+    /// The pid.
+    pub pid: u32,
+    /// The start time, in clock ticks since the machine started (field 22 of `/proc/PID/stat`).
+    pub started_ticks: u64,
+}
+
+impl Process {
+    /// Returns the current process with this pid.
+    ///
+    /// # Errors
+    /// Returns an error if there is none, or there is no `/proc`.
+    pub fn with_pid(pid: u32) -> io::Result<Self> {
+        let started_ticks = Stat::read(format!("/proc/{pid}/stat"))?.started_ticks;
+        Ok(Self { pid, started_ticks })
+    }
+
+    /// Returns whether the pid still belongs to this process; a zombie keeps its pid.
+    pub fn is_current(&self) -> bool {
+        Self::with_pid(self.pid).is_ok_and(|now| now == *self)
+    }
+
+    /// Returns the processor time that all of its threads have used so far.
+    ///
+    /// # Errors
+    /// Returns an error if the process is gone.
+    pub fn processor_time(&self) -> io::Result<Duration> {
+        let ticks = Stat::read(format!("/proc/{}/stat", self.pid))?.processor_ticks;
+        // Always 100 ticks per second, whatever the kernel uses internally.
+        Ok(Duration::from_millis(ticks * 10))
+    }
+
+    /// Returns the number of stopped threads (state T), and the number of all threads.
+    ///
+    /// # Errors
+    /// Returns an error if the process is gone.
+    pub fn stopped_threads(&self) -> io::Result<(usize, usize)> {
+        let states = self.thread_states()?;
+        Ok((states.matches('T').count(), states.len()))
+    }
+
+    /// Returns whether no thread can run after a SIGSTOP: each is stopped, has exited, or waits uninterruptibly.
+    pub(crate) fn is_halted(&self) -> bool {
+        let states = self.thread_states().unwrap_or_default();
+        states.chars().all(|state| matches!(state, 'T' | 't' | 'D' | 'Z' | 'X'))
+    }
+
+    /// Returns whether the process has a thread that has not exited.
+    pub fn is_alive(&self) -> bool {
+        self.state().is_some()
+    }
+
+    /// Returns the state of the process; none if it has exited.
+    pub(crate) fn state(&self) -> Option<ProcessState> {
+        let states = self.thread_states().ok().filter(|_| self.is_current())?;
+        let threads = states.matches(|state| !matches!(state, 'Z' | 'X')).count();
+        let program = fs::read_link(format!("/proc/{}/exe", self.pid)).unwrap_or_default();
+        (threads > 0).then(|| ProcessState {
+            pid: self.pid,
+            program: program.to_string_lossy().into_owned(),
+            threads,
+            stopped_threads: states.matches(['T', 't']).count(),
+        })
+    }
+
+    /// Sends a signal, unless the process is gone.
+    pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
+        match self.is_current().then(|| kill(self.id(), signal)) {
+            None | Some(Ok(()) | Err(Errno::ESRCH)) => Ok(()),
+            Some(Err(errno)) => Err(errno.into()),
+        }
+    }
+
+    pub(crate) fn id(&self) -> Pid {
+        Pid::from_raw(self.pid.cast_signed())
+    }
+
+    /// Returns all descendants, parents before their children.
+    pub fn descendants(&self) -> Vec<Self> {
+        let by_parent = (!Path::new("/proc/thread-self/children").exists()).then(all_by_parent);
+        let children = |parent: u32| match &by_parent {
+            Some(all) => all.get(&parent).cloned().unwrap_or_default(),
+            None => children(parent),
+        };
+        let (mut found, mut seen) = (vec![*self], BTreeSet::from([self.pid]));
+        let mut next = 0;
+        while let Some(parent) = found.get(next) {
+            let new = children(parent.pid).into_iter().filter(|pid| seen.insert(*pid));
+            found.extend(new.filter_map(|pid| Self::with_pid(pid).ok()));
+            next += 1;
+        }
+        found.split_off(1)
+    }
+
+    /// Returns the state of each thread, as a letter.
+    fn thread_states(&self) -> io::Result<String> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten();
+        // A thread may end between the listing and the read.
+        let stats = threads.filter_map(|thread| Stat::read(thread.path().join("stat")).ok());
+        Ok(stats.map(|stat| stat.state).collect())
+    }
+
+    /// Returns the inodes of its open sockets; none if the process is gone.
+    pub fn sockets(&self) -> BTreeSet<u64> {
+        let Ok(descriptors) = fs::read_dir(format!("/proc/{}/fd", self.pid)) else {
+            return BTreeSet::new();
+        };
+        let links = descriptors
+            .flatten()
+            .filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+        links
+            .filter_map(|link| {
+                let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
+                inode.parse().ok()
+            })
+            .collect()
+    }
+}
+
+/// A living process of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ProcessState {
+    /// The pid on the node's machine.
+    pub pid: u32,
+    /// The path of its executable; empty if it cannot be read.
+    pub program: String,
+    /// Number of threads.
+    pub threads: usize,
+    /// Number of threads that are stopped.
+    pub stopped_threads: usize,
+}
+
+/// Returns the pids of the children of all threads of a process.
+fn children(parent: u32) -> Vec<u32> {
+    let threads = fs::read_dir(format!("/proc/{parent}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let lists: Vec<String> = lists.collect();
+    let pids = lists.iter().flat_map(|list| list.split_ascii_whitespace());
+    pids.filter_map(|pid| pid.parse().ok()).collect()
+}
+
+/// Returns the pids of all processes by their parent, for kernels that do not list children.
+fn all_by_parent() -> BTreeMap<u32, Vec<u32>> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
+        if let Ok(stat) = Stat::read(format!("/proc/{pid}/stat")) {
+            all.entry(stat.parent).or_default().push(pid);
+        }
+    }
+    all
+}
+
+/// The fields of `/proc/PID/stat` that we use.
+#[derive(Debug, PartialEq, Eq)]
+struct Stat {
+    state: char,
+    parent: u32,
+    /// User and system time.
+    processor_ticks: u64,
+    started_ticks: u64,
+}
+
+impl Stat {
+    fn read(path: impl AsRef<Path>) -> io::Result<Self> {
+        let text = fs::read_to_string(path)?;
+        Self::parse(&text).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, text))
+    }
+
+    /// The second field is the program's name in parentheses and may contain spaces and parentheses itself, so the
+    /// fields are counted from the last closing one.
+    fn parse(text: &str) -> Option<Self> {
+        let (_, fields) = text.rsplit_once(')')?;
+        let mut fields = fields.split_ascii_whitespace();
+        let state = fields.next()?.chars().next()?;
+        let parent = fields.next()?.parse().ok()?;
+        let (user, system): (u64, u64) = (fields.nth(9)?.parse().ok()?, fields.next()?.parse().ok()?);
+        let started_ticks = fields.nth(6)?.parse().ok()?;
+        Some(Self {
+            state,
+            parent,
+            processor_ticks: user + system,
+            started_ticks,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
+        let fields: Vec<String> = (4..=52).map(|field| field.to_string()).collect();
+        let text = format!("7 (a ) b (c) T {}\n", fields.join(" "));
+        let expected = Stat {
+            state: 'T',
+            parent: 4,
+            processor_ticks: 14 + 15,
+            started_ticks: 22,
+        };
+        assert_eq!(Stat::parse(&text), Some(expected));
+        assert_eq!(Stat::parse("7 (cut) T 4 5"), None);
+    }
+
+    #[test]
+    fn we_are_current_and_not_stopped() {
+        let own = Process::with_pid(std::process::id()).expect("we run");
+        assert!(own.is_current());
+        let earlier = Process {
+            started_ticks: own.started_ticks - 1,
+            ..own
+        };
+        assert!(!earlier.is_current());
+        let (stopped, all) = own.stopped_threads().expect("we run");
+        assert_eq!(stopped, 0);
+        assert!(all >= 1);
+    }
+
+    #[test]
+    fn both_ways_to_list_children_find_a_child() {
+        let mut child = std::process::Command::new("sleep").arg("100").spawn().expect("a child");
+        let own = Process::with_pid(std::process::id()).expect("we run");
+        let listed = own.descendants().iter().any(|process| process.pid == child.id());
+        let scanned = all_by_parent()[&own.pid].contains(&child.id());
+        child.kill().expect("killed");
+        child.wait().expect("reaped");
+        assert_eq!((listed, scanned), (true, true));
+    }
+}

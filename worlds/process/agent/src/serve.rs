@@ -1,0 +1,318 @@
+//! The agent's main loop: carries out orders until its input closes, and then kills everything that it started.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{self, ChildStdout, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::prctl::{set_child_subreaper, set_pdeathsig};
+use nix::sys::signal::Signal;
+use nix::sys::wait::{Id as WaitId, WaitPidFlag, waitid, waitpid};
+
+use crate::cannot;
+use crate::enclosure::{self, Enclosure};
+use crate::job::Job;
+use crate::keeper::Assignment;
+use crate::process::Process;
+use crate::tree::{Shape, Tree};
+use crate::user::Ids;
+use crate::wire::{self, GREETING, Id, Order, Reply};
+
+/// Interval between checks whether a command has printed something or exited.
+const LOOK: Duration = Duration::from_millis(4);
+
+/// Time for killed processes to exit when the agent ends. One that is in an fsync exits after it.
+const END_WITHIN: Duration = Duration::from_secs(10);
+
+/// Runs the agent on standard input and output.
+pub(crate) fn serve() -> io::Result<u8> {
+    // The agent must survive Tribunal for long enough to clean up. The end of its input tells it when to do so.
+    set_pdeathsig(None)?;
+    set_child_subreaper(true)?;
+    let means = Means::Keepers(enclosure::prepare());
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    Agent::new(means, output)?.obey(io::stdin());
+    Ok(0)
+}
+
+/// Runs the agent on the calling thread, for a program that embeds Tribunal and has no `tribunal` executable. Jobs start
+/// through `setpriv`, as process groups without namespaces.
+///
+/// # Errors
+/// Returns an error if `output` is closed or no thread can be created.
+pub fn serve_embedded(setpriv: PathBuf, input: impl Read, output: impl Write + Send + 'static) -> io::Result<()> {
+    Agent::new(Means::Setpriv(setpriv), output)?.obey(input);
+    Ok(())
+}
+
+/// The way in which jobs are started.
+enum Means {
+    /// Through keepers. The value is the result of [`enclosure::prepare`].
+    Keepers(Result<Option<Ids>, String>),
+    Setpriv(PathBuf),
+}
+
+type Jobs = Arc<Mutex<BTreeMap<Id, Tree>>>;
+
+struct Agent {
+    means: Means,
+    /// Created for the first job, whose paths it must keep reachable.
+    enclosure: Option<Enclosure>,
+    jobs: Jobs,
+    replies: mpsc::Sender<(Id, Reply)>,
+}
+
+impl Agent {
+    fn new(means: Means, mut output: impl Write + Send + 'static) -> io::Result<Self> {
+        output.write_all(GREETING.as_bytes())?;
+        let (replies, outbox) = mpsc::channel();
+        thread::Builder::new().spawn(move || outbox.iter().try_for_each(|reply| wire::write(&mut output, &reply)))?;
+        Ok(Self {
+            means,
+            enclosure: None,
+            jobs: Jobs::default(),
+            replies,
+        })
+    }
+
+    fn obey(mut self, input: impl Read) {
+        let mut input = BufReader::new(input);
+        while let Ok((id, order)) = wire::read(&mut input) {
+            let reply = self.carry_out(id, order);
+            if let Some(reply) = reply.unwrap_or_else(|error| Some(Reply::Failed(error.to_string()))) {
+                let _ = self.replies.send((id, reply));
+            }
+            self.reap_strays();
+        }
+        self.kill_everything();
+    }
+
+    fn carry_out(&mut self, id: Id, order: Order) -> io::Result<Option<Reply>> {
+        let clocks = |job, change: &dyn Fn(&mut Tree) -> io::Result<()>| {
+            let mut jobs = lock(&self.jobs);
+            let skewed = jobs.get_mut(&job).map(|tree| change(tree).and_then(|()| tree.skewed()));
+            Ok(Some(Reply::Skewed(skewed.transpose()?.unwrap_or_default())))
+        };
+        match order {
+            Order::Start(job) => self.start(id, job).map(|()| None),
+            Order::Run {
+                job,
+                within,
+                output_max,
+            } => self.run(id, job, within, output_max).map(|()| None),
+            Order::Signal(job, signal) => {
+                if let (Some(tree), Ok(signal)) = (lock(&self.jobs).get_mut(&job), Signal::try_from(signal)) {
+                    // A process that cannot be signaled shows when Tribunal looks for the effect.
+                    let _ = tree.signal(signal);
+                }
+                Ok(None)
+            }
+            Order::Inspect(job) => {
+                let mut jobs = lock(&self.jobs);
+                let states = jobs.get_mut(&job).map(|tree| {
+                    // Catches a child whose fork was under way when its parent was stopped.
+                    if tree.is_paused() {
+                        let _ = tree.signal(Signal::SIGSTOP);
+                    }
+                    tree.states()
+                });
+                Ok(Some(Reply::Processes(states.unwrap_or_default())))
+            }
+            Order::SkewClocks(job, skew) => clocks(job, &|tree| tree.skew_clocks(skew)),
+            Order::RestoreClocks(job) => clocks(job, &Tree::restore_clocks),
+            Order::InspectClocks(job) => clocks(job, &|_| Ok(())),
+            Order::WriteNew(path, contents) => write_new(Path::new(&path), &contents).map(|()| Some(Reply::Done)),
+        }
+    }
+
+    fn start(&mut self, id: Id, job: Job) -> io::Result<()> {
+        let mut tree = self.spawn(job, true)?;
+        let (root, pid) = (tree.root(), tree.first().pid);
+        lock(&self.jobs).insert(id, tree);
+        let _ = self.replies.send((id, Reply::Started { root: root.pid, pid }));
+        self.watch(id, move |jobs| {
+            loop {
+                let _ = waitid(WaitId::Pid(root.id()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+                if let Some(status) = poll(jobs, id) {
+                    return (Some(status), Vec::new());
+                }
+                thread::sleep(LOOK);
+            }
+        })
+    }
+
+    fn run(&mut self, id: Id, job: Job, within: Duration, output_max: usize) -> io::Result<()> {
+        let mut tree = self.spawn(job, false)?;
+        let (_, pipe) = tree.take_pipes();
+        lock(&self.jobs).insert(id, tree);
+        let mut pipe = pipe.ok_or_else(|| io::Error::other("the command has no pipe"))?;
+        fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        let began = Instant::now();
+        self.watch(id, move |jobs| {
+            let (mut output, mut is_late) = (Vec::new(), false);
+            loop {
+                // Processes that the command leaves behind may keep the pipe open, so its end is not waited for.
+                let status = poll(jobs, id);
+                let is_idle = !drain(&mut pipe, &mut output, output_max);
+                if status.is_some() {
+                    return (status.filter(|_| !is_late), output);
+                }
+                if !is_late && began.elapsed() > within {
+                    is_late = true;
+                    let _ = lock(jobs).get_mut(&id).map(|tree| tree.signal(Signal::SIGKILL));
+                }
+                if is_idle {
+                    thread::sleep(LOOK);
+                }
+            }
+        })
+    }
+
+    /// Reports the end of a job once `wait` has returned its status and output, on another thread.
+    fn watch(&self, id: Id, wait: impl FnOnce(&Jobs) -> (Option<i32>, Vec<u8>) + Send + 'static) -> io::Result<()> {
+        let (jobs, replies) = (Arc::clone(&self.jobs), self.replies.clone());
+        let watch = move || {
+            let (status, output) = wait(&jobs);
+            lock(&jobs).remove(&id);
+            let _ = replies.send((id, Reply::Ended { status, output }));
+        };
+        thread::Builder::new().spawn(watch).map(drop)
+    }
+
+    fn spawn(&mut self, job: Job, is_node: bool) -> io::Result<Tree> {
+        let log = File::options().create(true).append(true).open(&job.log);
+        let log = log.map_err(cannot(format_args!("open {:?}", job.log)))?;
+        let enclosure = match &mut self.enclosure {
+            Some(enclosure) => enclosure,
+            empty => empty.insert(match self.means {
+                Means::Keepers(Ok(_)) => Enclosure::closed(job.needed_paths()).or_else(|_| Enclosure::open())?,
+                _ => Enclosure::open()?,
+            }),
+        };
+        let (mut command, shape) = match &self.means {
+            Means::Setpriv(setpriv) => through_setpriv(setpriv, job)?,
+            Means::Keepers(prepared) => {
+                let shape = match job.disk_control {
+                    Some(_) => Shape::KeptOnDisk,
+                    None => Shape::Kept,
+                };
+                let assignment = Assignment {
+                    job,
+                    is_node,
+                    real_ids: prepared.clone().ok().flatten(),
+                    parent: 0,
+                };
+                (assignment.command("keep")?, shape)
+            }
+        };
+        // etcd also reads every setting from the environment; the user's own settings must not affect the nodes.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_")) {
+            if command.get_envs().all(|(set, _)| set != name) {
+                command.env_remove(name);
+            }
+        }
+        let output = match is_node {
+            true => log.try_clone()?.into(),
+            false => Stdio::piped(),
+        };
+        command.stdin(Stdio::null()).stdout(output).stderr(log).process_group(0);
+        Tree::new(enclosure.spawn(command)?, shape)
+    }
+
+    /// Returns whether orphans become children of this process: it is a subreaper, and there is no process 1 below it.
+    fn adopts_orphans(&self) -> bool {
+        let is_open = |enclosure: &Enclosure| !enclosure.has_namespaces();
+        matches!(self.means, Means::Keepers(_)) && self.enclosure.as_ref().is_some_and(is_open)
+    }
+
+    /// Reaps processes that commands have left behind and that have exited since.
+    fn reap_strays(&self) {
+        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        let jobs = lock(&self.jobs);
+        while self.adopts_orphans()
+            && let Some(pid) = waitid(WaitId::All, look).ok().and_then(|status| status.pid())
+            && jobs.values().all(|tree| tree.root().id() != pid)
+            && waitpid(pid, None).is_ok()
+        {}
+    }
+
+    fn kill_everything(self) {
+        let deadline = Instant::now() + END_WITHIN;
+        let own = Process::with_pid(process::id()).ok();
+        let own = own.filter(|_| matches!(self.means, Means::Keepers(_)));
+        for tree in lock(&self.jobs).values_mut() {
+            let _ = tree.signal(Signal::SIGKILL);
+        }
+        while Instant::now() < deadline {
+            let mut left = own.map(|own| own.descendants()).unwrap_or_default();
+            left.retain(|process| process.is_alive() && process.signal(Signal::SIGKILL).is_ok());
+            if left.is_empty() && lock(&self.jobs).is_empty() {
+                return;
+            }
+            thread::sleep(LOOK);
+        }
+    }
+}
+
+fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
+    if job.user.is_some() || job.disk_control.is_some() || job.data_at.is_some() {
+        return Err(io::Error::other(
+            "another user or a volatile disk needs the `tribunal` program: put it in your PATH, or set the environment \
+             variable TRIBUNAL to its path",
+        ));
+    }
+    let mut command = Command::new(setpriv);
+    command
+        .args(["--pdeathsig", "KILL", "--"])
+        .args(job.words)
+        .envs(job.variables);
+    if let Some(directory) = job.directory {
+        command.current_dir(directory);
+    }
+    Ok((
+        command,
+        if job.leaves_others {
+            Shape::OpenGroup
+        } else {
+            Shape::Group
+        },
+    ))
+}
+
+/// Appends what a pipe holds to `output`, up to a total of `output_max` bytes. Returns whether it held anything.
+fn drain(pipe: &mut ChildStdout, output: &mut Vec<u8>, output_max: usize) -> bool {
+    // A pipe holds at most a mebibyte, and the limit keeps a command that never stops printing from blocking us.
+    let mut read = Vec::new();
+    let _ = pipe.take(1 << 20).read_to_end(&mut read);
+    output.extend(read.iter().take(output_max.saturating_sub(output.len())));
+    !read.is_empty()
+}
+
+/// Creates a file that belongs to the owner of its directory, unless it exists.
+fn write_new(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let mut file = match File::create_new(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+        created => created?,
+    };
+    if let Some(Ok(directory)) = path.parent().map(fs::metadata) {
+        let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
+    }
+    file.write_all(contents)
+}
+
+/// Returns the status of a job from wait(2), if it has ended.
+fn poll(jobs: &Jobs, id: Id) -> Option<i32> {
+    lock(jobs).get_mut(&id)?.poll().map(|status| status.into_raw())
+}
+
+fn lock(jobs: &Jobs) -> MutexGuard<'_, BTreeMap<Id, Tree>> {
+    jobs.lock().unwrap_or_else(PoisonError::into_inner)
+}

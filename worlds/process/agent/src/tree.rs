@@ -1,0 +1,216 @@
+//! A child process with all of its descendants.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Child, ChildStdin, ChildStdout, ExitStatus};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+
+use crate::keeper::SWEEP;
+use crate::process::{Process, ProcessState};
+
+/// Time for a keeper to start its program.
+const START_WITHIN: Duration = Duration::from_secs(10);
+
+/// Maximum number of listings for one SIGSTOP. Each finds the processes that were forked during the previous one.
+const ROUNDS_MAX: usize = 100;
+
+/// The processes between a child process and the program that it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Shape {
+    /// The child is the program and leads a process group, which is killed when the program exits. Daemons escape.
+    Group,
+    /// Like [`Shape::Group`], but the rest of the group continues to run.
+    OpenGroup,
+    /// The child is a keeper, which exits only when it has no descendant left.
+    Kept,
+    /// The child is a keeper, followed by a disk server and another keeper.
+    KeptOnDisk,
+}
+
+/// A child process with all of its descendants. Signals reach the program's processes, and not the keepers or the disk
+/// server.
+#[derive(Debug)]
+pub struct Tree {
+    child: Child,
+    root: Process,
+    shape: Shape,
+    /// The program's first process, once it has been seen.
+    first: Option<Process>,
+    is_paused: bool,
+    status: Option<ExitStatus>,
+}
+
+impl Tree {
+    /// Takes over a child that leads its own process group.
+    ///
+    /// # Errors
+    /// Returns an error, and kills the child, if `/proc` does not show it.
+    pub fn new(mut child: Child, shape: Shape) -> io::Result<Self> {
+        let root = Process::with_pid(child.id()).inspect_err(|_| {
+            let _ = child.kill();
+            let _ = child.wait();
+        })?;
+        Ok(Self {
+            child,
+            root,
+            shape,
+            first: None,
+            is_paused: false,
+            status: None,
+        })
+    }
+
+    /// Returns the child process, which may have exited.
+    pub fn root(&self) -> Process {
+        self.root
+    }
+
+    /// Returns our ends of the child's standard input and output, if they are pipes that have not been taken yet.
+    pub fn take_pipes(&mut self) -> (Option<ChildStdin>, Option<ChildStdout>) {
+        (self.child.stdin.take(), self.child.stdout.take())
+    }
+
+    /// Returns the exit status, if the child has been reaped.
+    pub fn status(&self) -> Option<ExitStatus> {
+        self.status
+    }
+
+    /// Reaps the child if it has exited, and returns the program's exit status.
+    pub fn poll(&mut self) -> Option<ExitStatus> {
+        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        if self.status.is_some() || waitid(Id::Pid(self.root.id()), look) == Ok(WaitStatus::StillAlive) {
+            return self.status;
+        }
+        if self.shape == Shape::Group {
+            // Until the child is reaped, no other group can get its id.
+            let _ = killpg(self.root.id(), Signal::SIGKILL);
+        }
+        // The program is only left if someone else killed its keeper.
+        if let Some(first) = self.first.filter(Process::is_current) {
+            for process in [vec![first], first.descendants()].concat() {
+                let _ = process.signal(Signal::SIGKILL);
+            }
+        }
+        let status = self.child.try_wait().ok().flatten()?;
+        // A keeper that is swept while it starts has no handler yet.
+        let is_swept = self.is_kept() && self.first.is_none() && status.signal() == Some(SWEEP as i32);
+        self.status = Some(match is_swept {
+            true => ExitStatus::from_raw(Signal::SIGKILL as i32),
+            false => status,
+        });
+        self.status
+    }
+
+    /// Waits until the keeper has started the program, and returns the program's first process. Returns the child
+    /// itself if the program has exited already.
+    pub(crate) fn first(&mut self) -> Process {
+        let deadline = Instant::now() + START_WITHIN;
+        while self.first.is_none() && self.root.is_alive() && Instant::now() < deadline {
+            self.first = self.programs().first().copied();
+            if self.first.is_none() {
+                thread::sleep(Duration::from_millis(1));
+            }
+        }
+        self.first.unwrap_or(self.root)
+    }
+
+    /// Sends a signal to every process of the program.
+    ///
+    /// # Errors
+    /// Returns an error if the child has been reaped, or if a process cannot be signaled because it changed its user.
+    pub fn signal(&mut self, signal: Signal) -> io::Result<()> {
+        if self.status.is_some() {
+            return Err(io::Error::other("it has exited"));
+        }
+        if signal == Signal::SIGKILL {
+            return self.kill();
+        }
+        self.first();
+        match signal {
+            Signal::SIGSTOP => {
+                self.is_paused = true;
+                self.stop()
+            }
+            // Children first, so that no parent sees a stopped child.
+            Signal::SIGCONT => {
+                self.is_paused = false;
+                self.send(self.programs().into_iter().rev(), signal)
+            }
+            _ => self.send(self.programs(), signal),
+        }
+    }
+
+    /// Returns the living processes of the program.
+    pub fn states(&self) -> Vec<ProcessState> {
+        self.programs().iter().filter_map(Process::state).collect()
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Returns the processes of the program, parents first.
+    pub(crate) fn programs(&self) -> Vec<Process> {
+        if self.status.is_some() {
+            return Vec::new();
+        }
+        let descendants = self.root.descendants();
+        match self.is_kept() {
+            true => descendants.into_iter().skip(self.helpers()).collect(),
+            false => [vec![self.root], descendants].concat(),
+        }
+    }
+
+    /// Kills all processes at once, as a power failure does: none of them sees another one exit.
+    fn kill(&mut self) -> io::Result<()> {
+        let _ = self.stop();
+        let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helpers()).collect();
+        let _ = self.send(helpers.clone(), Signal::SIGSTOP);
+        let killed = self.send(self.programs().into_iter().chain(helpers), Signal::SIGKILL);
+        if self.is_kept() {
+            self.root.signal(SWEEP)?;
+            // Someone else may have stopped it.
+            self.root.signal(Signal::SIGCONT)?;
+        }
+        killed
+    }
+
+    fn stop(&self) -> io::Result<()> {
+        let (mut seen, mut result) = (BTreeSet::new(), Ok(()));
+        for _ in 0..ROUNDS_MAX {
+            let mut new = self.programs();
+            new.retain(|process| seen.insert(*process));
+            if new.is_empty() {
+                break;
+            }
+            result = result.and(self.send(new, Signal::SIGSTOP));
+        }
+        result
+    }
+
+    /// Sends a signal to each of these processes, and to the child's group if it has no keeper.
+    fn send(&self, processes: impl IntoIterator<Item = Process>, signal: Signal) -> io::Result<()> {
+        let group = (!self.is_kept()).then(|| self.root.id());
+        // A second SIGTERM makes some programs exit without cleaning up.
+        let is_outside = |process: &Process| group.is_none() || nix::unistd::getpgid(Some(process.id())).ok() != group;
+        let outside: Vec<Process> = processes.into_iter().filter(is_outside).collect();
+        let first = group.map_or(Ok(()), |group| killpg(group, signal).map_err(Into::into));
+        let others: Vec<_> = outside.iter().map(|process| process.signal(signal)).collect();
+        others.into_iter().try_for_each(|sent| sent).and(first)
+    }
+
+    fn is_kept(&self) -> bool {
+        matches!(self.shape, Shape::Kept | Shape::KeptOnDisk)
+    }
+
+    /// Returns the number of the agent's own processes below the child.
+    fn helpers(&self) -> usize {
+        if self.shape == Shape::KeptOnDisk { 2 } else { 0 }
+    }
+}

@@ -1,0 +1,132 @@
+//! The user of a job.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::sched::{CloneFlags, unshare};
+use nix::unistd::{Uid, User, getegid, geteuid};
+use serde::{Deserialize, Serialize};
+
+use crate::job::Job;
+use crate::{cannot, mounts};
+
+/// A user id and a group id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ids {
+    pub(crate) user: u32,
+    pub(crate) group: u32,
+}
+
+impl Ids {
+    pub(crate) const ROOT: Self = Self { user: 0, group: 0 };
+
+    pub(crate) fn own() -> Self {
+        Self {
+            user: geteuid().as_raw(),
+            group: getegid().as_raw(),
+        }
+    }
+
+    /// Moves this process into a new user namespace in which it has these ids. It must have no other threads.
+    pub(crate) fn appear(self) -> io::Result<()> {
+        let own = Self::own();
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", format!("{} {} 1", self.user, own.user))?;
+        fs::write("/proc/self/gid_map", format!("{} {} 1", self.group, own.group))
+    }
+
+    /// Returns whether this process can really take these ids: it is root, and its user namespace has them.
+    fn can_be_taken(self) -> bool {
+        let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+        let has_user = |line: &str| {
+            let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+            matches!(numbers[..], [first, _, count] if count > 1 && (first..first + count).contains(&self.user.into()))
+        };
+        geteuid().is_root() && (map.is_empty() || map.lines().any(has_user))
+    }
+}
+
+/// A user of this machine.
+struct Account {
+    ids: Ids,
+    /// The name and the home directory; none for an id that `/etc/passwd` does not list.
+    entry: Option<(String, PathBuf)>,
+}
+
+impl Account {
+    fn of(job: &Job) -> io::Result<Option<Self>> {
+        let Some(name) = &job.user else { return Ok(None) };
+        let id = name.parse::<u32>().ok();
+        let found = id.map_or_else(|| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
+        let (user, group, entry) = match (found.ok().flatten(), id) {
+            (Some(user), _) => (user.uid.as_raw(), user.gid.as_raw(), Some((user.name, user.dir))),
+            (None, Some(id)) => (id, id, None),
+            (None, None) => {
+                let advice = "create it, or set `user` to an existing one such as \"nobody\"";
+                return Err(io::Error::other(format!("the user {name:?} does not exist: {advice}")));
+            }
+        };
+        let ids = Ids { user, group };
+        Ok(Some(Self { ids, entry }))
+    }
+}
+
+/// Makes `command` run as the job's user, or else with `real_ids`. This process must have no other threads.
+pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) -> io::Result<()> {
+    let account = Account::of(job)?;
+    if let Some((name, _)) = account.as_ref().and_then(|account| account.entry.as_ref()) {
+        command.env("USER", name).env("LOGNAME", name);
+    }
+    match account.as_ref().map(|account| account.ids).or(real_ids) {
+        Some(ids) if ids.user == Ids::own().user => Ok(()),
+        Some(ids) if ids.can_be_taken() => {
+            command.uid(ids.user).gid(ids.group);
+            if let Some((_, home)) = account.and_then(|account| account.entry) {
+                command.env("HOME", home);
+            }
+            // Without a mount namespace, the job still runs if its files are in a place that the user can reach.
+            let _ = mounts::open_paths(job, ids);
+            Ok(())
+        }
+        Some(ids) => ids.appear().map_err(cannot(format_args!(
+            "run as user {} without root or user namespaces",
+            job.user.as_deref().unwrap_or_default()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Makes the job's user the owner of the data directory, if the job really runs as that user. A node's start checks
+/// every file, since Tribunal may have written some while the node was down.
+pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
+    let (Some(data), Some(Account { ids, .. })) = (&job.data, Account::of(job)?) else {
+        return Ok(());
+    };
+    let is_foreign = || fs::metadata(data).is_ok_and(|metadata| metadata.uid() != ids.user);
+    if ids.can_be_taken() && (is_thorough || is_foreign()) {
+        change_owner(Path::new(data), ids).map_err(cannot(format_args!("change the owner of {data:?}")))?;
+    }
+    Ok(())
+}
+
+fn change_owner(top: &Path, ids: Ids) -> io::Result<()> {
+    let mut left = vec![top.to_owned()];
+    while let Some(path) = left.pop() {
+        // A command that runs at the same time may have removed it.
+        let Ok(metadata) = fs::symlink_metadata(&path) else {
+            continue;
+        };
+        if metadata.uid() != ids.user {
+            lchown(&path, Some(ids.user), Some(ids.group))?;
+        }
+        if metadata.is_dir() {
+            left.extend(fs::read_dir(&path)?.flatten().map(|entry| entry.path()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! The messages between Tribunal and an agent.
+//!
+//! Each message is its length in four bytes, followed by its postcard encoding. Both sides are the same version of
+//! Tribunal, which the agent's [`GREETING`] ensures, so the format is not stable.
+
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::{Job, ProcessState, Skew};
+
+/// The line that an agent prints before its first message.
+pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 1\n");
+
+/// Maximum size of a message; the largest is the output of a command that prints a node's data.
+const BYTES_MAX: u32 = 80 << 20;
+
+/// The number of an order. A job has the number of the order that started it.
+pub type Id = u64;
+
+/// A message to the agent, which is sent together with its [`Id`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Order {
+    /// Starts a node's program. The replies are [`Reply::Started`] and, later, [`Reply::Ended`].
+    Start(Job),
+    /// Runs a command. The reply is [`Reply::Ended`].
+    Run {
+        /// The command.
+        job: Job,
+        /// The time after which it is killed.
+        within: Duration,
+        /// Maximum number of bytes of standard output to return.
+        output_max: usize,
+    },
+    /// Sends a signal to every process of a job. There is no reply.
+    Signal(Id, i32),
+    /// Lists the processes of a job. The reply is [`Reply::Processes`].
+    Inspect(Id),
+    /// Skews the clocks of a job. The reply to all orders about clocks is [`Reply::Skewed`].
+    SkewClocks(Id, Skew),
+    /// Restores the clocks of a job.
+    RestoreClocks(Id),
+    /// Changes no clock.
+    InspectClocks(Id),
+    /// Creates a file with these contents, unless it exists. The reply is [`Reply::Done`].
+    WriteNew(OsString, Vec<u8>),
+}
+
+/// A message from the agent, which is sent together with the [`Id`] of the order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Reply {
+    /// The order was carried out.
+    Done,
+    /// The order failed, for this reason.
+    Failed(String),
+    /// The program runs.
+    Started {
+        /// The pid of the ancestor of all of its processes.
+        root: u32,
+        /// The pid of its first process.
+        pid: u32,
+    },
+    /// A job has no process left.
+    Ended {
+        /// The status from wait(2); none if the command timed out.
+        status: Option<i32>,
+        /// The standard output of a command.
+        output: Vec<u8>,
+    },
+    /// The living processes of a job.
+    Processes(Vec<ProcessState>),
+    /// The pids of the processes that have skewed clocks.
+    Skewed(Vec<u32>),
+}
+
+/// Writes a message.
+///
+/// # Errors
+/// Returns an error if the other side is gone.
+pub fn write(output: &mut impl Write, message: &impl Serialize) -> io::Result<()> {
+    let mut bytes = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
+    let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    output.write_all(&bytes)?;
+    output.flush()
+}
+
+/// Reads a message.
+///
+/// # Errors
+/// Returns an error if the other side is gone or sends something else.
+pub fn read<T: DeserializeOwned>(input: &mut impl Read) -> io::Result<T> {
+    let mut length = [0; 4];
+    input.read_exact(&mut length)?;
+    let length = u32::from_le_bytes(length);
+    if length > BYTES_MAX {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message is too long"));
+    }
+    let mut bytes = Vec::new();
+    input.take(length.into()).read_to_end(&mut bytes)?;
+    postcard::from_bytes(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStringExt as _;
+
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn any_job_arrives_unchanged_and_a_truncated_one_does_not_arrive(word: Vec<u8>, id: Id, cut: usize) {
+            let word = OsString::from_vec(word);
+            let order = (id, Order::Start(Job::new([&word], &word).env(&word, &word)));
+            let mut bytes = Vec::new();
+            write(&mut bytes, &order).expect("written");
+            prop_assert_eq!(read::<(Id, Order)>(&mut &bytes[..]).ok(), Some(order));
+            prop_assert!(read::<(Id, Order)>(&mut &bytes[..cut % bytes.len()]).is_err());
+        }
+
+        #[test]
+        fn arbitrary_bytes_cause_no_panic(length: u8, bytes: Vec<u8>) {
+            let framed = [&[length, 0, 0, 0][..], &bytes].concat();
+            let _ = (read::<(Id, Reply)>(&mut &framed[..]), read::<(Id, Order)>(&mut &bytes[..]));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The proof that a node was killed or paused.
+//!
+//! It has two parts. The node's host reports that no process is left, or that every thread is stopped. Then a probe
+//! checks from outside that the node's client port no longer responds. The probe catches a server that is not a
+//! descendant of the node's program, such as one that a container engine or systemd started for it.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tribunal_history::NodeId;
+use tribunal_nemesis::Effect;
+
+use super::node::Lifecycle;
+use super::shared::Shared;
+
+/// Time for a server that still runs to close a connection on which nothing was sent. It delays the proof of a pause.
+const RESPONSE_WITHIN: Duration = Duration::from_millis(100);
+
+impl Shared {
+    pub(super) async fn kill_effect(&self, nodes: &[NodeId]) -> Effect {
+        let mut proofs = Vec::new();
+        for &id in nodes {
+            match &self.lock().node(id).lifecycle {
+                Lifecycle::Down {
+                    pid,
+                    ending,
+                    by_us: true,
+                } => proofs.push(format!("{id} (process {pid}) {ending}")),
+                Lifecycle::Down { ending, .. } => {
+                    return Effect::NotYet(format!("{id} had already exited: {ending}"));
+                }
+                Lifecycle::Gone => return Effect::NotYet(format!("the member of {id} was removed")),
+                Lifecycle::Up(_) | Lifecycle::Unborn => return Effect::NotYet(format!("{id} is running")),
+            }
+        }
+        for &id in nodes {
+            if self.probe(id).await.is_some() {
+                return escaped(id, "accepts connections");
+            }
+        }
+        Effect::Proved(proofs.join(", "))
+    }
+
+    pub(super) async fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
+        let mut proofs = Vec::new();
+        for &id in nodes {
+            let Some(program) = self.running(id) else {
+                return Effect::NotYet(format!("{id} is down"));
+            };
+            let processes = match program.processes().await {
+                Ok(processes) => processes,
+                Err(error) => return Effect::NotYet(format!("{id} cannot be inspected: {error}")),
+            };
+            let all: usize = processes.iter().map(|process| process.threads).sum();
+            let stopped: usize = processes.iter().map(|process| process.stopped_threads).sum();
+            if all == 0 || stopped < all {
+                return Effect::NotYet(format!("{id} has {stopped} of {all} threads stopped"));
+            }
+            let which = match &processes[..] {
+                [only] => format!("process {}", only.pid),
+                many => format!("{} processes", many.len()),
+            };
+            proofs.push(format!("{id} ({which}) has all of its {all} threads stopped"));
+        }
+        let responses = futures_util::future::join_all(nodes.iter().map(|id| self.responds(*id))).await;
+        match nodes.iter().zip(responses).find(|(_, responds)| *responds) {
+            Some((id, _)) => escaped(*id, "responds"),
+            None => Effect::Proved(proofs.join(", ")),
+        }
+    }
+
+    /// Returns whether a program serves the node's client port. The kernel accepts connections for a stopped program,
+    /// but does not close them.
+    async fn responds(&self, node: NodeId) -> bool {
+        let Some(mut stream) = self.probe(node).await else {
+            return false;
+        };
+        let _ = stream.shutdown().await;
+        tokio::time::timeout(RESPONSE_WITHIN, stream.read(&mut [0]))
+            .await
+            .is_ok()
+    }
+
+    /// Connects to the node's client port.
+    async fn probe(&self, node: NodeId) -> Option<TcpStream> {
+        let connect = TcpStream::connect(self.addresses.client(node));
+        tokio::time::timeout(RESPONSE_WITHIN, connect).await.ok()?.ok()
+    }
+}
+
+fn escaped(node: NodeId, sign: &str) -> Effect {
+    Effect::NotYet(format!(
+        "{node} still {sign} on its client port: its server is not a descendant of the node's command"
+    ))
+}

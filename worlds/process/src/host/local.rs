@@ -1,0 +1,141 @@
+//! A node on this machine.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tribunal_history::FaultKind;
+
+use super::connection::Connection;
+use super::{Host, Job, Limits, Output, Running};
+use crate::children::{Child, Launch, Spawner, Surroundings, own_executable};
+use crate::error::WorldError;
+use crate::helper;
+
+/// Time for an agent to clean up and exit; a little more than it allows itself.
+const EXIT_WITHIN: Duration = Duration::from_secs(12);
+
+/// A node on this machine. Its agent starts with the first job.
+#[derive(Debug)]
+pub(crate) struct Local {
+    spawner: Arc<Spawner>,
+    helper: PathBuf,
+    log: PathBuf,
+    agent: Mutex<Agent>,
+}
+
+#[derive(Debug)]
+enum Agent {
+    NotStarted,
+    Process(Connection, Child),
+    /// Without a `tribunal` program, the agent is a thread of ours.
+    Thread(Connection, JoinHandle<io::Result<()>>),
+    Closed,
+}
+
+impl Local {
+    /// Creates a host whose agent starts through `spawner`, which has this `helper`, and appends its errors to `log`.
+    pub(crate) fn new(spawner: Arc<Spawner>, helper: PathBuf, log: PathBuf) -> Self {
+        Self {
+            spawner,
+            helper,
+            log,
+            agent: Mutex::new(Agent::NotStarted),
+        }
+    }
+
+    fn connection(&self) -> Result<Connection, WorldError> {
+        let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(*agent, Agent::NotStarted) {
+            *agent = match helper::is_tribunal(&self.helper) {
+                true => self.start_process()?,
+                false => self.start_thread().map_err(|source| self.failure(source))?,
+            };
+        }
+        match &*agent {
+            Agent::Process(connection, _) | Agent::Thread(connection, _) => Ok(connection.clone()),
+            Agent::NotStarted | Agent::Closed => Err(WorldError::Closed),
+        }
+    }
+
+    fn start_process(&self) -> Result<Agent, WorldError> {
+        let launch = Launch {
+            // The helper executes it, so this is the helper again.
+            program: own_executable(),
+            arguments: vec![tribunal_agent::VERB.into(), "serve".into()],
+            log: self.log.clone(),
+        };
+        let piped = Surroundings {
+            is_piped: true,
+            ..Surroundings::default()
+        };
+        let mut child = self.spawner.start_in(launch, piped)?;
+        let pipes = child.take_pipes().ok_or_else(|| io::Error::other("it has no pipes"));
+        let connection = pipes.and_then(|(input, output)| Connection::new(input, output, &self.log));
+        Ok(Agent::Process(
+            connection.map_err(|source| self.failure(source))?,
+            child,
+        ))
+    }
+
+    fn start_thread(&self) -> io::Result<Agent> {
+        let ((orders, input), (output, replies)) = (io::pipe()?, io::pipe()?);
+        let setpriv = self.helper.clone();
+        let serve = move || tribunal_agent::serve_embedded(setpriv, orders, replies);
+        let thread = thread::Builder::new().name("tribunal-agent".to_owned()).spawn(serve)?;
+        Ok(Agent::Thread(Connection::new(input, output, &self.log)?, thread))
+    }
+
+    fn failure(&self, source: io::Error) -> WorldError {
+        WorldError::Spawn {
+            program: self.helper.clone(),
+            source,
+        }
+    }
+}
+
+impl Host for Local {
+    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
+        self.connection()?.start(job, true)
+    }
+
+    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>> {
+        Box::pin(async move { self.connection()?.run(job, limits).await })
+    }
+
+    fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
+        self.connection()?.write_new(path, contents)
+    }
+
+    fn lacks(&self, fault: FaultKind) -> Option<String> {
+        (fault.group() == "clock" && !tribunal_agent::CAN_SKEW_CLOCKS).then(|| "an x86-64 machine".to_owned())
+    }
+
+    fn close(&self) {
+        let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
+        match std::mem::replace(&mut *agent, Agent::Closed) {
+            Agent::Process(connection, mut child) => {
+                connection.close();
+                let deadline = Instant::now() + EXIT_WITHIN;
+                while child.poll().is_none() && Instant::now() < deadline {
+                    thread::sleep(Duration::from_millis(1));
+                }
+                child.kill_and_reap();
+            }
+            Agent::Thread(connection, thread) => {
+                connection.close();
+                let _ = thread.join();
+            }
+            Agent::NotStarted | Agent::Closed => {}
+        }
+    }
+}
+
+impl Drop for Local {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
