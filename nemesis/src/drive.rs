@@ -9,6 +9,9 @@
 //! at once then, keeps at least half of its duration, and otherwise ends as planned. A step that could only start after
 //! the time limit does not start. The target gets one call at a time, however many faults are active.
 //!
+//! Two active faults never share a [`Footprint`]: the newer one moves to a free node if its target allows that, and
+//! otherwise the older one ends early. A fault gets no proof while other faults have killed or paused all of its nodes.
+//!
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
 
 use std::collections::BTreeMap;
@@ -17,10 +20,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
-use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Step};
+use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
-use crate::resolve::{View, targets, targets_need_leader};
-use crate::target::{Effect, FaultError, NemesisRecorder, Target};
+use crate::footprint::Footprint;
+use crate::placement::Placement;
+use crate::resolve::{View, list, needs_leader, targets_need_leader};
+use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
 const LOOK_AT_STOP: Duration = Duration::from_millis(50);
@@ -118,6 +123,7 @@ struct Driver<'a, E, T, R> {
 struct Running {
     number: u32,
     nodes: Vec<NodeId>,
+    footprint: Footprint,
     ends: Duration,
     /// The proof, or the reason why there is none so far.
     effect: Effect,
@@ -194,31 +200,18 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     async fn start(&mut self, number: u32) {
         let schedule = self.schedule;
         let step = &schedule.steps[number as usize];
-        let leader = if targets_need_leader(&step.fault) {
-            E::Runtime::timeout(LEADER_WITHIN, self.target.leader())
-                .await
-                .unwrap_or(None)
-        } else {
-            None
-        };
-        let view = View {
-            members: self.target.nodes(),
-            spares: self.target.spares(),
-            leader,
-            restarted: self.target.restarted(),
-        };
-        let chosen = match &step.fault {
-            Fault::Recorded { name } => self.target.choose(name),
-            _ => None,
-        };
-        let nodes = match chosen.map_or_else(|| targets(&step.fault, &view), Ok) {
+        let nodes = match self.place(step).await {
             Ok(nodes) => nodes,
-            Err(error) => {
-                self.record(number, NemesisAction::Error, &[], &error.to_string());
-                self.outcome(number, Vec::new(), StepEnd::Error, error.to_string());
+            Err(reason) => {
+                self.record(number, NemesisAction::Error, &[], &reason);
+                self.outcome(number, Vec::new(), StepEnd::Error, reason);
                 return;
             }
         };
+        let footprint = self.target.footprint(&step.fault, &nodes);
+        while let Some(index) = self.conflict(&footprint) {
+            self.finish(index).await;
+        }
 
         self.record(number, NemesisAction::Start, &nodes, "");
         let lasts = Duration::from_millis(step.duration_ms);
@@ -234,6 +227,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                 self.running.push(Running {
                     number,
                     nodes,
+                    footprint,
                     ends,
                     effect: Effect::NotYet(String::new()),
                     looks: self.now(),
@@ -248,12 +242,74 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         }
     }
 
+    /// Returns the nodes that a step hits if it starts now.
+    async fn place(&mut self, step: &Step) -> Result<Vec<NodeId>, String> {
+        let fault = &step.fault;
+        let select = match self.target.retarget(step) {
+            Some(Retarget::To(select)) => select,
+            Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_of(&earlier) => Select::Nodes { nodes },
+            _ if let Fault::Recorded { name } = fault
+                && let Some(nodes) = self.target.choose(name) =>
+            {
+                Select::Nodes { nodes }
+            }
+            _ => fault.select().clone(),
+        };
+        let leader = if targets_need_leader(fault) || needs_leader(&select) {
+            E::Runtime::timeout(LEADER_WITHIN, self.target.leader())
+                .await
+                .unwrap_or(None)
+        } else {
+            None
+        };
+        let view = View {
+            members: self.target.nodes(),
+            spares: self.target.spares(),
+            leader,
+            restarted: self.target.restarted(),
+        };
+        let members = view.members.iter().copied();
+        let placement = Placement {
+            permitted: members.filter(|node| self.target.may_hit(fault, *node)).collect(),
+            is_busy: &|node| self.conflict(&self.target.footprint(fault, &[node])).is_some(),
+            view,
+        };
+        placement.nodes(fault, &select)
+    }
+
+    /// Returns the nodes that a step hit, or the sender of its link; `None` if it has not started.
+    fn nodes_of(&self, step: &Step) -> Option<Vec<NodeId>> {
+        let active = self.running.iter().map(|running| (running.number, &running.nodes));
+        let ended = self
+            .outcomes
+            .values()
+            .rev()
+            .map(|outcome| (outcome.step, &outcome.nodes));
+        let (_, nodes) = active.chain(ended).find(|(number, _)| self.step(*number) == step)?;
+        let count = match step.fault {
+            Fault::DirectedLink { .. } => 1,
+            _ => nodes.len(),
+        };
+        (!nodes.is_empty()).then(|| nodes[..count].to_vec())
+    }
+
+    /// Returns the index of an active step that cannot continue beside a fault with this footprint.
+    fn conflict(&self, footprint: &Footprint) -> Option<usize> {
+        let mut active = self.running.iter();
+        active.position(|running| running.footprint.conflicts_with(footprint))
+    }
+
     /// Checks for proof once.
     async fn look(&mut self, index: usize) {
         let running = &self.running[index];
         let fault = &self.schedule.steps[running.number as usize].fault;
-        let answered = E::Runtime::timeout(TARGET_WITHIN, self.target.effect(fault, &running.nodes)).await;
-        let effect = answered.unwrap_or_else(|_| Effect::NotYet(too_long("looking for proof", TARGET_WITHIN)));
+        let others = self.running.iter().filter(|other| other.number != running.number);
+        let effect = if running.footprint.is_masked_by(others.map(|other| &other.footprint)) {
+            Effect::NotYet(format!("another fault killed or paused {}", list(&running.nodes)))
+        } else {
+            let answered = E::Runtime::timeout(TARGET_WITHIN, self.target.effect(fault, &running.nodes)).await;
+            answered.unwrap_or_else(|_| Effect::NotYet(too_long("looking for proof", TARGET_WITHIN)))
+        };
         if let Effect::Proved(proof) = &effect {
             self.record(running.number, NemesisAction::Effective, &running.nodes, proof);
         }

@@ -109,6 +109,36 @@ pub fn targets_need_leader(fault: &Fault) -> bool {
     }
 }
 
+/// Returns the same fault with another target; for a directed link, with another sender.
+pub(crate) fn with_select(mut fault: Fault, target: Select) -> Fault {
+    match &mut fault {
+        Fault::Kill { select }
+        | Fault::Crash { select, .. }
+        | Fault::Pause { select }
+        | Fault::Slow { select, .. }
+        | Fault::Restart { select }
+        | Fault::Upgrade { select }
+        | Fault::Isolate { select, .. }
+        | Fault::CutClients { select, .. }
+        | Fault::Split { select }
+        | Fault::Bridge { select }
+        | Fault::Ring { select }
+        | Fault::Link { select, .. }
+        | Fault::DirectedLink { from: select, .. }
+        | Fault::Disk { select, .. }
+        | Fault::Folder { select, .. }
+        | Fault::Clock { select, .. }
+        | Fault::MemberReplace { select }
+        | Fault::MemberGrow { select }
+        | Fault::MemberShrink { select }
+        | Fault::TransferLeader { select }
+        | Fault::Compact { select, .. }
+        | Fault::Snapshot { select } => *select = target,
+        Fault::Recorded { .. } => {}
+    }
+    fault
+}
+
 /// Error for a schedule that does not fit the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {

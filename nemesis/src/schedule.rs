@@ -34,10 +34,10 @@ pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
 pub(crate) const TAIL: Duration = Duration::from_secs(1);
 
 /// Most steps in a track: four days at the default interval.
-const STEPS_MAX: u32 = 100_000;
+pub(crate) const STEPS_MAX: u32 = 100_000;
 
 /// Position of the track in a step's label, above its number in the track.
-const TRACK_SHIFT: u32 = 20;
+pub(crate) const TRACK_SHIFT: u32 = 20;
 
 const _: () = assert!(STEPS_MAX < 1 << TRACK_SHIFT);
 
@@ -232,6 +232,6 @@ fn outlasting_elections(plan: &Plan) -> u64 {
     millis(plan.election_timeout_max).saturating_mul(5) / 2
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

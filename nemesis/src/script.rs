@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{Fault, FaultKind, LinkEffect, NodeId, Schedule, Select, Step};
 
-use crate::schedule::{TAIL, WARM_UP};
+use crate::schedule::{TAIL, WARM_UP, millis};
 
 /// Random stream of these draws, apart from those of other schedules.
 const STREAM: u64 = 3 << 32;
@@ -141,10 +141,6 @@ fn late_acks(rng: &mut ChaCha8Rng, nodes: u16, otherwise: NodeId, election_ms: u
         fault: Fault::Pause { select: leader() },
     });
     steps
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

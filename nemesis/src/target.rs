@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;
 
-use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
+use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Select, Step};
+
+use crate::footprint::Footprint;
 
 /// A cluster to which faults can be applied. Every fault that was started must be undone by [`Target::stop`] or
 /// [`Target::heal`], whatever happened in between.
@@ -34,6 +36,23 @@ pub trait Target: Send + 'static {
         None
     }
 
+    /// Returns the target of a step if it is not the one in its fault.
+    fn retarget(&mut self, _step: &Step) -> Option<Retarget> {
+        None
+    }
+
+    /// Returns true if `fault` may hit `node`. The leader, a majority or all nodes are chosen among those that it may
+    /// hit, and the next such node stands in for any other.
+    fn may_hit(&self, _fault: &Fault, _node: NodeId) -> bool {
+        true
+    }
+
+    /// Returns what `fault` occupies on `nodes`. Before a fault starts, active faults with a conflicting footprint are
+    /// stopped. The default is for a target that handles any combination of faults itself.
+    fn footprint(&self, _fault: &Fault, _nodes: &[NodeId]) -> Footprint {
+        Footprint::default()
+    }
+
     /// Applies `fault` to `nodes`, as far as possible at the same instant.
     fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
 
@@ -51,6 +70,16 @@ pub trait Target: Send + 'static {
 
     /// Undoes everything that may still be active.
     fn heal(&mut self) -> impl Future<Output = Result<(), FaultError>> + Send;
+}
+
+/// A target that the fault of a step cannot express.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retarget {
+    /// This target, for a fault that has only a name.
+    To(Select),
+    /// The nodes that an earlier step hit. If it did not start, the fault's own target applies.
+    SameAs(Step),
 }
 
 /// Effect of a fault.

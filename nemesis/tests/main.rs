@@ -1,5 +1,6 @@
 //! Tests of schedules and of the driver. One binary, since each links the whole crate: a new file is a module here.
 
+mod compose;
 mod drive;
 mod schedule;
 mod support;

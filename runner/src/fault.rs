@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select};
-use tribunal_nemesis::{Effect, FaultError, Target};
+use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select, Step};
+use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target};
 
-use crate::Node;
+use crate::nemesis::Composition;
 use crate::threads::blocking;
+use crate::{Node, Test};
 
 /// A fault. The nemesis gives it turns between the other faults, on one node at a time, and records it in the history.
 ///
@@ -84,25 +85,27 @@ pub(crate) fn surrounding(kind: FaultKind, nodes: &[NodeId]) -> Option<Scheduled
     Some(Scheduled::Isolate { select, direction })
 }
 
-/// A world's target, extended by the faults that the schedule has by name.
+/// A world's target, extended by the faults that the schedule has by name, and limited by the test's exclusions.
 pub(crate) struct NamedFaults<T> {
     world: T,
     faults: Vec<Arc<dyn Fault>>,
+    composition: Composition,
     nodes: BTreeMap<NodeId, Node>,
     seed: u64,
     /// Number of turns that each fault has had.
     turns: BTreeMap<String, u64>,
-    /// Faults that were started and not stopped yet, each with its node and its proof.
-    active: BTreeMap<String, (NodeId, Option<String>)>,
+    /// Faults that were started on a node and not stopped yet, each with its proof.
+    active: BTreeMap<(String, NodeId), Option<String>>,
 }
 
 impl<T: Target> NamedFaults<T> {
-    pub fn new(world: T, faults: &[Arc<dyn Fault>], nodes: impl Iterator<Item = Node>, seed: u64) -> Self {
+    pub fn new(world: T, test: &Test, nodes: impl Iterator<Item = Node>) -> Self {
         Self {
             world,
-            faults: faults.to_vec(),
+            faults: test.faults.clone(),
+            composition: test.composition.clone(),
             nodes: nodes.map(|node| (node.id(), node)).collect(),
-            seed,
+            seed: test.seed(),
             turns: BTreeMap::new(),
             active: BTreeMap::new(),
         }
@@ -122,15 +125,31 @@ impl<T: Target> NamedFaults<T> {
         (during.and_then(|kind| surrounding(kind, nodes)), named)
     }
 
-    /// Stops a named fault if it is active.
-    async fn stop_named(&mut self, name: &str) -> Result<(), FaultError> {
-        let (Some(fault), Some((node, _))) = (self.find(name), self.active.get(name)) else {
+    /// Stops a named fault if it is active on the node.
+    async fn stop_named(&mut self, name: &str, id: NodeId) -> Result<(), FaultError> {
+        let key = (name.to_owned(), id);
+        let Some(fault) = self.find(name).filter(|_| self.active.contains_key(&key)) else {
             return Ok(());
         };
-        let node = self.nodes[node].clone();
+        let node = self.nodes[&id].clone();
         call(move || fault.stop(&node)).await?;
-        self.active.remove(name);
+        self.active.remove(&key);
         Ok(())
+    }
+
+    /// Returns the target of a named fault. The members take turns, starting with one that the seed selects.
+    fn next_turn(&mut self, fault: &Scheduled, name: &str) -> Option<Select> {
+        self.find(name)?;
+        let members = self.world.nodes();
+        let turn = self.turns.entry(name.to_owned()).or_insert(self.seed);
+        *turn = turn.wrapping_add(1);
+        let node = members[turn.checked_rem(members.len() as u64)? as usize];
+        let exclusions = self.composition.exclusions.iter();
+        exclusions
+            .filter(|exclusion| exclusion.applies_to(fault))
+            .try_fold(Select::Nodes { nodes: vec![node] }, |select, exclusion| {
+                exclusion.instead_of(&select, members.len() as u16)
+            })
     }
 }
 
@@ -167,13 +186,27 @@ impl<T: Target> Target for NamedFaults<T> {
         self.world.restarted()
     }
 
-    /// The members take turns, starting with one that the seed selects.
-    fn choose(&mut self, name: &str) -> Option<Vec<NodeId>> {
-        self.find(name)?;
-        let members = self.world.nodes();
-        let turn = self.turns.entry(name.to_owned()).or_insert(self.seed);
-        *turn = turn.wrapping_add(1);
-        Some(vec![members[turn.checked_rem(members.len() as u64)? as usize]])
+    fn retarget(&mut self, step: &Step) -> Option<Retarget> {
+        let written = self.composition.sequence.iter().flat_map(|drawn| &drawn.retargets);
+        match (written.rev().find(|(other, _)| other == step), &step.fault) {
+            (Some((_, retarget)), _) => Some(retarget.clone()),
+            (None, Scheduled::Recorded { name }) => self.next_turn(&step.fault, name).map(Retarget::To),
+            (None, _) => None,
+        }
+    }
+
+    fn may_hit(&self, fault: &Scheduled, node: NodeId) -> bool {
+        let protects = |exclusion: &Exclusion| exclusion.node() == Some(node) && exclusion.applies_to(fault);
+        self.world.may_hit(fault, node) && !self.composition.exclusions.iter().any(protects)
+    }
+
+    fn footprint(&self, fault: &Scheduled, nodes: &[NodeId]) -> Footprint {
+        let all = self.nodes.keys().copied().collect_vec();
+        let around = self
+            .split(fault, nodes)
+            .0
+            .map(|around| Footprint::of(&around, nodes, &all));
+        Footprint::of(fault, nodes, &all).and(around.unwrap_or_default())
     }
 
     async fn start(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
@@ -181,11 +214,12 @@ impl<T: Target> Target for NamedFaults<T> {
         if let Some(built_in) = built_in {
             self.world.start(&built_in, nodes).await?;
         }
-        if let (Some(named), &[id]) = (named, nodes) {
-            let (name, node) = (named.name().to_owned(), self.nodes[&id].clone());
-            self.active.insert(name.clone(), (id, None));
+        for (named, &id) in named.iter().cartesian_product(nodes) {
+            let (key, node) = ((named.name().to_owned(), id), self.nodes[&id].clone());
+            self.active.insert(key.clone(), None);
+            let named = Arc::clone(named);
             let proof = call(move || named.start(&node)).await?;
-            self.active.insert(name, (id, Some(proof)));
+            self.active.insert(key, Some(proof));
         }
         Ok(())
     }
@@ -199,14 +233,16 @@ impl<T: Target> Target for NamedFaults<T> {
                 not_yet @ Effect::NotYet(_) => return not_yet,
             }
         }
-        proofs.extend(named.and_then(|named| self.active.get(named.name())?.1.clone()));
+        let keys = named.iter().map(|named| named.name().to_owned());
+        let keys = keys.cartesian_product(nodes.iter().copied());
+        proofs.extend(keys.filter_map(|key| self.active.get(&key)?.clone()));
         Effect::Proved(proofs.iter().join("; "))
     }
 
     async fn stop(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
         let (built_in, named) = self.split(fault, nodes);
-        if let Some(named) = named {
-            self.stop_named(named.name()).await?;
+        for (named, &id) in named.iter().cartesian_product(nodes) {
+            self.stop_named(named.name(), id).await?;
         }
         match built_in {
             Some(built_in) => self.world.stop(&built_in, nodes).await,
@@ -216,8 +252,8 @@ impl<T: Target> Target for NamedFaults<T> {
 
     async fn heal(&mut self) -> Result<(), FaultError> {
         let mut result = Ok(());
-        for name in self.active.keys().cloned().collect_vec() {
-            result = result.and(self.stop_named(&name).await);
+        for (name, id) in self.active.keys().cloned().collect_vec() {
+            result = result.and(self.stop_named(&name, id).await);
         }
         result.and(self.world.heal().await)
     }

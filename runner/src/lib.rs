@@ -40,6 +40,7 @@ pub mod judge;
 mod maelstrom;
 mod model;
 pub mod narrow;
+mod nemesis;
 pub mod outcome;
 mod pauses;
 mod phases;

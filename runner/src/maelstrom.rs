@@ -119,6 +119,7 @@ impl MaelstromSettings {
             checks,
             client: Arc::new(SystemClient(Protocol::Messages)),
             faults: Vec::new(),
+            composition: crate::nemesis::Composition::default(),
             extensions: Extensions::default(),
             repeat_command: Some(command),
         })

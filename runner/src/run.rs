@@ -260,7 +260,7 @@ impl World for TestWorld<'_> {
 
     fn target(&self) -> Self::Target {
         let nodes = self.homes().into_iter().map(|id| Node::of(self.cluster, id));
-        NamedFaults::new(self.world.target(), &self.test.faults, nodes, self.test.seed())
+        NamedFaults::new(self.world.target(), self.test, nodes)
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {

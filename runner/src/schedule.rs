@@ -43,6 +43,18 @@ impl Test {
             }
             return together([faults, swarm::upkeep(plan.seed, plan.time_limit)]);
         }
+        if self.composition.overlap > 1 {
+            tribunal_nemesis::make_room_for_overlap(&mut drawn);
+        }
+        let mut whole = drawn.clone();
+        let schedule = self.for_processes(drawn, &names);
+        whole.aims_at_spares = whole.spares > 0;
+        self.composition.apply(schedule, &whole)
+    }
+
+    /// Draws the faults of a run on processes, one at a time.
+    fn for_processes(&self, mut drawn: tribunal_nemesis::Plan, names: &[&str]) -> Schedule {
+        let plan = &self.plan;
         // Keeps the schedules of the usual faults independent of the other kinds.
         let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
         drawn.aims_at_restarted = !plan.kinds.iter().all(is_usual);
@@ -59,7 +71,7 @@ impl Test {
             // Other faults have no effect on a paused node, so they get the second half of the time.
             let half = plan.time_limit / 2;
             drawn.time_limit = half;
-            let mut others = draw_with(&drawn, &names);
+            let mut others = draw_with(&drawn, names);
             for step in &mut others.steps {
                 step.at_ms += half.as_millis() as u64;
             }
@@ -72,7 +84,7 @@ impl Test {
             if is_leader_unknown && names.is_empty() {
                 make_room_for_pauses(&mut drawn);
             }
-            return self.covering(draw_with(&drawn, &names));
+            return self.covering(draw_with(&drawn, names));
         }
         drawn.aims_at_spares = drawn.spares > 0;
         let beside = tribunal_nemesis::Plan {
@@ -82,7 +94,7 @@ impl Test {
             ..drawn.clone()
         };
         drawn.kinds = others;
-        together([self.covering(draw_with(&drawn, &names)), draw(&beside)])
+        together([self.covering(draw_with(&drawn, names)), draw(&beside)])
     }
 
     /// Makes sure that the node which does the work is among the targets.

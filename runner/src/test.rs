@@ -16,6 +16,7 @@ use tribunal_world_simulation::swarm;
 
 use crate::client::SystemClient;
 use crate::extensions::Extensions;
+use crate::nemesis::Composition;
 use crate::plan::{Simulated, shell_word};
 use crate::program::program;
 use crate::{Check, ClientFactory, Fault, Plan, Registry, SystemUnderTest, Workload};
@@ -38,6 +39,8 @@ pub struct Test {
     pub(crate) client: Arc<dyn ClientFactory>,
     /// The faults that the schedule has by name, in addition to the kinds in the plan.
     pub(crate) faults: Vec<Arc<dyn Fault>>,
+    /// How the faults overlap, what they avoid, and their order.
+    pub(crate) composition: Composition,
     /// What the system file adds to the test.
     pub(crate) extensions: Extensions,
     /// The command that repeats the test, if it is not `tribunal run`.
@@ -67,6 +70,7 @@ impl From<&Plan> for Test {
             client: Arc::new(SystemClient(backend.protocol())),
             backend,
             faults: Vec::new(),
+            composition: Composition::default(),
             extensions: Extensions::default(),
             repeat_command: None,
         }
@@ -121,7 +125,11 @@ impl Test {
             .parse()
             .ok()
             .filter(|_| self.faults.is_empty() && self.extensions.is_empty_for(name))?;
-        Some(self.plan.clone().with(workload, system))
+        let mut plan = self.plan.clone().with(workload, system);
+        if self.composition.changes_schedule() {
+            plan.faults = Some(self.schedule());
+        }
+        Some(plan)
     }
 
     /// Returns the number of clients of the whole run: those of the workload, and one for each node in each of the two

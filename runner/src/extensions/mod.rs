@@ -25,6 +25,7 @@ use self::command_check::CommandCheck;
 use self::command_workload::CommandWorkload;
 use self::logs::LogRules;
 use self::table_workload::{OperationTable, TableWorkload};
+use crate::nemesis::tables::NemesisTables;
 use crate::{Check, CheckResult, ExternalModel, Registry};
 
 /// The position and the text of an error.
@@ -41,6 +42,7 @@ pub(crate) struct Extensions {
     logs: LogRules,
     /// Messages of the assertions that a run must exercise.
     required_assertions: Vec<String>,
+    pub nemesis: NemesisTables,
 }
 
 #[derive(Clone)]
@@ -109,7 +111,10 @@ impl Extensions {
         let document = toml::from_str::<Document>(text)
             .map_err(|error| (error.span().unwrap_or_default(), error.message().replace('\n', "; ")));
         let extensions = document.and_then(|document| Self::from_document(file, document));
-        extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))
+        let mut extensions =
+            extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
+        extensions.nemesis = NemesisTables::parse(&file.path, text)?;
+        Ok(extensions)
     }
 
     fn from_document(file: &SystemFile, document: Document) -> Result<Self, Mistake> {

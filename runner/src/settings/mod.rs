@@ -74,6 +74,13 @@ pub struct Settings {
     /// Mean time between the starts of two faults [default: 2s to 4s, so that every kind has its turn]
     #[arg(help_heading = FAULTS, long, value_parser = positive_duration, value_name = "TIME")]
     nemesis_interval: Option<Duration>,
+    /// Let up to N faults be active at the same time, from 1 to 4 [default: 1, or that of the system file]
+    #[arg(help_heading = FAULTS, long, value_parser = clap::value_parser!(u16).range(1..=tribunal_nemesis::OVERLAP_MAX.into()), value_name = "N")]
+    overlap: Option<u16>,
+    /// Targets that faults must avoid: `all`, `majority`, `leader` or a node, for every fault or for one, as in
+    /// `kill:all,n1`. `none` removes the exclusions of the system file
+    #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
+    exclude: Vec<String>,
     /// Seed of the faults and requests [default: random, and printed]
     #[arg(help_heading = FAULTS, long)]
     seed: Option<u64>,
@@ -212,11 +219,12 @@ impl Settings {
 
 /// The flags that a run records. Nothing else is taken from a run directory,
 /// which may come from somebody else: a flag that names a file would write to it.
-const SETTINGS: [&str; 23] = [
+const SETTINGS: &[&str] = &[
     "concurrency",
     "defect",
     "disk",
     "election-timeout",
+    "exclude",
     "heartbeat-interval",
     "keys",
     "lie",
@@ -226,6 +234,7 @@ const SETTINGS: [&str; 23] = [
     "nemesis-interval",
     "nodes",
     "op-timeout",
+    "overlap",
     "rate",
     "seed",
     "snapshot-catchup-entries",

@@ -19,6 +19,8 @@ use super::values::{PerNode, WorldName, consistency};
 use crate::client::SystemClient;
 use crate::extensions::Extensions;
 use crate::fault::{as_kind, surrounding};
+use crate::nemesis::tables::SequenceFile;
+use crate::nemesis::{Composition, sequence_named};
 use crate::plan::Simulated;
 use crate::{Backend, Check, ClientFactory, Fault, Plan, Profile, Protocol, Registry, Test, Workload, record};
 
@@ -85,6 +87,7 @@ impl Settings {
         let given = Self {
             workload: Some(self.workload.clone().unwrap_or_else(|| default.to_owned())),
             nodes: self.nodes.or_else(|| file.count()),
+            nemesis: self.nemesis.clone().or_else(|| extensions.nemesis.faults.clone()),
             ..self.clone()
         };
         if let Nodes::Running(endpoints) = &file.nodes
@@ -127,7 +130,9 @@ impl Settings {
             possible.retain(|kind| ![FaultKind::ClockDrift, FaultKind::ClockJump].contains(kind));
             weather.drift_max_ppm = 0;
         }
-        let (nemesis, faults) = split_faults(self.nemesis(&profile), registry, selection)?;
+        let sequence = sequence_named(self.nemesis(&profile), &extensions.nemesis, registry)?;
+        let listed = sequence.as_ref().map(SequenceFile::faults);
+        let (nemesis, faults) = split_faults(listed.as_deref().unwrap_or(self.nemesis(&profile)), registry, selection)?;
         let script = script(&nemesis, &possible)?;
         let mut kinds = match script {
             Some(script) => script.kinds(),
@@ -262,9 +267,11 @@ impl Settings {
             checks,
             client,
             faults: faults.into_iter().filter(|fault| as_kind(&**fault).is_none()).collect(),
+            composition: Composition::default(),
             extensions,
             repeat_command: None,
         };
+        test.compose(self.overlap, &self.exclude, sequence)?;
         // A simulated run must use exactly the numbers in its record, to the last digit.
         if let Some(mut plan) = test.to_plan()
             && let Some(record) = record::of(&plan, &test.schedule())
@@ -536,6 +543,12 @@ impl Settings {
         }
         if let Some(interval) = self.nemesis_interval {
             config.insert("nemesis-interval".to_owned(), time(interval));
+        }
+        if let Some(most) = self.overlap {
+            config.insert("overlap".to_owned(), most.to_string());
+        }
+        if !self.exclude.is_empty() {
+            config.insert("exclude".to_owned(), self.exclude.join(","));
         }
         if let Some(version) = &self.upgrade_to {
             config.insert("upgrade-to".to_owned(), version.clone());

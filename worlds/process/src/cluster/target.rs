@@ -98,6 +98,19 @@ impl ClusterTarget {
         Ok(())
     }
 
+    /// Waits for restarted nodes, unless another fault may keep them from becoming ready: that fault could not end
+    /// during the wait.
+    async fn wait_unless_disturbed(&self, nodes: &[NodeId]) {
+        let is_disturbed = {
+            let mut state = self.shared.lock();
+            let is_halted = |node: NodeId| state.node(node).up().is_none_or(|up| up.paused);
+            self.nodes().into_iter().any(is_halted) || !state.link_faults.is_empty()
+        };
+        if !is_disturbed {
+            self.shared.wait_for_described(nodes).await;
+        }
+    }
+
     fn pause(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut state = self.shared.lock();
         self.shared.reap(&mut state);
@@ -318,7 +331,7 @@ impl Target for ClusterTarget {
         match fault {
             Fault::Kill { .. } => {
                 let restarted = self.restart(&mut self.shared.lock(), nodes, true);
-                self.shared.wait_for_described(nodes).await;
+                self.wait_unless_disturbed(nodes).await;
                 // A node may refuse files that were damaged earlier.
                 restarted.and(self.shared.repair(nodes).await.map_err(failed))
             }
@@ -343,6 +356,8 @@ impl Target for ClusterTarget {
                 self.shared.client_cuts.heal(nodes);
                 Ok(())
             }
+            // Slow syncs stop no node. One that is down was killed by another fault, which restarts it.
+            slow if slow.kind() == FaultKind::SlowSync => self.shared.end_disk_fault(slow, nodes).await,
             Fault::Disk { effect, .. } => {
                 // A node that continued after a failed sync must not rely on unsynced data that the simulated disk
                 // still has. One that could not read its files may be about to exit.
@@ -351,7 +366,7 @@ impl Target for ClusterTarget {
                 }
                 let ended = self.shared.end_disk_fault(fault, nodes).await;
                 let restarted = self.restart(&mut self.shared.lock(), nodes, true);
-                self.shared.wait_for_described(nodes).await;
+                self.wait_unless_disturbed(nodes).await;
                 ended.and(restarted)
             }
             request if is_admin_request(request) => {

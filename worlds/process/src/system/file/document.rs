@@ -56,6 +56,10 @@ pub(crate) struct Document {
     _logs: IgnoredAny,
     #[serde(default, rename = "assertions")]
     _assertions: IgnoredAny,
+    #[serde(default, rename = "nemesis")]
+    _nemesis: IgnoredAny,
+    #[serde(default, rename = "sequence")]
+    _sequence: IgnoredAny,
 }
 
 impl Document {

@@ -1,0 +1,177 @@
+//! Targets that faults must avoid, such as all nodes at once for a store that keeps its data in memory.
+
+use std::fmt;
+use std::str::FromStr;
+
+use tribunal_history::{Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
+
+use crate::overlap::name;
+use crate::resolve::with_select;
+
+/// Returns true if `word` is the name of the fault or of its group.
+pub fn is_called(fault: &Fault, word: &str) -> bool {
+    name(fault) == word || fault.kind() != FaultKind::Recorded && fault.kind().group() == word
+}
+
+/// A target that faults must avoid, written as `TARGET` or `FAULT:TARGET`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exclusion {
+    /// The kind, group or name of the faults; `None` for all faults.
+    fault: Option<String>,
+    target: Excluded,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Excluded {
+    All,
+    /// Includes all nodes.
+    Majority,
+    /// Includes a majority and all nodes, since both contain the leader.
+    Leader,
+    Node(NodeId),
+}
+
+impl FromStr for Exclusion {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (fault, target) = match text.trim().split_once(':') {
+            Some((fault, target)) => (Some(fault.trim().to_owned()), target.trim()),
+            None => (None, text.trim()),
+        };
+        let target = match target {
+            "all" => Excluded::All,
+            "majority" => Excluded::Majority,
+            "leader" => Excluded::Leader,
+            other => Excluded::Node(node_named(other).ok_or_else(|| {
+                format!(
+                    "cannot exclude {other:?}; expected all, majority, leader or a node, as in \"kill:all\" or \"n1\""
+                )
+            })?),
+        };
+        Ok(Self { fault, target })
+    }
+}
+
+/// Parses the name of a node, such as `n2`.
+pub(crate) fn node_named(text: &str) -> Option<NodeId> {
+    let number = text.strip_prefix('n')?.parse().ok()?;
+    (number > 0).then_some(NodeId(number))
+}
+
+impl fmt::Display for Exclusion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(fault) = &self.fault {
+            write!(f, "{fault}:")?;
+        }
+        match self.target {
+            Excluded::All => f.write_str("all"),
+            Excluded::Majority => f.write_str("majority"),
+            Excluded::Leader => f.write_str("leader"),
+            Excluded::Node(node) => node.fmt(f),
+        }
+    }
+}
+
+impl Exclusion {
+    /// Returns the kind, group or name of the faults that it applies to; `None` if it applies to all.
+    pub fn fault(&self) -> Option<&str> {
+        self.fault.as_deref()
+    }
+
+    /// Returns the node that it protects, if it names one.
+    pub fn node(&self) -> Option<NodeId> {
+        match self.target {
+            Excluded::Node(node) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// Returns true if it protects the leader.
+    pub fn is_leader(&self) -> bool {
+        self.target == Excluded::Leader
+    }
+
+    /// Returns true if it applies to `fault`.
+    pub fn applies_to(&self, fault: &Fault) -> bool {
+        self.fault.as_deref().is_none_or(|word| is_called(fault, word))
+    }
+
+    /// Returns the largest number of nodes that its faults may hit at the same time.
+    fn most(&self, nodes: u16) -> u16 {
+        match self.target {
+            Excluded::All | Excluded::Leader => nodes.saturating_sub(1),
+            Excluded::Majority => nodes / 2,
+            Excluded::Node(_) => u16::MAX,
+        }
+    }
+
+    /// Returns a target that respects the exclusion, in a cluster of `nodes`; `None` if there is none.
+    pub fn instead_of(&self, select: &Select, nodes: u16) -> Option<Select> {
+        let otherwise = match select {
+            Select::Leader { otherwise } | Select::Restarted { otherwise } => *otherwise,
+            Select::Majority { first } => *first,
+            Select::Nodes { nodes } => nodes.first().copied().unwrap_or(NodeId(1)),
+            Select::All => NodeId(1),
+            Select::Follower { .. } | Select::Spare => return Some(select.clone()),
+        };
+        let place = 1 + otherwise.0 % nodes.saturating_sub(1).max(1);
+        let choices = match self.target {
+            Excluded::Leader => vec![Select::Follower { place, otherwise }],
+            _ => vec![
+                select.clone(),
+                Select::Majority { first: otherwise },
+                Select::Leader { otherwise },
+            ],
+        };
+        let mut choices = choices.into_iter();
+        choices.find(|choice| width(choice, nodes) <= self.most(nodes))
+    }
+}
+
+/// Aims the steps of a drawn schedule away from the excluded targets, and removes those that have no other. Excluded
+/// nodes are left to [`Target::may_hit`](crate::Target::may_hit), since the leader may be any node.
+pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
+    let kinds: Vec<FaultKind> = schedule.steps.iter().map(|step| step.fault.kind()).collect();
+    for exclusion in exclusions {
+        let mut kept: Vec<Step> = Vec::new();
+        // The ends and the widths of the steps that the exclusion applies to.
+        let mut active: Vec<(u64, u16)> = Vec::new();
+        for mut step in std::mem::take(&mut schedule.steps) {
+            // A ring has no target, and a single link is neither end.
+            let has_target = !matches!(step.fault, Fault::Ring { .. } | Fault::DirectedLink { .. });
+            if has_target && exclusion.applies_to(&step.fault) {
+                let Some(select) = exclusion.instead_of(step.fault.select(), nodes) else {
+                    continue;
+                };
+                active.retain(|(end_ms, _)| *end_ms > step.at_ms);
+                let together = active.iter().map(|(_, width)| width).sum::<u16>() + width(&select, nodes);
+                // Damage must stay on the faulty minority, which may include the leader.
+                let is_fixed = step.fault.kind().declaration().needs == Needs::FaultyMinority;
+                if together > exclusion.most(nodes) || is_fixed && exclusion.is_leader() {
+                    continue;
+                }
+                active.push((step.at_ms + step.duration_ms, width(&select, nodes)));
+                step.fault = with_select(step.fault, select);
+            }
+            kept.push(step);
+        }
+        schedule.steps = kept;
+    }
+    for kind in kinds {
+        if !schedule.not_tried.contains(&kind) && schedule.steps.iter().all(|step| step.fault.kind() != kind) {
+            schedule.not_tried.push(kind);
+        }
+    }
+}
+
+/// Returns the number of nodes that a target stands for.
+fn width(select: &Select, nodes: u16) -> u16 {
+    match select {
+        Select::All => nodes,
+        Select::Majority { .. } => nodes / 2 + 1,
+        Select::Nodes { nodes } => u16::try_from(nodes.len()).unwrap_or(u16::MAX).max(1),
+        Select::Spare => 0,
+        Select::Leader { .. } | Select::Follower { .. } | Select::Restarted { .. } => 1,
+    }
+}
