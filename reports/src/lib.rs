@@ -16,6 +16,7 @@
 
 pub mod campaign;
 mod collect;
+mod findings;
 mod html;
 mod junit;
 mod picture;
@@ -28,7 +29,7 @@ mod write;
 use tribunal_drawing::words;
 
 pub use collect::{Counting, fault_summaries, function_counts, leader_spans};
-pub use html::{html, html_with};
+pub use html::{Annotate, Annotation, brief, html, html_with};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};
 pub use svg::messages::{SentMessage, messages_svg};
@@ -37,4 +38,4 @@ pub use terminal::last_lines;
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
 pub use words::{failure, grouped, plural};
-pub use write::{RebuildError, rebuild, write, write_with};
+pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};

@@ -14,7 +14,8 @@ use tribunal_history::{
     DrawnOperation, Ending, Event, Finding, ProcessId, Record as _, RecordError, Report, Seq, Sequence, jsonl,
 };
 
-use crate::{JunitError, html_with, junit, summary, svg};
+use crate::html::{self, Annotate, NO_ANNOTATIONS};
+use crate::{JunitError, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
 /// directory `dir`, and returns their relative paths. They are added to the report's `files`. Findings of an earlier
@@ -34,6 +35,19 @@ pub fn write_with(
     report: &Report,
     events: &[Event],
     traces: &[Option<Sequence>],
+) -> io::Result<Vec<String>> {
+    write_annotated(dir, report, events, traces, NO_ANNOTATIONS)
+}
+
+/// Like [`write_with`], with labels and model states for the operations in the page's timeline.
+///
+/// Returns the same errors as [`write()`].
+pub fn write_annotated(
+    dir: &Path,
+    report: &Report,
+    events: &[Event],
+    traces: &[Option<Sequence>],
+    annotate: Annotate,
 ) -> io::Result<Vec<String>> {
     let mut report = report.clone();
     let mut names: Vec<String> = ["report.json", "report.html", "junit.xml", "summary.md"]
@@ -62,7 +76,7 @@ pub fn write_with(
         }
     }
     remove_findings_from(dir, report.findings.len() + 1)?;
-    write_pages(dir, &report, events, traces).map_err(|error| match error {
+    write_pages(dir, &report, events, traces, annotate).map_err(|error| match error {
         RebuildError::Write(error) => error,
         error => io::Error::other(error),
     })?;
@@ -73,6 +87,11 @@ pub fn write_with(
 /// Makes `report.html`, `junit.xml` and `summary.md` again from `report.json` and the history in the run directory
 /// `dir`, and returns their names.
 pub fn rebuild(dir: &Path) -> Result<Vec<String>, RebuildError> {
+    rebuild_annotated(dir, NO_ANNOTATIONS)
+}
+
+/// Like [`rebuild`], with labels and model states for the operations in the page's timeline.
+pub fn rebuild_annotated(dir: &Path, annotate: Annotate) -> Result<Vec<String>, RebuildError> {
     let report = Report::load_within(dir, "report.json")?;
     let inside = |name: &str| {
         let path = dir.join(name);
@@ -89,7 +108,7 @@ pub fn rebuild(dir: &Path) -> Result<Vec<String>, RebuildError> {
         read => read.map(Some),
     };
     let traces = (1..=report.findings.len()).map(trace).collect::<Result<Vec<_>, _>>()?;
-    write_pages(dir, &report, &events, &traces)?;
+    write_pages(dir, &report, &events, &traces, annotate)?;
     Ok(["report.html", "junit.xml", "summary.md"].map(str::to_owned).to_vec())
 }
 
@@ -124,8 +143,15 @@ fn causes(error: &RecordError) -> String {
     text
 }
 
-fn write_pages(dir: &Path, report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> Result<(), RebuildError> {
-    put(&dir.join("report.html"), html_with(report, events, traces).as_bytes())?;
+fn write_pages(
+    dir: &Path,
+    report: &Report,
+    events: &[Event],
+    traces: &[Option<Sequence>],
+    annotate: Annotate,
+) -> Result<(), RebuildError> {
+    let page = html::page(report, events, traces, Some(dir), annotate);
+    put(&dir.join("report.html"), page.as_bytes())?;
     put(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
     put(&dir.join("summary.md"), summary(report).as_bytes())?;
     Ok(())

@@ -1,6 +1,5 @@
 //! Tests of the reports. One binary, since each test binary links the whole crate: add new files as modules here.
 
-mod browser;
 mod campaign;
 mod drawing;
 mod files;

@@ -1,7 +1,9 @@
-//! The page: its contents, no external resources, and all text escaped.
+//! The page: its contents, no external resources, and all text escaped. `browser/` tests it in a browser.
 
 use crate::support;
-use sha2::{Digest as _, Sha256};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::Value as Json;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::time::untimed;
 use tribunal_history::{AnomalyClass, Event, Finding, Report, Seq};
@@ -34,7 +36,7 @@ fn a_page_needs_nothing_from_outside() {
         let links = page.matches("href=").count();
         assert_eq!(
             links,
-            page.matches("href=\"./").count(),
+            page.matches("href=\"./").count() + page.matches("href=\"#").count(),
             "{name}: links stay in the folder"
         );
         let addresses = page.matches("://").count();
@@ -51,8 +53,9 @@ fn a_page_needs_nothing_from_outside() {
 fn hostile_text_stays_text() {
     let (report, events) = support::hostile();
     let page = html(&report, &events);
-    assert_eq!(page.matches("<script").count(), 1);
-    assert_eq!(page.matches("</script").count(), 1);
+    // The script, and two blocks of data.
+    assert_eq!(page.matches("<script").count(), 3);
+    assert_eq!(page.matches("</script").count(), 3);
     assert_eq!(page.matches("</title>").count() - page.matches("<g><title>").count(), 1);
     assert!(!page.contains('\u{1b}') && !page.contains('\u{202e}'));
     assert!(page.contains("{{ 7*7 }}"), "no template runs within a text");
@@ -64,34 +67,12 @@ fn hostile_text_stays_text() {
     assert!(seen > 30, "the text was put everywhere: {seen}");
 }
 
-/// The policy allows only this script; a change of the script must update the digest.
-#[test]
-fn the_policy_knows_the_script() {
-    let script = include_str!("../src/html/script.js");
-    let digest = base64(&Sha256::digest(script));
-    let (report, events) = support::empty();
-    let page = html(&report, &events);
-    assert!(page.contains(&format!("script-src 'sha256-{digest}'")), "{digest}");
-    assert!(
-        page.contains(&format!("<script>{script}</script>")),
-        "nothing is added to it"
-    );
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let bits = chunk.iter().fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for place in 0..4 {
-            text.push(if place <= chunk.len() {
-                char::from(DIGITS[(bits >> (18 - 6 * place) & 63) as usize])
-            } else {
-                '='
-            });
-        }
-    }
-    text
+/// Returns the data of a page's timeline.
+fn timeline(page: &str) -> Json {
+    let (_, rest) = page.split_once("id=\"timeline-data\">").expect("a timeline");
+    let (encoded, _) = rest.split_once('<').expect("its end");
+    let compressed = BASE64_STANDARD.decode(encoded).expect("base64");
+    serde_json::from_reader(flate2::read::GzDecoder::new(compressed.as_slice())).expect("JSON")
 }
 
 #[test]
@@ -104,11 +85,9 @@ fn a_failing_page_says_what_when_and_under_which_fault() {
         "213 ms before the read began",
         "isolate n1 (leader) from 24.000 s to 29.000 s",
         "⋯ 2.4 s ⋯",
-        "first violation 26.484 s",
         "proved again by another search",
         "k2 is 1131 here, and 1844 was read",
-        "tribunal run --from runs/register/2026-11-22T06-20-01Z-11 --repeat 10",
-        "Not tried in the time given: isolate-inbound, isolate-outbound.",
+        "could try these faults: isolate-inbound, isolate-outbound.",
     ] {
         assert!(page.contains(said), "{said}");
     }
@@ -126,19 +105,19 @@ fn of_many_faults_the_head_names_those_that_came_before_the_violation() {
     let head = banner.expect("a banner");
     let named = [7, 6, 5].map(|fault: usize| head.find(report.faults[fault].kind.name()).expect("named"));
     assert!(named.is_sorted(), "those that were active first: {named:?}");
-    assert!(head.contains("; 14 faults in all"), "{head}");
+    assert!(head.contains("14 faults, the last before 17.503 s: "), "{head}");
     report.findings[0].time_ns = 1;
-    assert!(html(&report, &events).contains("before any of 14 faults"));
+    assert!(html(&report, &events).contains("14 faults, none before 0.000 s"));
 }
 
 #[test]
 fn the_first_of_three_findings_is_open_and_the_others_are_folded() {
     let (_, (report, events)) = runs().swap_remove(1);
     let page = html(&report, &events);
-    assert_eq!(page.matches("<details>").count(), 2);
+    assert_eq!(page.matches("<details id=\"finding-").count(), 2);
     assert_eq!(page.matches("id=\"finding-").count(), 3, "all are drawn");
-    assert!(page.find("id=\"finding-1\"") < page.find("<details>"));
-    assert!(page.contains("2 · lost write on k7"));
+    assert!(page.find("id=\"finding-1\"") < page.find("<details"));
+    assert!(page.contains("<summary>2. "));
 }
 
 #[test]
@@ -162,20 +141,51 @@ fn an_empty_run_has_a_page() {
     let (report, events) = support::empty();
     let page = html(&report, &events);
     assert!(page.contains("n1 did not become ready within 20 s"));
-    assert!(page.contains("Nothing was recorded that could be drawn."));
-    assert!(!page.contains("<svg"));
+    for empty in ["<svg", "<table", "0 operations", "no faults"] {
+        assert!(!page.contains(empty), "{empty}");
+    }
 }
 
 #[test]
-fn a_run_with_many_operations_is_drawn_in_cells_and_says_so() {
-    let (report, events) = support::busy(60);
+fn a_passing_page_has_every_operation_in_less_than_a_megabyte() {
+    let (report, events) = support::busy(2);
     let page = html(&report, &events);
-    assert!(
-        page.contains("ok operations are too many to draw one by one"),
-        "it says so"
+    let count = events.iter().filter(|event| matches!(event, Event::Invoke(_))).count();
+    assert_eq!(timeline(&page)["operations"].as_array().map(Vec::len), Some(count));
+    assert!(count > 5_000 && page.len() < 1_000_000, "{count}: {} bytes", page.len());
+}
+
+#[test]
+fn the_first_command_is_the_one_that_started_the_run() {
+    let (mut report, events) = support::failing();
+    report.files.push("run.json".to_owned());
+    let mut commands = |recorded: &[&str]| {
+        report.commands = recorded.iter().map(|command| format!("tribunal {command}")).collect();
+        let page = html(&report, &events);
+        let shown = page.split("Click to copy\">tribunal ").skip(1);
+        let shown = shown.filter_map(|rest| Some(rest.split_once('<')?.0.to_owned()));
+        shown.collect::<Vec<_>>()
+    };
+    assert_eq!(
+        commands(&["run --from x --repeat 10", "check x", "run --seed 1"]),
+        ["run --seed 1", "rerun . --repeat 10", "check ."]
     );
-    assert!(page.contains("class=\"cell many\"") && !page.contains("class=\"dot\""));
-    assert!(page.len() < 1_500_000, "{} bytes", page.len());
+    assert_eq!(
+        commands(&["maelstrom test -w lin-kv", "check x"]),
+        ["maelstrom test -w lin-kv", "check ."]
+    );
+}
+
+#[test]
+fn a_lie_is_no_defect_and_a_measurement_has_no_verdict() {
+    let (mut report, events) = support::passing();
+    report.run.defect = Some("lost-write".to_owned());
+    report.commands = vec!["tribunal run --lie lost-write".to_owned()];
+    report.properties.truncate(1);
+    report.properties[0].id = "sensitivity".to_owned();
+    let page = html(&report, &events);
+    assert!(page.contains("falsified on purpose: --lie lost-write") && !page.contains("planted defect"));
+    assert!(page.contains("<b>Notes</b>") && !page.contains(">holds<"));
 }
 
 #[test]
@@ -201,6 +211,7 @@ fn times_at_the_end_of_time_do_not_stop_a_page() {
     report.findings[0].operations[1].invoked_ns = u64::MAX;
     let page = html(&report, &events);
     assert!(page.contains("<svg") && !page.contains("NaN"));
+    assert!(timeline(&page)["end"].as_u64().is_some_and(|end| end < 1 << 53));
 }
 
 #[test]
@@ -211,7 +222,7 @@ fn a_history_that_contradicts_itself_is_said_to() {
         Event::Phase(phase) => phase.seq = Seq(0),
         other => panic!("the sample ends with a phase, not {other:?}"),
     }
-    assert!(html(&report, &events).contains("The history contradicts itself, so no operation is drawn"));
+    assert!(html(&report, &events).contains("because the history is inconsistent"));
 }
 
 #[test]
@@ -254,10 +265,11 @@ fn a_finding_that_was_narrowed_down_later_stands_where_it_was_seen() {
     }
     report.findings = vec![finding];
     let page = html(&report, &events);
-    assert!(page.contains("first violation 20.000 s"));
+    let shown = &timeline(&page)["findings"][0];
+    let [from, at, to] = ["from", "at", "to"].map(|name| shown[name].as_u64().expect("a time"));
     assert!(
-        page.contains("&quot;from&quot;:19800000,") && page.contains("&quot;to&quot;:20200000"),
-        "the operations around that moment are shown"
+        at == 20_000_000 && from < at && at < to && to - from < 5_000_000,
+        "{shown}"
     );
     let drawing = page.split("id=\"finding-1\"").nth(1).expect("a drawing");
     let drawing = drawing.split("</svg>").next().expect("its end");

@@ -241,7 +241,8 @@ pub fn write_report(
     traces: &[Option<Sequence>],
 ) -> Result<(), RunError> {
     report.files = dir.files();
-    let own = tribunal_reports::write_with(dir.path(), report, events, traces).map_err(RunError::write(dir.path()))?;
+    let own = tribunal_reports::write_annotated(dir.path(), report, events, traces, report::annotate)
+        .map_err(RunError::write(dir.path()))?;
     report.files.extend(own);
     Ok(())
 }

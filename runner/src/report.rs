@@ -11,6 +11,10 @@ use crate::outcome::{ExitPolicy, outcome};
 use crate::run_dir::{RunDir, STAMP};
 use crate::{RunError, nanos, write_report};
 
+mod annotations;
+
+pub use annotations::annotate;
+
 /// A report that has no verdict yet.
 #[derive(Clone, Debug)]
 #[non_exhaustive]

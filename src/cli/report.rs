@@ -16,7 +16,7 @@ pub struct ReportArgs {
 
 /// Runs `tribunal report`.
 pub fn run(args: ReportArgs) -> Exit {
-    let written = tribunal_reports::rebuild(&args.dir)
+    let written = tribunal_reports::rebuild_annotated(&args.dir, tribunal_runner::report::annotate)
         .with_context(|| format!("no report can be made of {}", args.dir.display()));
     for name in written.map_err(usage)? {
         answer!("{}", args.dir.join(name).display());

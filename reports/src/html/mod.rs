@@ -1,21 +1,50 @@
-//! The page of a run (`report.html`): a single file without external resources, readable without scripts.
+//! The page of a run (`report.html`): a single file without external resources.
 //!
-//! [`view`] prepares the texts of the page, the template inserts and escapes them, and [`crate::svg`] makes the
-//! drawings and escapes their texts. A content security policy forbids all requests and all scripts but the page's own,
-//! so that even a hole in the escaping would do no harm.
+//! [`context`] places the findings in the run, [`view`] prepares the texts, and the template inserts and escapes them.
+//! All of that is readable without scripts. The timeline is drawn by the modules in `script/`, from the data of
+//! [`timeline`]. A content security policy forbids all requests and all scripts but the page's own, so that even a hole
+//! in the escaping would do no harm.
 
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
+use sha2::{Digest as _, Sha256};
 use tribunal_history::{Event, Report, Sequence};
 
+mod commands;
+mod context;
+mod lanes;
+mod log_text;
+mod logs;
 mod operations;
+mod timeline;
 mod view;
 
-const PAGE: &str = include_str!("page.html");
-pub(crate) const STYLE: &str = include_str!("style.css");
-const SCRIPT: &str = include_str!("script.js");
+pub use operations::{Annotation, brief};
+pub use timeline::Annotate;
 
-/// The script that the content security policy allows: the base64 of the SHA-256 of `script.js`.
-const SCRIPT_SHA256: &str = include_str!("script.sha256");
+const PAGE: &str = include_str!("page.html");
+
+/// The style that all pages share.
+pub(crate) const STYLE: &str = include_str!("style.css");
+
+/// The modules of the script, each after those that it imports.
+const MODULES: [&str; 9] = [
+    include_str!("script/dom.js"),
+    include_str!("script/data.js"),
+    include_str!("script/view.js"),
+    include_str!("script/plot.js"),
+    include_str!("script/cluster.js"),
+    include_str!("script/clients.js"),
+    include_str!("script/chart.js"),
+    include_str!("script/panes.js"),
+    include_str!("script/main.js"),
+];
+
+/// For operations that no model describes.
+pub(crate) const NO_ANNOTATIONS: Annotate = |_, _| Vec::new();
 
 /// Returns the page of a run.
 pub fn html(report: &Report, events: &[Event]) -> String {
@@ -24,13 +53,38 @@ pub fn html(report: &Report, events: &[Event]) -> String {
 
 /// Returns the page of a run with the traces that led to its findings, as far as there are any.
 pub fn html_with(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> String {
+    page(report, events, traces, None, NO_ANNOTATIONS)
+}
+
+/// Returns the page of a run, with the logs in the run directory `dir`.
+pub(crate) fn page(
+    report: &Report,
+    events: &[Event],
+    traces: &[Option<Sequence>],
+    dir: Option<&Path>,
+    annotate: Annotate,
+) -> String {
+    let run = context::Run::new(report, events, traces, dir);
+    let styles = [
+        STYLE,
+        include_str!("timeline.css"),
+        crate::svg::STYLE,
+        crate::findings::STYLE,
+    ];
+    let script = script();
     let data = context! {
-        style => Page::from_safe_string(format!("{STYLE}{}", crate::svg::STYLE)),
-        script => Page::from_safe_string(SCRIPT.to_owned()),
-        script_sha256 => Page::from_safe_string(SCRIPT_SHA256.to_owned()),
-        page => view::view(report, events, traces),
+        style => Page::from_safe_string(styles.concat()),
+        script_sha256 => Page::from_safe_string(BASE64_STANDARD.encode(Sha256::digest(&script))),
+        script => Page::from_safe_string(script),
+        page => view::view(&run, timeline::encode(&run, annotate)),
     };
     render(PAGE, data)
+}
+
+/// Joins the modules into one, without their imports. Each import must be one line, and all top-level names must differ.
+fn script() -> String {
+    let lines = MODULES.iter().flat_map(|module| module.split_inclusive('\n'));
+    lines.filter(|line| !line.starts_with("import ")).collect()
 }
 
 /// Fills a template of ours. Texts are escaped unless they are marked as safe.

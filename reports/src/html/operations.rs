@@ -1,129 +1,132 @@
-//! All operations around a finding, for the interactive part of the page (`script.js`).
+//! Describes operations for the timeline: their labels, their keys and their complete values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
-use serde_json::{Value as Json, json};
-use tribunal_history::{DrawnOperation, Ending, Event, Operation, Report, Value, operation};
+use tribunal_history::{Ending, Operation, Value};
 
 use crate::words;
 
-/// Maximum number of operations, to keep the page small. Those on the findings' keys come first, then those nearest to
-/// the first finding.
-const OPERATIONS_MAX: usize = 8_000;
+/// Maximum length of a value in a label, in characters.
+const BRIEF_CHARS_MAX: usize = 60;
 
-/// Maximum length of an operation's label, in characters.
-const LABEL_CHARS_MAX: usize = 60;
+/// Maximum number of elements of a list in a label.
+const BRIEF_ELEMENTS_MAX: usize = 6;
 
-/// Margin of the drawing before and after the operations of the first finding, in microseconds.
-const AROUND_US: u64 = 200_000;
+/// Fields that are shown before all others, in this order.
+const FIRST_FIELDS: [&str; 6] = ["key", "end", "if", "then", "else", "expect"];
 
-/// Returns the operations as JSON; none if no finding has operations.
-pub fn operations(report: &Report, events: &[Event]) -> Option<String> {
-    let finding = report.findings.iter().find(|finding| !finding.operations.is_empty())?;
-    let all = operation::pair(events).ok().filter(|all| !all.is_empty())?;
-    let wanted: BTreeSet<&str> = report
-        .findings
-        .iter()
-        .filter_map(|finding| finding.key.as_deref())
-        .collect();
-    let mut found: Vec<(Vec<String>, &Operation)> = all.iter().map(|one| (keys(one), one)).collect();
-    if found.len() > OPERATIONS_MAX {
-        found.sort_by_key(|(keys, one)| {
-            let is_other = !keys.iter().any(|key| wanted.contains(key.as_str()));
-            (is_other, one.invoked_ns.abs_diff(finding.time_ns))
-        });
-        found.truncate(OPERATIONS_MAX);
-        found.sort_by_key(|(_, one)| one.invoked);
-    }
-    let names: BTreeSet<&str> = found.iter().flat_map(|(keys, _)| keys).map(String::as_str).collect();
-    let indexes: BTreeMap<&str, usize> = names.iter().enumerate().map(|(index, name)| (*name, index)).collect();
-    // Operations that were sent again to another cluster to narrow down the finding are not in this history.
-    let invoked: BTreeSet<_> = all.iter().map(|one| (one.invoked, one.invoked_ns)).collect();
-    let is_here = |one: &DrawnOperation| invoked.contains(&(one.invoked, one.invoked_ns));
-    // 1 for an operation of the counterexample, 2 for one that cannot be linearized.
-    let here = finding.operations.iter().enumerate().filter(|(_, one)| is_here(one));
-    let marks = here.clone().map(|(index, one)| {
-        let is_blocked = finding.blocked.iter().any(|blocked| blocked.operation == index);
-        (one.invoked, 1 + u8::from(is_blocked))
-    });
-    let marks: BTreeMap<_, u8> = marks.collect();
-    let rows: Vec<Json> = found
-        .iter()
-        .map(|(keys, one)| {
-            json!([
-                keys.iter()
-                    .filter_map(|key| indexes.get(key.as_str()))
-                    .collect::<Vec<_>>(),
-                one.process.0,
-                one.node.0,
-                one.invoked_ns / 1_000,
-                one.completed_ns.map(|ns| ns / 1_000),
-                match one.ending {
-                    Ending::Ok => 0,
-                    Ending::Fail => 1,
-                    Ending::Info => 2,
-                },
-                label(one),
-                marks.get(&one.invoked).copied().unwrap_or(0),
-            ])
-        })
-        .collect();
-    let faults: Vec<Json> = report
-        .faults
-        .iter()
-        .map(|fault| {
-            let [from, to] = [Some(fault.start_ns), fault.stop_ns].map(|ns| ns.map(|ns| ns / 1_000));
-            json!([from, to, fault.kind.group(), words::fault(fault)])
-        })
-        .collect();
-    let leaders: Vec<Json> = report
-        .leaders
-        .iter()
-        .map(|span| json!([span.start_ns / 1_000, span.end_ns / 1_000, span.node.0, span.term]))
-        .collect();
-    let first = here.clone().map(|(_, one)| one.invoked_ns).min();
-    let first = first.unwrap_or(finding.time_ns) / 1_000;
-    let last = here.map(|(_, one)| one.completed_ns.unwrap_or(one.invoked_ns)).max();
-    let last = last.unwrap_or(finding.time_ns);
-    let whole = json!({
-        "keys": names.iter().map(|name| words::clip(&words::visible(name), LABEL_CHARS_MAX)).collect::<Vec<_>>(),
-        "key": finding.key.as_ref().and_then(|key| indexes.get(key.as_str())),
-        "from": first.saturating_sub(AROUND_US),
-        "to": last / 1_000 + AROUND_US,
-        "end": report.run.duration_ns / 1_000,
-        "left_out": all.len() - found.len(),
-        "operations": rows,
-        "faults": faults,
-        "leaders": leaders,
-    });
-    Some(whole.to_string())
+/// What the model of a workload knows about an operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Annotation {
+    /// The request and its response in one line, as findings describe it.
+    pub label: Option<String>,
+    /// The model's state before and after the operation, in a valid order of the operations.
+    pub states: Option<[String; 2]>,
 }
 
-/// Returns the request and the response of an operation, in one line.
-fn label(one: &Operation) -> String {
-    let mut text = one.function.clone();
-    let [input, output] = [&one.input, &one.output].map(with_lease_ids);
-    match &input {
+/// Returns the request and the response in one line, for an operation that no model describes.
+pub fn label(one: &Operation) -> String {
+    let succeeded = one.ending == Ending::Ok;
+    if let Some(steps) = steps(&one.output).or_else(|| steps(&one.input)) {
+        let steps = steps
+            .into_iter()
+            .map(|[function, key, value]| match function.as_name() {
+                Some("r" | "read") if succeeded => format!("r {} → {}", text(key), brief(value)),
+                Some("r" | "read") => format!("r {}", text(key)),
+                name => format!("{} {} {}", name.unwrap_or_default(), text(key), brief(value)),
+            });
+        return steps.collect::<Vec<_>>().join(", ");
+    }
+    let mut label = one.function.clone();
+    match &with_lease_ids(&one.input) {
         Value::Null => {}
-        Value::Map(fields) => {
-            text.extend(input.get("key").map(|key| format!(" {}", self::text(key))));
-            let others = fields.iter().filter(|(name, _)| *name != "key");
-            text.extend(others.map(|(name, value)| format!(" {name} {value}")));
-        }
-        input => text.push_str(&format!(" {input}")),
+        input @ Value::Map(_) => label.extend(fields(input).into_iter().map(|(name, value)| match name {
+            "key" => format!(" {}", text(value)),
+            "value" => format!(" {}", brief(value)),
+            _ => format!(" {name} {}", brief(value)),
+        })),
+        input => label.extend([" ", &brief(input)]),
     }
-    if !output.is_null() {
-        text.push_str(&format!(" → {output}"));
+    match &one.output {
+        Value::Null => label,
+        output @ Value::Map(_) => format!("{label} → {}", brief(&with_lease_ids(output))),
+        output => format!("{label} → {}", brief(output)),
     }
-    words::clip(&words::visible(&text), LABEL_CHARS_MAX)
 }
 
-/// Converts lease ids to the format of etcdctl, which the findings' sentences use as well.
+/// Returns a value in a few words: a long list is reduced to its length and its last elements.
+pub fn brief(value: &Value) -> String {
+    let text = match value.as_elements() {
+        Some(all) if all.len() > BRIEF_ELEMENTS_MAX => {
+            let last = all[all.len() - BRIEF_ELEMENTS_MAX / 2..].iter().map(Value::to_string);
+            let count = words::plural(all.len() as u64, "element");
+            format!("[… {}] ({count})", last.collect::<Vec<_>>().join(" "))
+        }
+        _ => value.to_string(),
+    };
+    words::ends(&text, BRIEF_CHARS_MAX)
+}
+
+/// Returns all of a value, with a line for each field and for each item of a list of maps or lists.
+pub fn complete(value: &Value) -> String {
+    let mut text = String::new();
+    match value {
+        Value::Map(_) | Value::List(_) if is_nested(value) => write_lines(&with_lease_ids(value), 0, &mut text),
+        Value::Map(_) => write_lines(&with_lease_ids(value), 0, &mut text),
+        _ => text = words::visible(&value.to_string()),
+    }
+    text.trim_start_matches('\n').to_owned()
+}
+
+fn write_lines(value: &Value, depth: usize, text: &mut String) {
+    let items = value.as_elements().unwrap_or_default().iter().map(|item| (None, item));
+    for (name, value) in fields(value)
+        .into_iter()
+        .map(|(name, value)| (Some(name), value))
+        .chain(items)
+    {
+        let head = name.map_or_else(|| "-".to_owned(), |name| words::visible(name) + ":");
+        let _ = write!(text, "\n{:indent$}{head}", "", indent = 2 * depth);
+        // Items of lists stay on one line each, unless they are long.
+        let line = value.to_string();
+        if depth < 6 && is_nested(value) && (name.is_some() || line.len() > 72) {
+            write_lines(value, depth + 1, text);
+        } else {
+            let _ = write!(text, " {}", words::visible(&line));
+        }
+    }
+}
+
+/// Returns true if the value contains maps or lists.
+fn is_nested(value: &Value) -> bool {
+    let is_compound = |value: &Value| matches!(value, Value::Map(_) | Value::List(_));
+    match value {
+        Value::Map(fields) => fields.iter().any(|(_, value)| is_compound(value)),
+        Value::List(items) => items.iter().any(is_compound),
+        _ => false,
+    }
+}
+
+/// Returns the fields of a map in the order in which people read them.
+fn fields(value: &Value) -> Vec<(&str, &Value)> {
+    let Value::Map(fields) = value else { return Vec::new() };
+    let mut fields: Vec<(&str, &Value)> = fields.iter().collect();
+    fields.sort_by_key(|(name, _)| {
+        FIRST_FIELDS
+            .iter()
+            .position(|first| first == name)
+            .unwrap_or(usize::MAX)
+    });
+    fields
+}
+
+/// Converts lease ids to the format of etcdctl, which findings use as well.
 fn with_lease_ids(value: &Value) -> Value {
     match value {
         Value::Map(fields) => {
             let fields = fields.iter().map(|(name, value)| match value {
-                Value::Int(id) if name == "lease" => (name, Value::Text(format!("{id:x}"))),
+                Value::Int(id) if name == "lease" => (name, Value::Literal(format!("{id:x}"))),
                 value => (name, with_lease_ids(value)),
             });
             Value::Map(fields.collect())
@@ -133,36 +136,41 @@ fn with_lease_ids(value: &Value) -> Value {
     }
 }
 
-/// Returns the keys that an operation accesses, including those of a transaction's steps.
-fn keys(one: &Operation) -> Vec<String> {
-    let mut keys = Vec::new();
-    collect(&one.input, &mut keys);
-    keys.sort();
-    keys.dedup();
-    keys
+/// Returns the steps of a transaction in Elle's format: function, key, value.
+fn steps(value: &Value) -> Option<Vec<&[Value; 3]>> {
+    let Value::List(steps) = value.get("txn").or_else(|| value.get("value")).unwrap_or(value) else {
+        return None;
+    };
+    let steps: Option<Vec<_>> = steps.iter().map(step).collect();
+    steps.filter(|steps| !steps.is_empty())
 }
 
-fn collect(value: &Value, keys: &mut Vec<String>) {
-    match value {
-        Value::Map(_) => {
-            if let Some(key) = value.get("key") {
-                keys.push(text(key));
+fn step(value: &Value) -> Option<&[Value; 3]> {
+    let step: &[Value; 3] = value.as_elements()?.try_into().ok()?;
+    let is_key = matches!(step[1], Value::Text(_) | Value::Int(_) | Value::Literal(_));
+    (is_key && matches!(step[0].as_name(), Some("r" | "w" | "read" | "write" | "append"))).then_some(step)
+}
+
+/// A key that an operation accesses, and the end of the range that it starts, if it does.
+pub type Access = (String, Option<String>);
+
+/// Returns the keys in a request, at any depth.
+pub fn accesses(input: &Value) -> Vec<Access> {
+    let mut found = Vec::new();
+    let mut pending = vec![input];
+    while let Some(value) = pending.pop() {
+        match (value, step(value)) {
+            (_, Some([_, key, _])) => found.push((text(key), None)),
+            (Value::List(items), _) => pending.extend(items),
+            (Value::Map(fields), _) => {
+                let end = value.get("end").map(text).filter(|end| !end.is_empty());
+                found.extend(value.get("key").map(|key| (text(key), end)));
+                pending.extend(fields.iter().map(|(_, value)| value));
             }
-            for name in ["txn", "ops", "operations", "success", "failure"] {
-                if let Some(steps) = value.get(name) {
-                    collect(steps, keys);
-                }
-            }
+            _ => {}
         }
-        // A step in Elle's format: function, key, value.
-        Value::List(step) => match step.as_slice() {
-            [step, key @ (Value::Text(_) | Value::Int(_) | Value::Literal(_)), _] if step.as_name().is_some() => {
-                keys.push(text(key));
-            }
-            steps => steps.iter().for_each(|step| collect(step, keys)),
-        },
-        _ => {}
     }
+    found
 }
 
 fn text(key: &Value) -> String {
@@ -173,10 +181,26 @@ fn text(key: &Value) -> String {
 mod tests {
     use super::*;
 
+    fn value(json: &str) -> Value {
+        serde_json::from_str(json).expect("a value")
+    }
+
     #[test]
-    fn leases_have_the_ids_that_etcdctl_prints() {
-        let fields = [("lease", Value::Int(7_587_883)), ("ttl", Value::Int(2))];
-        let granted = Value::Map(fields.into_iter().collect());
-        assert_eq!(with_lease_ids(&granted).to_string(), "{lease 73c82b, ttl 2}");
+    fn nested_requests_have_keys_and_are_shown_in_reading_order() {
+        let txn = value(
+            r#"{"else":[{"range":{"key":"k0","end":"k6"}}],"if":[{"key":"k5","lease":7587883}],
+                "then":[{"txn":{"then":[{"put":{"key":"k9"}}]}}]}"#,
+        );
+        let mut keys = accesses(&txn);
+        keys.sort();
+        let plain = |key: &str| (key.to_owned(), None);
+        assert_eq!(
+            keys,
+            [("k0".to_owned(), Some("k6".to_owned())), plain("k5"), plain("k9")]
+        );
+        assert_eq!(
+            complete(&txn),
+            "if:\n  - {key k5, lease 73c82b}\nthen:\n  - {txn {then [{put {key k9}}]}}\nelse:\n  - {range {end k6, key k0}}"
+        );
     }
 }

@@ -1,23 +1,25 @@
 //! The texts of the page.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
 
 use minijinja::{Value as Page, context};
+use tribunal_history::log::{STAMPED_SUFFIX, node_of};
 use tribunal_history::report::{FaultSummary, FunctionCounts, RunOutcome};
-use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Picture, Property, Report, Sequence};
+use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
-use crate::svg::{sequence, strip, timeline};
+use super::context::{Context, Run};
+use super::log_text::Readable;
+use super::timeline::Encoded;
 use crate::terminal::REPRODUCE;
-use crate::{picture, words};
-
-/// Maximum number of findings with a drawing; further ones only have a sentence.
-const FINDINGS_DRAWN_MAX: usize = 20;
-
-/// Maximum number of findings.
-const FINDINGS_MAX: usize = 200;
+use crate::words;
 
 /// Maximum number of faults named at the top of the page.
 const FAULTS_NAMED_MAX: usize = 3;
+
+/// Maximum number of log lines under a finding.
+const LINES_LISTED_MAX: usize = 5;
 
 /// Maximum number of rows in a table.
 const ROWS_MAX: usize = 400;
@@ -25,11 +27,16 @@ const ROWS_MAX: usize = 400;
 /// Maximum length of a text, in characters.
 const TEXT_CHARS_MAX: usize = 4_000;
 
-/// Returns the data of the template for a report.
-pub fn view(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> Page {
+/// Ids of properties that only measure something, whatever their class.
+const MEASUREMENTS: [&str; 2] = ["sensitivity", "network"];
+
+/// Returns the data of the template.
+pub fn view(run: &Run<'_>, timeline: Option<Encoded>) -> Page {
+    let report = run.report;
     let outcome = words::verdict(report);
-    let findings = report.findings.iter().take(FINDINGS_MAX).enumerate();
-    let findings = findings.map(|(index, one)| finding(index, one, report, traces.get(index).and_then(Option::as_ref)));
+    let findings = run.findings.iter().enumerate();
+    let is_doubtful = |property: &&Property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
+    let doubts = report.properties.iter().filter(is_doubtful).take(ROWS_MAX);
     context! {
         title => format!("{outcome} · {} · {}", clean(&report.run.name), clean(&report.run.system)),
         tone => match report.verdict.outcome {
@@ -39,307 +46,238 @@ pub fn view(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> P
         },
         outcome,
         headline => words::clip(&clean(&report.verdict.headline), 160),
-        chips => chips(report),
-        explained => report.findings.is_empty().then(|| explained(report)),
-        findings => Page::from_iter(findings),
-        findings_more => report.findings.len().saturating_sub(FINDINGS_MAX),
-        next => next(report),
-        every_operation => super::operations::operations(report, events),
-        strip => strip::draw(report, events),
-        properties => Page::from_iter(report.properties.iter().take(ROWS_MAX).map(property)),
+        chips => chips(run),
+        doubts_heading => match report.verdict.outcome {
+            RunOutcome::Pass => "Warnings",
+            RunOutcome::Violation => "What went wrong",
+            _ => "Why this run did not pass",
+        },
+        doubts => Page::from_iter(doubts.map(property)),
+        findings => Page::from_iter(findings.map(|(index, one)| finding(run, index + 1, one))),
+        findings_more => more(report.findings.len(), run.findings.len(), "finding"),
+        timeline => timeline.map(|encoded| context! {
+            notes => notes(run, encoded.operations),
+            has_logs => !run.logs.lines.is_empty(),
+            data => Page::from_safe_string(encoded.data),
+            details => Page::from_safe_string(encoded.details),
+        }),
+        checks => checks(report),
         operations => Page::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
-        faults => Page::from_iter(report.faults.iter().take(ROWS_MAX).map(fault)),
-        faults_more => report.faults.len().saturating_sub(ROWS_MAX),
+        faults => Page::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
+        faults_more => more(report.faults.len(), ROWS_MAX, "fault"),
         not_tried => Page::from_iter(report.not_tried.iter().map(|kind| kind.name())),
-        commands => Page::from_iter(report.commands.iter().map(|command| clean(command))),
-        files => Page::from_iter(report.files.iter().take(ROWS_MAX).map(|file| clean(file))),
+        commands => super::commands::groups(report),
+        files => files(report),
         started => report.run.started.as_deref().map(clean),
         name => clean(&report.run.name),
     }
 }
 
-/// Returns the next steps after a failure. Their commands are for the run's own folder, wherever it has been moved.
-fn next(report: &Report) -> Vec<Page> {
-    if report.verdict.outcome != RunOutcome::Violation {
-        return Vec::new();
-    }
-    let has = |name: &str| report.files.iter().any(|file| file == name);
-    let program = program(report.commands.first().map_or("", String::as_str));
-    let step = |what: &str, command: &str| context! { what, links => Vec::<Page>::new(), command => clean(command) };
-    let command = |what, arguments| step(what, &format!("{program} {arguments}"));
-    let mut steps = Vec::new();
-    if has("simulation.json") {
-        steps.push(command("Replay it exactly", "replay -v ."));
-        steps.push(command("Make it small", "shrink ."));
-        steps.push(command("When did it become inevitable?", "replay --reseed ."));
-    } else if has("run.json") {
-        const WHAT: &str = "How often does it come back?";
-        // For a system described by a file, the option must be given again, with a path relative to the folder in which
-        // the run was started.
-        let described = report.commands.first().filter(|command| command.contains(" --system "));
-        steps.push(match described {
-            Some(typed) => step(WHAT, typed),
-            None => command(WHAT, "run --from . --repeat 10"),
-        });
-    }
-    // The names of the files are made here, from plain characters only.
-    let link = |text: &str, file: &str| context! { text, address => Page::from_safe_string(format!("./{file}")) };
-    let mut links = Vec::new();
-    let has_operations = report
-        .findings
-        .first()
-        .is_some_and(|finding| !finding.operations.is_empty());
-    if has_operations && has("findings/1/minimal.jsonl") {
-        links.push(link("the operations of the finding", "findings/1/minimal.jsonl"));
-    }
-    if has(REPRODUCE) {
-        links.push(link("how to see it with etcd and etcdctl alone", REPRODUCE));
-    }
-    if has("panics.txt") {
-        links.push(link("the stacks of the panics", "panics.txt"));
-    }
-    let mut logs: Vec<u16> = report.files.iter().filter_map(|file| node_of_log(file)).collect();
-    logs.sort_unstable();
-    for node in logs {
-        links.push(link(&format!("log of n{node}"), &format!("nodes/n{node}/log")));
-    }
-    if !links.is_empty() {
-        steps.push(context! { what => "Read", links, command => () });
-    }
-    steps
+/// Returns a sentence about the items that are not on the page, if there are any.
+fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
+    let more = all.checked_sub(shown).filter(|more| *more > 0)?;
+    let count = words::plural(more as u64, &format!("more {thing}"));
+    Some(format!("report.json has {count}."))
 }
 
-/// Returns the number of the node whose log the file is.
-fn node_of_log(file: &str) -> Option<u16> {
-    file.strip_prefix("nodes/n")?.strip_suffix("/log")?.parse().ok()
-}
-
-/// Returns the program of one of Tribunal's commands. A relative path is replaced by `tribunal`, since the commands of
-/// a page are for the run's own folder.
-fn program(command: &str) -> &str {
-    let called = match command.split_once(" -- ") {
-        Some((cargo, _)) if cargo.starts_with("cargo run") => return &command[..cargo.len() + " --".len()],
-        _ if command.starts_with('\'') => command[1..].find('\'').map_or("", |end| &command[..end + 2]),
-        _ => command.split(' ').next().unwrap_or_default(),
-    };
-    match called.trim_start_matches('\'').starts_with('/') {
-        true => called,
-        false => "tribunal",
-    }
-}
-
-fn chips(report: &Report) -> Vec<Page> {
-    let run = &report.run;
-    let mut chips = Vec::new();
-    let mut add = |title: &str, text: String| chips.push(context! { title, text => words::clip(&clean(&text), 120) });
+fn chips(run: &Run<'_>) -> Vec<Page> {
+    let (report, summary) = (run.report, &run.report.run);
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
-    let length = (run.duration_ns > 0).then(|| words::duration(run.duration_ns));
-    add(
-        "system under test",
-        joined([Some(run.system.clone()), some(run.nodes, "node"), None]),
-    );
-    add(
-        "workload",
-        joined([Some(run.workload.clone()), some(run.clients, "client"), length]),
-    );
-    let (title, text) = faults(report);
-    add(title, text);
-    if let Some(seed) = run.seed {
-        add("everything random comes from it", format!("seed {seed}"));
-    }
-    let total = report.operations.iter().map(FunctionCounts::total).sum();
-    add("operations recorded", words::plural(total, "operation"));
-    let judged = report
-        .properties
-        .iter()
-        .filter(|property| matches!(property.verdict, Outcome::Pass | Outcome::Fail))
-        .count();
-    if !report.properties.is_empty() {
-        add(
-            "how many properties could be decided",
-            format!("{judged} of {} properties decided", report.properties.len()),
-        );
-    }
-    if report.findings.len() > 1 {
-        add(
-            "violations found",
-            words::plural(report.findings.len() as u64, "finding"),
-        );
-    }
-    if let Some(defect) = &run.defect {
-        add(
-            "a bug that was put there to be found",
-            format!("planted defect {defect}"),
-        );
-    }
-    if let Some(disk) = &run.disk {
-        add("which image of the disks was judged", format!("disk {disk}"));
-    }
-    chips
-}
-
-/// Describes the faults at the top of the page: after a violation, the last ones before it.
-fn faults(report: &Report) -> (&'static str, String) {
-    let all = words::plural(report.faults.len() as u64, "fault");
-    let violation = report.findings.iter().map(|finding| finding.time_ns).min();
-    let Some(seen_ns) = violation.filter(|_| report.faults.len() > FAULTS_NAMED_MAX) else {
-        let kinds: Vec<&str> = FaultKind::ALL
-            .into_iter()
-            .chain([FaultKind::Recorded])
-            .filter(|kind| report.faults.iter().any(|fault| fault.kind == *kind))
-            .map(FaultKind::name)
-            .collect();
-        let text = match kinds.as_slice() {
-            [] => "no faults".to_owned(),
-            kinds => format!("{all}: {}", kinds.join(", ")),
-        };
-        return ("faults of this run", text);
+    let joined = |parts: &[Option<String>]| Some(parts.iter().flatten().cloned().collect::<Vec<_>>().join(" · "));
+    // Clients that did nothing are not counted, nor are the new numbers that clients get.
+    let clients = match run.lane_count {
+        0 => summary.clients,
+        lanes => lanes.min(summary.clients),
     };
-    let mut before: Vec<&FaultSummary> = report
-        .faults
-        .iter()
-        .filter(|fault| fault.effective && fault.start_ns <= seen_ns)
-        .collect();
-    // Those that were active at the violation come first, then those that ended last.
-    before.sort_by_key(|fault| Reverse((fault.stop_ns.unwrap_or(u64::MAX).min(seen_ns), fault.start_ns)));
-    let named: Vec<String> = before
-        .iter()
-        .take(FAULTS_NAMED_MAX)
-        .map(|fault| words::fault(fault))
-        .collect();
-    let text = match named.as_slice() {
-        [] => format!("before any of {all}"),
-        named => format!("after {}; {all} in all", named.join(", ")),
-    };
-    ("the last faults before the first violation", text)
-}
-
-fn joined(parts: [Option<String>; 3]) -> String {
-    parts.into_iter().flatten().collect::<Vec<_>>().join(" · ")
-}
-
-/// Returns the explanation of a run without findings: the properties that were checked, or those that prevent a pass.
-fn explained(report: &Report) -> Page {
-    let heading = match report.verdict.outcome {
-        RunOutcome::Pass => "What was shown",
-        RunOutcome::Violation => "What went wrong",
-        _ => "Why this is no pass",
-    };
-    let doubtful = |property: &&Property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
-    let lines: Vec<Page> = report.properties.iter().filter(doubtful).map(property).collect();
-    context! {
-        heading,
-        everything => report.verdict.outcome == RunOutcome::Pass && lines.is_empty(),
-        lines,
-    }
-}
-
-fn finding(index: usize, finding: &Finding, report: &Report, trace: Option<&Sequence>) -> Page {
-    let n = index + 1;
-    let is_drawn = index < FINDINGS_DRAWN_MAX && (trace.is_some() || !finding.operations.is_empty());
-    let name = format!("finding-{n}");
-    let drawing = is_drawn.then(|| match trace {
-        Some(trace) => sequence::inline(&name, trace),
-        None => timeline::inline(&name, finding, &report.faults, &report.leaders),
-    });
-    context! {
-        heading => clean(&format!("{n} · {}{}", finding.class.title(), on_key(finding))),
-        sentence => clean(&finding.sentence),
-        // With a drawing of the trace, no further description is needed.
-        context => trace.is_none().then(|| clean(&format!("{} {}", finding.context, answered(finding, report)))),
-        drawing => drawing.map(Page::from_safe_string),
-        table => finding.picture.as_ref().map(table),
-        footnote => match trace {
-            Some(_) => "Steps have an order and no times. Green: the leader.".to_owned(),
-            None => footnote(finding),
-        },
-    }
-}
-
-fn on_key(finding: &Finding) -> String {
-    let key = finding.key.as_ref();
-    key.map_or_else(String::new, |key| format!(" on {}", words::clip(key, 60)))
-}
-
-/// Names the leader of the term in the response that cannot be linearized, even if another node led by then.
-fn answered(finding: &Finding, report: &Report) -> String {
-    let blocked = finding
-        .blocked
-        .iter()
-        .find_map(|blocked| finding.operations.get(blocked.operation));
-    let Some((one, term)) = blocked.and_then(|one| Some((one, one.term?))) else {
-        return String::new();
-    };
-    let leader = report.leaders.iter().find(|span| span.term == term.0);
-    let leader = leader.map_or_else(
-        || "of which no leader was seen".to_owned(),
-        |span| format!("led by {}", span.node),
-    );
-    format!(
-        "The answer of {} to client {} is of term {term}, {leader}.",
-        one.node, one.process
-    )
-}
-
-fn table(drawn: &Picture) -> Page {
-    let rows = drawn.members.iter().take(picture::MEMBERS_MAX).map(|member| {
-        context! {
-            cells => picture::row(member).map(|cell| clean(&cell)),
-            tone => picture::tone(member.holds),
+    let operations = operation_count(report);
+    let defect = summary.defect.as_ref().map(|defect| {
+        let is_lie = report.commands.iter().any(|command| command.contains(" --lie"));
+        match is_lie {
+            true => format!("responses falsified on purpose: --lie {defect}"),
+            false => format!("planted defect: {defect}"),
         }
     });
-    context! {
-        caption => clean(&picture::caption(drawn)),
-        heads => picture::HEADS.to_vec(),
-        rows => Page::from_iter(rows),
+    let workload = [
+        Some(summary.workload.clone()),
+        some(clients, "client"),
+        some(operations as usize, "operation"),
+        (summary.duration_ns > 0 && operations > 0).then(|| words::duration(summary.duration_ns)),
+    ];
+    let chips = [
+        (
+            "System under test",
+            joined(&[Some(summary.system.clone()), some(summary.nodes, "node")]),
+        ),
+        ("Workload", joined(&workload)),
+        (
+            "Faults",
+            (operations > 0 || !report.faults.is_empty()).then(|| faults(report)),
+        ),
+        (
+            "Seed of all random choices",
+            summary.seed.map(|seed| format!("seed {seed}")),
+        ),
+        ("An error that was added on purpose", defect),
+        ("Disk model", summary.disk.as_ref().map(|disk| format!("disk {disk}"))),
+    ];
+    let chip =
+        |(title, text): (&str, Option<String>)| Some(context! { title, text => words::clip(&clean(&text?), 120) });
+    chips.into_iter().filter_map(chip).collect()
+}
+
+fn operation_count(report: &Report) -> u64 {
+    report.operations.iter().map(FunctionCounts::total).sum()
+}
+
+/// Describes the faults at the top of the page: after a violation, the last ones before the first finding.
+fn faults(report: &Report) -> String {
+    let all = words::plural(report.faults.len() as u64, "fault");
+    let Some(finding) = report
+        .findings
+        .first()
+        .filter(|_| report.faults.len() > FAULTS_NAMED_MAX)
+    else {
+        let mut kinds: Vec<_> = report.faults.iter().map(|fault| fault.kind.name()).collect();
+        kinds.sort_unstable();
+        kinds.dedup();
+        return match kinds.as_slice() {
+            [] => "no faults".to_owned(),
+            kinds if kinds.len() > 2 * FAULTS_NAMED_MAX => format!("{all} of {} kinds", kinds.len()),
+            kinds => format!("{all}: {}", kinds.join(", ")),
+        };
+    };
+    let seen_ns = finding.time_ns;
+    let before = report
+        .faults
+        .iter()
+        .filter(|fault| fault.effective && fault.start_ns <= seen_ns);
+    let mut before: Vec<&FaultSummary> = before.collect();
+    // Those that were active at the violation come first, then those that ended last.
+    before.sort_by_key(|fault| Reverse((fault.stop_ns.unwrap_or(u64::MAX).min(seen_ns), fault.start_ns)));
+    let named: Vec<String> = before.into_iter().take(FAULTS_NAMED_MAX).map(words::fault).collect();
+    match named.as_slice() {
+        [] => format!("{all}, none before {}", words::moment(seen_ns)),
+        named => format!(
+            "{all}, the last before {}: {}",
+            words::moment(seen_ns),
+            named.join(", ")
+        ),
     }
 }
 
-fn footnote(finding: &Finding) -> String {
-    // A user's check names its operations itself, so there was no search to describe.
-    if finding.minimised.from == 0 && !finding.operations.is_empty() {
-        return format!("Seen at {}.", words::moment(finding.time_ns));
+fn finding(run: &Run<'_>, number: usize, finding: &Context) -> Page {
+    let mut listed: Vec<usize> = finding.lines.iter().copied().take(LINES_LISTED_MAX).collect();
+    listed.sort_unstable();
+    let lines = listed.into_iter().map(|index| {
+        let line = &run.logs.lines[index];
+        context! {
+            index,
+            time => words::moment(line.time_ns),
+            node => line.node.to_string(),
+            text => clean(&words::clip(&Readable::of(&line.text).text, 300)),
+        }
+    });
+    let has_operations = !run.report.findings[number - 1].operations.is_empty();
+    let own = [(
+        format!("findings/{number}/minimal.jsonl"),
+        "Its operations as a history",
+    )];
+    let of_run = [
+        (REPRODUCE.to_owned(), "Reproduce it with etcdctl alone"),
+        ("panics.txt".to_owned(), "Backtraces"),
+    ];
+    let links = own
+        .into_iter()
+        .filter(|_| has_operations)
+        .chain(of_run.into_iter().filter(|_| number == 1));
+    let links = links.filter(|(file, _)| run.report.files.contains(file));
+    context! {
+        number,
+        summary => clean(&finding.presented.summary),
+        body => Page::from_safe_string(finding.presented.body.clone()),
+        lines => Page::from_iter(lines),
+        links => Page::from_iter(links.map(|(file, text)| context! { text, address => address(&file) })),
     }
-    if finding.operations.is_empty() {
-        let how = match finding.class {
-            AnomalyClass::BrokenPromise => ", at the step that broke it",
-            AnomalyClass::MembersDiffer => ", when the members were compared",
-            _ => "",
-        };
-        return format!("Seen at {}{how}.", words::moment(finding.time_ns));
+}
+
+/// Returns sentences about what the timeline lacks.
+fn notes(run: &Run<'_>, shown: usize) -> Vec<String> {
+    let (report, logs) = (run.report, &run.logs);
+    let all = operation_count(report);
+    let operations = match &run.inconsistency {
+        Some(error) => Some(format!(
+            "No operations are shown, because the history is inconsistent: {error}."
+        )),
+        None if shown == 0 && all > 0 && report.files.iter().any(|file| file.starts_with("history.")) => Some(
+            "This history was too long to keep in memory. To add its operations to the timeline, run \
+             `tribunal report .` in the directory of this report."
+                .to_owned(),
+        ),
+        None => ((shown as u64) < all).then(|| {
+            let (shown, all) = (words::grouped(shown as u64), words::plural(all, "operation"));
+            format!("The timeline shows {shown} of {all}.")
+        }),
+    };
+    let has_logs = report.files.iter().any(|file| node_of(file).is_some());
+    let has_stamps = report.files.iter().any(|file| file.ends_with(STAMPED_SUFFIX));
+    let lines = match logs.lines.len() as u64 {
+        0 if has_logs && !has_stamps => Some(
+            "The logs are not shown, because this run did not record the times of their lines. They are listed under \
+             Files."
+                .to_owned(),
+        ),
+        kept => (kept < logs.total).then(|| {
+            format!(
+                "The logs are too long for this page. It has the {} of {} that are closest to findings and faults. \
+                 The complete logs are listed under Files.",
+                words::grouped(kept),
+                words::plural(logs.total, "line"),
+            )
+        }),
+    };
+    operations.into_iter().chain(lines).map(|note| clean(&note)).collect()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Group {
+    Correctness,
+    Coverage,
+    Notes,
+}
+
+fn group(property: &Property) -> Group {
+    match property.class {
+        _ if MEASUREMENTS.contains(&property.id.as_str()) => Group::Notes,
+        PropertyClass::Safety | PropertyClass::Liveness => Group::Correctness,
+        PropertyClass::Coverage => Group::Coverage,
+        PropertyClass::Harness => Group::Notes,
     }
-    let on = on_key(finding);
-    let minimised = &finding.minimised;
-    let proved = if minimised.proved_again {
-        "; proved again by another search"
-    } else {
-        "; not proved again by another search"
-    };
-    let dashed = if finding
-        .operations
-        .iter()
-        .any(|operation| operation.ending == tribunal_history::Ending::Info)
-    {
-        " Dashed: nobody knows whether it took effect."
-    } else {
-        ""
-    };
-    let order = match finding.longest_legal.as_slice() {
-        [] => "",
-        _ => " Numbers: the longest legal order. ✗: fits nowhere after it.",
-    };
-    clean(&format!(
-        "Smallest explanation: {} of {}{on}{proved}.{order}{dashed}",
-        words::grouped(minimised.to as u64),
-        words::plural(minimised.from as u64, "operation"),
-    ))
+}
+
+/// Returns the properties in groups, without empty ones.
+fn checks(report: &Report) -> Vec<Page> {
+    let groups = [
+        (Group::Correctness, "Correctness", "Did the system keep its guarantees?"),
+        (Group::Coverage, "Coverage", "Did the run test enough?"),
+        (Group::Notes, "Notes", "Measurements of the test itself"),
+    ];
+    let groups = groups.into_iter().filter_map(|(wanted, name, about)| {
+        let properties = report.properties.iter().filter(|one| group(one) == wanted);
+        let rows: Vec<Page> = properties.take(ROWS_MAX).map(property).collect();
+        (!rows.is_empty()).then(|| context! { name, about, rows })
+    });
+    groups.collect()
 }
 
 fn property(property: &Property) -> Page {
     context! {
         title => clean(&property.title),
-        class => words::property_class(property.class),
-        verdict => words::outcome(property.verdict),
+        verdict => match (group(property), property.verdict) {
+            (Group::Notes, Outcome::Pass | Outcome::Vacuous) => "",
+            (Group::Coverage, Outcome::Pass) => "met",
+            (Group::Coverage, Outcome::Fail) => "not met",
+            (_, verdict) => words::outcome(verdict),
+        },
         tone => match property.verdict {
             Outcome::Pass => "good",
             Outcome::Fail => "bad",
@@ -351,45 +289,62 @@ fn property(property: &Property) -> Page {
 }
 
 fn function(counts: &FunctionCounts) -> Page {
+    let latency = counts
+        .latency_us
+        .map(|all| all.map(|us| words::duration(us.saturating_mul(1_000))));
     context! {
         function => clean(&counts.function),
-        ok => words::grouped(counts.ok),
-        fail => words::grouped(counts.fail),
-        info => words::grouped(counts.info),
-        latency => counts
-            .latency_us
-            .map(|latency| latency.map(|us| words::duration(us.saturating_mul(1_000)))),
+        counts => [counts.ok, counts.fail, counts.info].map(words::grouped),
+        latency => latency.unwrap_or_else(|| ["–"; 3].map(str::to_owned)),
     }
 }
 
-fn fault(fault: &FaultSummary) -> Page {
+fn fault(fault: &FaultSummary, report: &Report) -> Page {
+    let [from, to] = [fault.start_ns, fault.stop_ns.unwrap_or(report.run.duration_ns)].map(|ns| ns as f64 / 1e9);
     context! {
         name => words::fault(fault),
-        group => fault.kind.group(),
+        view => format!("from={:.3}&to={:.3}", (from - 1.0).max(0.0), to + 1.0),
         from => words::moment(fault.start_ns),
-        to => fault.stop_ns.map_or("end of the run".to_owned(), words::moment),
+        to => fault.stop_ns.map_or("end of run".to_owned(), words::moment),
         effective => fault.effective,
         detail => clean(&fault.detail),
-        ok_meanwhile => words::grouped(fault.ok_meanwhile),
+        succeeded => words::grouped(fault.ok_meanwhile),
     }
+}
+
+/// Returns the files by directory.
+fn files(report: &Report) -> Vec<Page> {
+    let mut directories: BTreeMap<(bool, usize, &str), BTreeMap<&str, &str>> = BTreeMap::new();
+    for file in report.files.iter().filter(|file| *file != "report.html").take(ROWS_MAX) {
+        let (directory, name) = file.split_at(file.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
+        // Findings come last, and the length sorts `n2` before `n10`.
+        let order = (directory.starts_with("findings/"), directory.len(), directory);
+        directories.entry(order).or_default().insert(name, file);
+    }
+    let directories = directories.into_iter().map(|((.., directory), files)| {
+        let files = files
+            .into_iter()
+            .map(|(name, file)| context! { text => clean(name), address => address(file) });
+        context! { directory => clean(directory), files => Page::from_iter(files) }
+    });
+    directories.collect()
+}
+
+/// Returns the relative address of a file in the run directory; `None` if the name leads out of it.
+fn address(file: &str) -> Option<Page> {
+    let mut address = "./".to_owned();
+    for byte in file.bytes() {
+        let _ = match byte {
+            b'/' | b'.' | b'-' | b'_' => write!(address, "{}", char::from(byte)),
+            _ if byte.is_ascii_alphanumeric() => write!(address, "{}", char::from(byte)),
+            _ => write!(address, "%{byte:02X}"),
+        };
+    }
+    let is_inside = file.split('/').all(|part| part != "..");
+    is_inside.then(|| Page::from_safe_string(address))
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.
-fn clean(text: &str) -> String {
+pub fn clean(text: &str) -> String {
     words::visible(&words::clip(text, TEXT_CHARS_MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_of_a_page_call_the_tool_as_it_was_called() {
-        let called = |command| program(command);
-        assert_eq!(called("cargo run --release -- run --seed 1"), "cargo run --release --");
-        assert_eq!(called("/opt/tribunal run --seed 1"), "/opt/tribunal");
-        assert_eq!(called("'/my tools/tribunal' run"), "'/my tools/tribunal'");
-        assert_eq!(called("target/debug/tribunal run"), "tribunal");
-        assert_eq!(called(""), "tribunal");
-    }
 }

@@ -1,8 +1,6 @@
 //! The drawings of a run as SVG. The canvas and the timeline of a finding come from `tribunal-drawing`.
 
 pub mod messages;
-mod plots;
 pub mod sequence;
-pub mod strip;
 
-pub use tribunal_drawing::{Canvas, STYLE, number, rows, scale, text_width, timeline};
+pub use tribunal_drawing::{Canvas, STYLE, number, text_width, timeline};

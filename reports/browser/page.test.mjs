@@ -1,0 +1,235 @@
+// Uses the page of a run as a person would. `.ci/steps/07-report-page` runs these tests.
+
+import assert from "node:assert/strict";
+import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, afterEach, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { launch, lowContrast, open, settle } from "./browser.mjs";
+import { history, logs, makeRun, reportOf } from "./runs.mjs";
+
+const scratch = mkdtempSync(join(tmpdir(), "report-page-"));
+const browser = await launch();
+const failing = makeRun(scratch, history(), logs());
+// As released versions wrote it: a log, and no stamps.
+const passing = makeRun(scratch, history({ fails: false }), { "nodes/n1/log": "started\n" });
+const pages = [];
+
+async function visit(file, options) {
+  pages.push(await open(browser, file, options));
+  return pages.at(-1);
+}
+
+afterEach(async () => {
+  const visited = pages.splice(0);
+  await Promise.all(visited.map((page) => page.close()));
+  assert.deepEqual(
+    visited.flatMap((page) => page.problems),
+    [],
+  );
+});
+
+after(async () => {
+  await browser.close();
+  rmSync(scratch, { recursive: true });
+});
+
+/** Returns the range that the timeline shows, in seconds. */
+async function range(page) {
+  await settle(page);
+  return (await page.textContent("#range"))
+    .match(/[\d.]+/g)
+    .slice(0, 2)
+    .map(Number);
+}
+
+/** Returns the point of the chart at a time, in the row with a name. */
+async function point(page, seconds, row, svg = "#chart") {
+  const [from, to] = svg === "#chart" ? await range(page) : [0, 10];
+  const area = await page.locator("#overview .stripe").boundingBox();
+  const name = await page.locator(`${svg} .name`).getByText(row, { exact: true }).boundingBox();
+  return [area.x + (area.width * (seconds - from)) / (to - from), name.y + name.height / 2];
+}
+
+async function drag(page, start, end) {
+  await page.mouse.move(...start);
+  await page.mouse.down();
+  await page.mouse.move(...end, { steps: 3 });
+  await page.mouse.up();
+}
+
+async function details(page) {
+  await settle(page);
+  const [names, values] = await Promise.all(
+    ["dt", "dd"].map((tag) => page.locator(`#details ${tag}`).allTextContents()),
+  );
+  return Object.fromEntries(names.map((name, index) => [name, values[index]]));
+}
+
+async function rows(page) {
+  await settle(page);
+  return page.locator("#list .entry").allTextContents();
+}
+
+function assertClose(actual, expected) {
+  assert.ok(
+    expected.every((value, index) => Math.abs(value - actual[index]) < 0.03),
+    `${actual} is not ${expected}`,
+  );
+}
+
+test("dragging selects a range, and the back button undoes it", async () => {
+  const page = await visit(passing, { fragment: "#from=0&to=10" });
+  await drag(page, await point(page, 6, "client 2"), await point(page, 2, "client 2"));
+  assertClose(await range(page), [2, 6]);
+  await page.keyboard.down("Shift");
+  await drag(page, await point(page, 5, "client 2"), await point(page, 4, "client 2"));
+  await page.keyboard.up("Shift");
+  assertClose(await range(page), [3, 7]);
+  await drag(page, await point(page, 8, "whole run", "#overview"), await point(page, 9, "whole run", "#overview"));
+  assertClose(await range(page), [8, 9]);
+  await page.goBack();
+  assertClose(await range(page), [3, 7]);
+});
+
+test("the wheel zooms at the pointer, and keys zoom at the finding", async () => {
+  const page = await visit(failing, { fragment: "#from=0&to=10", height: 3000 });
+  await page.mouse.move(...(await point(page, 2, "client 2")));
+  await page.mouse.wheel(0, -200);
+  await page.locator("#range", { hasNotText: "(10 s)" }).waitFor();
+  const [from, to] = await range(page);
+  assertClose([from + (to - from) / 5], [2]);
+  for (const key of "0++++++") await page.keyboard.press(key);
+  const closer = await range(page);
+  assertClose([closer[1] - closer[0]], [10 / 64]);
+  assert.equal(await page.locator("#chart .marked.guilty").count(), 1);
+  await page.keyboard.press("ArrowRight");
+  assertClose(
+    await range(page),
+    closer.map((time) => time + 10 / 256),
+  );
+});
+
+test("a click shows an operation with the model's state, and the URL keeps the view", async () => {
+  const page = await visit(passing, { fragment: "#from=0.7&to=1&key=k2" });
+  await page.mouse.click(...(await point(page, 0.823, "client 4")));
+  const expected = { Summary: "write k2 = 82", "State before": "74", "State after": "82", Revision: "83" };
+  const shown = await details(page);
+  assert.deepEqual({ ...shown, ...expected }, shown);
+  await page.keyboard.press("ArrowDown");
+  assert.equal((await details(page)).Summary, "read k2 → 82");
+  await page.waitForURL(/op=/);
+  await page.selectOption("[name=node]", "n3");
+  const copy = await visit(passing, { fragment: new URL(page.url()).hash });
+  for (const read of [range, details, rows]) assert.deepEqual(await read(copy), await read(page));
+  assert.ok((await rows(copy)).every((row) => /n3.*k2/.test(row)));
+});
+
+test("a client keeps its lane when it gets a new number", async () => {
+  const page = await visit(passing, { fragment: "#from=5&to=6" });
+  const names = await page.locator("#chart .name", { hasText: "client" }).allTextContents();
+  assert.deepEqual(
+    names,
+    [6, 1, 2, 3, 4, 5].map((number) => `client ${number}`),
+  );
+  assert.match(await page.textContent(".chips"), /6 clients/);
+  // The responses of this system have no terms.
+  assert.doesNotMatch(await page.textContent("#chart"), /term/);
+  assert.match(await page.textContent("#timeline .note"), /did not record the times/);
+});
+
+test("searches find log lines and operations, also outside the range", async () => {
+  const page = await visit(failing, { fragment: "#from=4&to=6" });
+  await page.keyboard.press("/");
+  await page.keyboard.type("Compaction");
+  assert.deepEqual(await rows(page), []);
+  await page.getByText("1 more in the whole run").click();
+  assert.deepEqual(await rows(page), ["9.000 sn3ERROR compaction failed"]);
+  await page.click("[data-action=operations]");
+  await page.fill("[name=find]", "= 816");
+  // The operations of the finding pass every filter.
+  assert.deepEqual(
+    (await rows(page)).filter((row) => !row.includes("k1")),
+    ["8.160 sn1client 6  write k0 = 816"],
+  );
+  assert.equal(await page.locator("#list .guilty").count(), 1);
+});
+
+test("a link opens a finding, and one click shows it in context", async () => {
+  const page = await visit(failing, { fragment: "#finding-2" });
+  await page.locator("#finding-2").getByText("Show in context").click();
+  const [from, to] = await range(page);
+  assert.ok(7 < from && from < 8.05 && 8.07 < to && to < 9.5, `${from} to ${to}`);
+  assert.equal(await page.locator("[name=key] :checked").textContent(), "k2");
+  const shown = await details(page);
+  assert.deepEqual([shown.Summary, shown["State before"]], ["read k2 → 794", "802"]);
+  assert.match(shown["State after"], /^not possible/);
+  assert.ok(Math.abs((await page.locator("#timeline").boundingBox()).y) < 2);
+  for (const address of await page.locator('a[href^="./"]').evaluateAll((links) => links.map((link) => link.href))) {
+    assert.ok(existsSync(fileURLToPath(address)), address);
+  }
+});
+
+test("rare lines are listed under the finding, and hostile text stays text", async () => {
+  const page = await visit(failing);
+  const escaped = "</script><img src=x onerror=alert(1)>\"'&{{ 7*7 }}\\u{1b}[2J\\u{202e}";
+  const listed = page.locator("#finding-1 > .rare .text");
+  assert.deepEqual(await listed.allTextContents(), ["8e9e05c52164694d became leader at term 2", escaped]);
+  await listed.last().click();
+  assert.equal((await details(page)).Line, escaped);
+  assert.equal(await page.textContent("#list [aria-selected=true] .text"), escaped);
+  await page.mouse.move(...(await point(page, 5, "faults")));
+  assert.ok((await page.textContent("#tooltip")).includes(escaped));
+  await page.goto(`${page.url().split("#")[0]}#from=2&to=4&tab=operations&find=${encodeURIComponent("<img")}`);
+  await page.locator("#list .entry", { hasText: "onerror" }).click();
+  assert.equal((await details(page)).Error, escaped);
+  assert.equal(await page.locator("img").count(), 0);
+});
+
+test("a huge log is cut around findings and faults, and the page says so", async () => {
+  const file = makeRun(scratch, history(), logs(20_000));
+  const page = await visit(file, { fragment: "#from=1.2&to=1.8" });
+  assert.match(await page.textContent("#timeline .note"), /of 60,004 lines that are closest/);
+  assert.deepEqual(await rows(page), []);
+  await page.getByText("Show in context").first().click();
+  assert.ok((await rows(page)).some((row) => row.includes("became leader")));
+  assert.ok(statSync(file).size < 1e6);
+});
+
+test("the summary is readable without JavaScript", async () => {
+  const page = await visit(failing, { javaScriptEnabled: false });
+  const text = await page.innerText("main");
+  for (const part of ["FAIL", "read k1 → 489", "became leader at term 2", "Correctness", "needs JavaScript"]) {
+    assert.ok(text.includes(part), part);
+  }
+});
+
+test("every label has enough contrast, and nothing is wider than a phone", async () => {
+  const example = (name) => fileURLToPath(new URL(`../../tests/data/histories/${name}`, import.meta.url));
+  const others = [
+    reportOf(scratch, "check", ["check", example("set-that-lost-elements.edn")]),
+    reportOf(scratch, "check", ["check", example("snapshot-isolation.edn")]),
+    reportOf(scratch, "explore", ["explore", "check", "--defect", "vote-not-persisted"]),
+  ];
+  const views = [
+    [failing, "#finding=1"],
+    [failing, "#from=0&to=10&search=o&line=30"],
+    [passing, "#from=2.9&to=3.1"],
+    ...others.map((file) => [file, ""]),
+  ];
+  for (const [file, fragment] of views) {
+    const page = await visit(file, { fragment });
+    for (const colorScheme of ["light", "dark"]) {
+      await page.emulateMedia({ colorScheme });
+      const { low, measured } = await lowContrast(page);
+      assert.deepEqual(low, [], `${colorScheme} ${file}${fragment}`);
+      assert.ok(measured > 15);
+    }
+    await page.setViewportSize({ width: 420, height: 800 });
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 420, file);
+  }
+  const page = await visit(failing);
+  await page.addStyleTag({ content: "#chart .leads { fill: black !important }" });
+  assert.match((await lowContrast(page)).low.join(), /n1/, "dark text on a dark shape is detected");
+});

@@ -1,0 +1,153 @@
+//! Places the findings of a report in their run: their operations in the history, and the log lines around them.
+
+use std::path::Path;
+
+use tribunal_history::operation::{PairError, pair};
+use tribunal_history::time::is_time;
+use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequence};
+
+use super::lanes;
+use super::logs::Logs;
+use crate::findings::{self, Extras, Presented};
+
+/// Maximum number of findings on the page.
+const FINDINGS_MAX: usize = 200;
+
+/// Maximum number of findings with log lines.
+const FINDINGS_WITH_LINES_MAX: usize = 20;
+
+/// Maximum number of lines that are marked for a finding.
+const LINES_MARKED_MAX: usize = 12;
+
+/// Maximum distance of a change of leader that belongs to a finding's context.
+const LEADER_NEAR_NS: u64 = 3_000_000_000;
+
+/// Minimum margin around a finding in the timeline.
+const MARGIN_NS: u64 = 50_000_000;
+
+/// Everything that the page shows.
+pub struct Run<'a> {
+    pub report: &'a Report,
+    pub events: &'a [Event],
+    pub operations: Vec<Operation>,
+    /// The reason why there are no operations, if the history is inconsistent.
+    pub inconsistency: Option<PairError>,
+    /// The lane of each operation.
+    pub lanes: Vec<usize>,
+    pub lane_count: usize,
+    pub findings: Vec<Context>,
+    pub logs: Logs,
+}
+
+/// A finding in its run.
+pub struct Context {
+    pub presented: Presented,
+    pub time_ns: u64,
+    /// The range of time that the timeline shows for it.
+    pub range_ns: (u64, u64),
+    /// Indexes of its operations in the history.
+    pub operations: Vec<usize>,
+    /// Those of them whose results are wrong.
+    pub guilty: Vec<usize>,
+    /// Indexes of the rare log lines near it, the most notable first.
+    pub lines: Vec<usize>,
+    /// The times of its operations, and of a change of leader near them.
+    moments_ns: Vec<u64>,
+}
+
+impl<'a> Run<'a> {
+    pub fn new(report: &'a Report, events: &'a [Event], traces: &[Option<Sequence>], dir: Option<&Path>) -> Self {
+        let (operations, inconsistency) = match pair(events) {
+            Ok(operations) => (operations, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let (lanes, lane_count) = lanes::assign(&operations);
+        let mut run = Self {
+            report,
+            events,
+            operations,
+            inconsistency,
+            lanes,
+            lane_count,
+            findings: Vec::new(),
+            logs: Logs::default(),
+        };
+        for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
+            let trace = traces.get(index).and_then(Option::as_ref);
+            let presented = findings::present(report, events, index, Extras { trace, dir });
+            run.findings.push(run.context(finding, presented));
+        }
+        if let Some(dir) = dir {
+            run.read_logs(dir);
+        }
+        run
+    }
+
+    /// Returns the index of a finding's operation in the history, if it is from there.
+    pub fn find(&self, drawn: &DrawnOperation) -> Option<usize> {
+        let index = self.operations.binary_search_by_key(&drawn.invoked, |one| one.invoked);
+        index
+            .ok()
+            .filter(|index| self.operations[*index].invoked_ns == drawn.invoked_ns)
+    }
+
+    /// Like [`Run::find`], but for a request that was repeated on another cluster, returns the original.
+    fn find_original(&self, drawn: &DrawnOperation, before_ns: u64) -> Option<usize> {
+        let is_same =
+            |one: &Operation| one.invoked_ns <= before_ns && one.function == drawn.function && one.input == drawn.input;
+        self.find(drawn).or_else(|| self.operations.iter().rposition(is_same))
+    }
+
+    fn context(&self, finding: &Finding, presented: Presented) -> Context {
+        let found = finding.operations.iter().filter_map(|drawn| {
+            let index = self.find_original(drawn, finding.time_ns)?;
+            Some((index, presented.guilty.contains(&drawn.invoked)))
+        });
+        let found: Vec<(usize, bool)> = found.collect();
+        let operations = found.iter().map(|(index, _)| &self.operations[*index]);
+        let times = operations.flat_map(|one| [one.invoked_ns, one.completed_ns.unwrap_or(one.invoked_ns)]);
+        let times = times.chain([finding.time_ns, presented.range_ns.0, presented.range_ns.1]);
+        let mut moments_ns: Vec<u64> = times.filter(|ns| is_time(*ns) == is_time(finding.time_ns)).collect();
+        let first_ns = moments_ns.iter().copied().min().unwrap_or(finding.time_ns);
+        let changes = self.report.leaders.iter().skip(1).map(|leader| leader.start_ns);
+        let change = changes.min_by_key(|ns| ns.abs_diff(first_ns));
+        moments_ns.extend(change.filter(|ns| ns.abs_diff(first_ns) <= LEADER_NEAR_NS));
+        Context {
+            presented,
+            time_ns: finding.time_ns,
+            range_ns: around(moments_ns.iter().copied()),
+            operations: found.iter().map(|(index, _)| *index).collect(),
+            guilty: found
+                .iter()
+                .filter_map(|(index, is_guilty)| is_guilty.then_some(*index))
+                .collect(),
+            lines: Vec::new(),
+            moments_ns,
+        }
+    }
+
+    fn read_logs(&mut self, dir: &Path) {
+        let count = self.findings.len().min(FINDINGS_WITH_LINES_MAX);
+        let findings = &mut self.findings[..count];
+        let moments_ns: Vec<u64> = findings.iter().flat_map(|finding| finding.moments_ns.clone()).collect();
+        self.logs = Logs::read(dir, self.report, &moments_ns);
+        let ends = self
+            .operations
+            .iter()
+            .map(|one| one.completed_ns.unwrap_or(one.invoked_ns));
+        let workload_ns = self.operations.first().map_or(0, |one| one.invoked_ns)..=ends.max().unwrap_or(u64::MAX);
+        for finding in findings {
+            finding.lines = self.logs.notable(&finding.moments_ns, &workload_ns);
+            finding.lines.truncate(LINES_MARKED_MAX);
+            let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);
+            finding.range_ns = around(finding.moments_ns.iter().copied().chain(top));
+        }
+    }
+}
+
+/// Returns a range with a margin around these times.
+fn around(times_ns: impl Iterator<Item = u64> + Clone) -> (u64, u64) {
+    let (first, last) = (times_ns.clone().min().unwrap_or(0), times_ns.max().unwrap_or(0));
+    let margin = ((last - first) / 5).max(MARGIN_NS);
+    (first.saturating_sub(margin), last.saturating_add(margin))
+}

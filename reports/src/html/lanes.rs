@@ -1,0 +1,51 @@
+//! Assigns the processes of a history to lanes, one for each client.
+//!
+//! After an indeterminate operation a client continues as a new process, and the history does not record which. So a
+//! new process takes over the lane of the process that was retired first, preferably one on the same node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_history::{Ending, NodeId, Operation, ProcessId, Seq};
+
+/// Number of lanes from which a new process also takes over the lane of a process that ended normally.
+const CROWDED: usize = 48;
+
+/// Returns the lane of each operation, and the number of lanes. Lanes are in the order of their first processes.
+pub fn assign(operations: &[Operation]) -> (Vec<usize>, usize) {
+    let last: BTreeMap<ProcessId, &Operation> = operations.iter().map(|one| (one.process, one)).collect();
+    // The first process of each lane.
+    let mut firsts: Vec<ProcessId> = Vec::new();
+    let mut lanes: BTreeMap<ProcessId, usize> = BTreeMap::new();
+    // Lanes by the completion of their last operation: those where it was indeterminate, and the others.
+    let [mut retired, mut ended]: [BTreeSet<(Seq, NodeId, usize)>; 2] = Default::default();
+    for one in operations {
+        if lanes.contains_key(&one.process) {
+            continue;
+        }
+        let take = |free: &mut BTreeSet<(Seq, NodeId, usize)>| {
+            let mut before = free.iter().take_while(|(end, ..)| *end < one.invoked).take(CROWDED);
+            let found = *before
+                .clone()
+                .find(|(_, node, _)| *node == one.node)
+                .or(before.next())?;
+            free.take(&found).map(|(.., lane)| lane)
+        };
+        let free = take(&mut retired).or_else(|| (firsts.len() >= CROWDED).then(|| take(&mut ended))?);
+        let lane = free.unwrap_or_else(|| {
+            firsts.push(one.process);
+            firsts.len() - 1
+        });
+        lanes.insert(one.process, lane);
+        let last = last[&one.process];
+        let free = if last.ending == Ending::Info {
+            &mut retired
+        } else {
+            &mut ended
+        };
+        free.extend(last.completed.map(|end| (end, last.node, lane)));
+    }
+    let mut sorted = firsts.clone();
+    sorted.sort_unstable();
+    let rank = |one: &Operation| sorted.partition_point(|first| *first < firsts[lanes[&one.process]]);
+    (operations.iter().map(rank).collect(), firsts.len())
+}
