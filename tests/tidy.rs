@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 19] = [
+const ARROWS: [(&str, &[&str]); 21] = [
     ("testing", &[]),
     (
         "runner",
@@ -33,6 +33,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
     ),
     ("agent", &["disk"]),
     ("disk", &[]),
+    ("switch", &[]),
     ("history", &[]),
     ("maelstrom", &[]),
     ("proto", &[]),
@@ -69,6 +70,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
             "maelstrom",
             "nemesis",
             "proto",
+            "switch",
             "workload",
             "world",
         ],
@@ -93,6 +95,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
 const REAL_WORLD: &[&str] = &[
     "worlds/process/agent/src/",
     "worlds/process/disk/src/",
+    "worlds/process/switch/src/",
     "store/src/real/",
     "worlds/process/src/",
     "worlds/maelstrom/src/",

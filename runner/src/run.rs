@@ -180,7 +180,8 @@ async fn run_cluster(
         keep_data: true,
         ..ClusterConfig::new(system.clone(), plan.nodes, dir.path())
     };
-    let start = Cluster::start(config, Arc::new(recorder.clone()));
+    test.network_notice().inspect(|notice| shown.notice(notice));
+    let start = Cluster::start_on(config, test.network(), Arc::new(recorder.clone()));
     match unless(stop, start).await {
         Some(Ok(cluster)) => {
             seen.started = true;

@@ -37,6 +37,9 @@ pub struct ChildArgs {
     /// Process that starts this one
     #[arg(long, value_name = "PID")]
     parent: i32,
+    /// Ticket of the host of a private network on which the program runs
+    #[arg(long, value_name = "FILE")]
+    host: Option<PathBuf>,
     /// Folder that the program sees as a disk which loses unsynced writes when it is killed
     #[arg(long, value_name = "FOLDER", requires = "disk_control")]
     disk: Option<PathBuf>,
@@ -70,6 +73,10 @@ pub fn run(args: ChildArgs) -> u8 {
 
 /// Makes this process end with the one that started it.
 fn follow_parent(args: &ChildArgs) -> Result<(), (u8, String)> {
+    // This comes first, because joining a user namespace clears the death signal.
+    if let Some(ticket) = &args.host {
+        tribunal_switch::enter(ticket).map_err(|error| (NO_PARENT, error.to_string()))?;
+    }
     if let Err(errno) = set_pdeathsig(Signal::SIGKILL) {
         return Err((NO_PARENT, format!("the system refuses a death signal: {errno}")));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_system, load_system};
+use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_network, check_system, load_system};
 use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::program;
 
@@ -59,6 +59,12 @@ pub fn run(args: &DoctorArgs) -> Exit {
 
 /// Prints a line for each kind of fault. Exits 0 if each fault that this machine allows took effect.
 fn host(runs_dir: &Path) -> Exit {
+    for step in check_network() {
+        match step.error {
+            None => answer!("ok     private network    {}", step.step),
+            Some(error) => answer!("no     private network    {error}"),
+        }
+    }
     let Some(diagnosis) = check_host(runs_dir, &mut Terminal)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };

@@ -30,6 +30,7 @@ mod limits;
 mod list;
 mod maelstrom;
 mod merge;
+mod network;
 mod node;
 mod progress;
 mod quorum;
@@ -121,6 +122,9 @@ enum Verb {
     /// Start another program as a supervised child process
     #[command(name = "__child", hide = true)]
     Child(child::ChildArgs),
+    /// Own the namespaces of a private network
+    #[command(name = "__network", hide = true)]
+    Network(network::NetworkArgs),
 }
 
 /// Runs the command line and returns its exit code.
@@ -178,6 +182,7 @@ fn execute() -> Exit {
         Verb::Snapshot(verb) => snapshot::run(verb),
         Verb::List(args) => Ok(list::run(args)),
         Verb::Seeds(args) => simulate::run_worker(args),
+        Verb::Network(args) => Ok(network::run(&args)),
         Verb::Child(args) => Ok(child::run(args)),
     }
 }

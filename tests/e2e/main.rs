@@ -16,6 +16,7 @@ mod extensions;
 mod maelstrom;
 mod models;
 mod monitoring;
+mod network;
 mod own_store;
 mod process_world;
 mod received;

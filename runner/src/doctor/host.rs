@@ -10,14 +10,16 @@ use std::time::Duration;
 use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
+use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::{helper, try_own_disks};
 
 use crate::{Plan, Settings, Test, TestRunner};
 
 /// Flags of the run. Some faults need five nodes.
-const FLAGS: [&str; 5] = [
+const FLAGS: [&str; 6] = [
     "--name=doctor",
     "--nemesis=all",
+    "--network=auto",
     "--nodes=5",
     "--seed=1",
     "--no-sensitivity",
@@ -76,7 +78,9 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
     };
     let disk_error = try_own_disks(&binary).err();
     let tried = best_of_each(&faults);
-    let faults = kinds_in("process").into_iter().map(|kind| match tried.get(&kind) {
+    let mut kinds = kinds_in("process");
+    kinds.extend(PRIVATE_FAULTS);
+    let faults = kinds.into_iter().map(|kind| match tried.get(&kind) {
         Some(fault) if fault.effective => (kind, FaultStatus::Works, fault.detail.clone()),
         Some(fault) if is_certain(kind) => (kind, FaultStatus::Broken, fault.detail.clone()),
         Some(fault) => (kind, FaultStatus::Unproven, fault.detail.clone()),
@@ -161,7 +165,8 @@ fn one_of_each(mut plan: Plan, stretch: u64) -> Plan {
 fn make_certain(fault: &mut Fault) {
     match fault {
         Fault::Link {
-            effect: LinkEffect::Loss { percent },
+            effect:
+                LinkEffect::Loss { percent } | LinkEffect::Duplicate { percent } | LinkEffect::Reorder { percent, .. },
             ..
         }
         | Fault::Disk {
@@ -189,6 +194,7 @@ fn missing(kind: FaultKind, disks: Option<&str>) -> String {
     match (kind.group(), disks) {
         ("disk", Some(reason)) => reason.to_owned(),
         ("clock", _) if !cfg!(target_arch = "x86_64") => "needs a processor of the kind x86-64".to_owned(),
+        ("link", _) if PRIVATE_FAULTS.contains(&kind) => "needs the private network".to_owned(),
         _ => "was not reached in time".to_owned(),
     }
 }

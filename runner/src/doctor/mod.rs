@@ -2,7 +2,9 @@
 
 mod extensions;
 mod host;
+mod network;
 mod system;
 
 pub use host::{FaultStatus, HostDiagnosis, check_host};
+pub use network::{NetworkStep, check_network};
 pub use system::{Diagnosis, Status, check_system, load_system};

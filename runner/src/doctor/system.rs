@@ -14,8 +14,9 @@ use anyhow::Context as _;
 use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
+use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError};
-use tribunal_world_process::{Cluster, ClusterConfig, ProcessClient, ProcessWorld, System, ToolEnv};
+use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
 
 use crate::extensions::Extensions;
 use crate::run_dir::{RunDir, STAMP};
@@ -87,6 +88,14 @@ pub fn check_system(
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
         let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
+        if NetworkMode::of(&config.system) == Some(NetworkMode::Auto)
+            && let Err(error) = try_private_network(&config.trampoline)
+        {
+            on_step(
+                Status::Ok,
+                &format!("using proxies instead of the private network: {error}"),
+            );
+        }
         let cluster = Cluster::start(config, Arc::new(tribunal_world::NoRecorder)).await;
         let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();

@@ -2,6 +2,7 @@
 //! `run.json`, and in [`TestBuilder::set`](crate::TestBuilder::set).
 
 pub mod maelstrom;
+mod network;
 mod resolve;
 pub mod values;
 
@@ -95,6 +96,10 @@ pub struct Settings {
     /// [default: volatile for the bundled store, that of the system file, or real]
     #[arg(help_heading = CLUSTER, long, value_name = "KIND")]
     disk: Option<String>,
+    /// Network between the nodes: `private` gives each node its own host, `proxy` uses TCP proxies, and `auto` is private
+    /// where this machine allows it [default: that of the system file, or proxy]
+    #[arg(help_heading = CLUSTER, long, value_name = "MODE")]
+    network: Option<tribunal_world_process::NetworkMode>,
     /// Version that nodes run for a while in the fault `upgrade`: `etcd:3.6.17`, or the path of a program
     #[arg(help_heading = FAULTS, long, value_name = "VERSION")]
     upgrade_to: Option<String>,
@@ -232,6 +237,7 @@ const SETTINGS: &[&str] = &[
     "min-ok",
     "nemesis",
     "nemesis-interval",
+    "network",
     "nodes",
     "op-timeout",
     "overlap",

@@ -15,6 +15,7 @@ use tribunal_world_process::{DiskMode, Snapshots, System, SystemFile, helper, tr
 use tribunal_world_simulation::swarm::{self, Shape};
 
 use super::Settings;
+use super::network::NetworkChoice;
 use super::values::{PerNode, WorldName, consistency};
 use crate::client::SystemClient;
 use crate::extensions::Extensions;
@@ -125,6 +126,8 @@ impl Settings {
             WorldName::Process => system.kinds(),
             WorldName::Simulation => tribunal_world_simulation::ABILITIES.into(),
         };
+        let network = NetworkChoice::new(self, &system)?;
+        network.allow(&mut possible, self.nemesis(&profile))?;
         let mut weather = swarm::environment(seed);
         if profile.needs_steady_clocks {
             possible.retain(|kind| ![FaultKind::ClockDrift, FaultKind::ClockJump].contains(kind));
@@ -271,6 +274,7 @@ impl Settings {
             extensions,
             repeat_command: None,
         };
+        network.record(&mut test.plan);
         test.compose(self.overlap, &self.exclude, sequence)?;
         // A simulated run must use exactly the numbers in its record, to the last digit.
         if let Some(mut plan) = test.to_plan()

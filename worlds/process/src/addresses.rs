@@ -4,6 +4,8 @@
 //! The ports are fixed and below the kernel's range for outgoing connections; another program could take a free port
 //! from that range while its node is down. The block is chosen with the system's randomness rather than the seed, since
 //! two runs with the same seed may run at the same time. A listener claims it for the duration of the run.
+//!
+//! On the private network node k is `10.77.0.k` in every run, and the block only has the forwarded client ports.
 
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -15,6 +17,9 @@ use super::error::WorldError;
 /// Maximum number of nodes: the last byte of an address is k for a node and 100 + k for its link.
 pub const NODES_MAX: u16 = 99;
 
+/// Distance between the address of a node and that of its link.
+const LINKS: u16 = 100;
+
 /// Last byte of the address whose listener claims a block.
 const CLAIM: u8 = 254;
 
@@ -25,6 +30,17 @@ const CLIENT_PORTS: [u16; 3] = [2379, 12379, 22379];
 /// Number of blocks that are tried for each port. Two runs choose the same block in 1 of 64,770 cases.
 const BLOCKS_MAX: usize = 8;
 
+/// Returns the address of the private network that ends in `last`.
+pub(crate) fn private_address(last: u16) -> Ipv4Addr {
+    let last = u8::try_from(last).expect("a node's number is at most NODES_MAX");
+    Ipv4Addr::new(10, 77, 0, last)
+}
+
+/// Returns the address at which a node serves clients on the private network.
+pub(crate) fn private_client(node: NodeId) -> SocketAddr {
+    (private_address(node.0), CLIENT_PORTS[0]).into()
+}
+
 /// A claimed block of addresses.
 #[derive(Debug)]
 pub struct Addresses {
@@ -32,6 +48,7 @@ pub struct Addresses {
     client_port: u16,
     /// The client port of n1 on 127.0.0.1, if one was given.
     base_port: Option<u16>,
+    is_private: bool,
     _claim: TcpListener,
 }
 
@@ -93,6 +110,7 @@ impl Addresses {
             block,
             client_port,
             base_port: None,
+            is_private: false,
             _claim: claim,
         };
         for node in (1..=nodes).map(NodeId) {
@@ -105,8 +123,22 @@ impl Addresses {
         Ok(addresses)
     }
 
+    /// Returns the addresses of the same nodes on the private network, where they need no links.
+    pub(crate) fn on_private_network(self) -> Self {
+        let is_private = true;
+        Self { is_private, ..self }
+    }
+
     /// Returns the address at which a node serves clients.
     pub fn client(&self, node: NodeId) -> SocketAddr {
+        match self.is_private {
+            true => private_client(node),
+            false => self.local(node),
+        }
+    }
+
+    /// Returns the address at which programs on this machine's own network reach a node's client port.
+    pub(crate) fn local(&self, node: NodeId) -> SocketAddr {
         match self.base_port {
             Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port + 2 * (node.0 - 1))),
             None => self.address(node.0, self.client_port),
@@ -115,22 +147,30 @@ impl Addresses {
 
     /// Returns the address at which a node listens for its peers; only its link connects there.
     pub fn peer(&self, node: NodeId) -> SocketAddr {
-        self.address(node.0, self.client_port + 1)
+        self.for_peers(node, 0, 1)
     }
 
     /// Returns the address that a node's peers use: its link listens there.
     pub fn link(&self, node: NodeId) -> SocketAddr {
-        self.address(100 + node.0, self.client_port + 1)
+        self.for_peers(node, LINKS, 1)
     }
 
     /// Returns the second peer address of a node, for systems that need two ports.
     pub fn second_peer(&self, node: NodeId) -> SocketAddr {
-        self.address(node.0, self.client_port + 2)
+        self.for_peers(node, 0, 2)
     }
 
     /// Returns the address of the link in front of [`Addresses::second_peer`].
     pub fn second_link(&self, node: NodeId) -> SocketAddr {
-        self.address(100 + node.0, self.client_port + 2)
+        self.for_peers(node, LINKS, 2)
+    }
+
+    /// Returns the address with these offsets from a node's own address and its client port.
+    fn for_peers(&self, node: NodeId, host_offset: u16, port_offset: u16) -> SocketAddr {
+        match self.is_private {
+            true => (private_address(node.0), CLIENT_PORTS[0] + port_offset).into(),
+            false => self.address(node.0 + host_offset, self.client_port + port_offset),
+        }
     }
 
     fn address(&self, last: u16, port: u16) -> SocketAddr {

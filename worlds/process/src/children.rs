@@ -61,12 +61,15 @@ pub struct Surroundings {
 #[derive(Debug)]
 pub struct Spawner {
     requests: mpsc::Sender<Request>,
+    /// The ticket of the host on which its children start, on the private network.
+    host: Option<PathBuf>,
 }
 
 #[derive(Debug)]
 struct Request {
     launch: Launch,
     surroundings: Surroundings,
+    host: Option<PathBuf>,
     answer: mpsc::Sender<Result<Child, WorldError>>,
 }
 
@@ -99,12 +102,19 @@ impl Spawner {
                 for request in inbox {
                     // The caller may be gone. Dropping the child then reaps nothing, but the child dies with this
                     // thread.
-                    let child = spawn(&trampoline, &request.launch, &request.surroundings, has_keepers);
+                    let host = request.host.as_deref();
+                    let child = spawn(&trampoline, host, &request.launch, &request.surroundings, has_keepers);
                     let _ = request.answer.send(child);
                 }
             })
             .map_err(|source| WorldError::Spawn { program, source })?;
-        Ok(Self { requests })
+        Ok(Self { requests, host: None })
+    }
+
+    /// Returns a spawner with the same thread whose children start on the host of this ticket.
+    pub(crate) fn on_host(&self, host: Option<PathBuf>) -> Self {
+        let requests = self.requests.clone();
+        Self { requests, host }
     }
 
     /// Starts a child in its own process group, so that Ctrl-C on a terminal only reaches us. If the program cannot be
@@ -131,6 +141,7 @@ impl Spawner {
             .send(Request {
                 launch,
                 surroundings,
+                host: self.host.clone(),
                 answer,
             })
             .map_err(|_| gone(program.clone()))?;
@@ -140,6 +151,7 @@ impl Spawner {
 
 fn spawn(
     trampoline: &Path,
+    host: Option<&Path>,
     launch: &Launch,
     surroundings: &Surroundings,
     has_keepers: bool,
@@ -149,6 +161,9 @@ fn spawn(
     let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
     let disk = surroundings.disk.as_ref();
     let mut command = crate::helper::without_program(trampoline, disk.map(|(data, control)| (&**data, &**control)));
+    if let Some(ticket) = host {
+        command.arg("--host").arg(ticket);
+    }
     let shape = match (surroundings.leaves_others, has_keepers && disk.is_none()) {
         (true, _) => Shape::OpenGroup,
         (false, true) => Shape::Kept,

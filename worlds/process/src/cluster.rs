@@ -22,6 +22,7 @@ mod restarts;
 mod shared;
 mod status;
 mod target;
+mod wiring;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,6 +37,7 @@ use tribunal_history::NodeId;
 use super::client::ClientCuts;
 use super::error::WorldError;
 use super::messages::{MessageClient, Troubles};
+use super::network::NetworkMode;
 use super::system::{DiskMode, Snapshots, System};
 use admin::ProcessAdmin;
 pub use disks::try_own_disks;
@@ -134,7 +136,20 @@ impl Cluster {
     /// # Errors
     /// Returns an error if no addresses are free, a directory cannot be created, a child exits, or the start takes too
     /// long. Everything that was started is stopped first.
-    pub async fn start(mut config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
+    pub async fn start(config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
+        let mode = NetworkMode::of(&config.system).unwrap_or_default();
+        Self::start_on(config, mode, recorder).await
+    }
+
+    /// Like [`Cluster::start`], on this network instead of the one that the system asks for.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Cluster::start`], and an error if this machine does not allow the network.
+    pub async fn start_on(
+        mut config: ClusterConfig,
+        mode: NetworkMode,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> Result<Self, WorldError> {
         if config.own_disks {
             // One simulated disk is enough. The store's own keeps synced data on a disk below it.
             for system in [Some(&mut config.system), config.upgrade_to.as_mut()]
@@ -147,7 +162,7 @@ impl Cluster {
             }
         }
         let timeout = config.start_timeout;
-        let shared = Arc::new(Shared::new(config, recorder)?);
+        let shared = Arc::new(Shared::new(config, mode, recorder)?);
         let monitor = tokio::spawn(monitor(Arc::clone(&shared)));
         // From here on, dropping this kills what was started.
         let operator = Operator::new(ProcessAdmin::new(Arc::clone(&shared)));
@@ -218,7 +233,7 @@ impl Cluster {
     /// Returns the `HOST:PORT` at which a node serves clients.
     pub fn client_address(&self, node: NodeId) -> String {
         let endpoint = self.shared.config.system.file().and_then(|file| file.endpoint(node));
-        endpoint.map_or_else(|| self.shared.addresses.client(node).to_string(), str::to_owned)
+        endpoint.map_or_else(|| self.shared.addresses.local(node).to_string(), str::to_owned)
     }
 
     /// Returns the data directory of a node.
@@ -230,7 +245,7 @@ impl Cluster {
     pub fn endpoints(&self) -> Vec<(NodeId, SocketAddr)> {
         self.nodes()
             .into_iter()
-            .map(|node| (node, self.shared.addresses.client(node)))
+            .map(|node| (node, self.shared.addresses.local(node)))
             .collect()
     }
 

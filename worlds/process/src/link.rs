@@ -19,6 +19,7 @@
 //!
 //! Limitation: bytes that are already in a node's receive buffer when a link is cut are still delivered.
 
+pub(crate) mod bypass;
 mod connection;
 mod dialler;
 mod gate;
@@ -119,6 +120,16 @@ impl Links {
             Some(process) => self.shared.processes().insert(node, process),
             None => self.shared.processes().remove(&node),
         };
+    }
+
+    /// Returns the process of each node that is up.
+    pub(crate) fn processes(&self) -> BTreeMap<NodeId, Process> {
+        self.shared.processes().clone()
+    }
+
+    /// Returns the number of bytes that were forwarded to a node on links that were not impaired.
+    pub(crate) fn received_bytes(&self, node: NodeId) -> u64 {
+        self.shared.gates.received().get(&node).copied().unwrap_or(0)
     }
 
     /// Cuts these directed links. Links that are already cut stay so and keep their counters.

@@ -1,9 +1,23 @@
 //! The network between the nodes of a cluster.
 
+mod dialer;
+mod private;
+
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
 
 use serde::Deserialize;
+use tribunal_history::FaultKind;
+pub use tribunal_switch::{SetupError, Step};
+
+pub(crate) use self::dialer::{Dialer, forward};
+pub use self::private::try_private_network;
+pub(crate) use self::private::{PrivateNetwork, Rule, Site};
+use crate::system::System;
+
+/// The faults that the private network adds for every system.
+pub const PRIVATE_FAULTS: [FaultKind; 3] = [FaultKind::LinkDuplicate, FaultKind::LinkReorder, FaultKind::CutClients];
 
 /// How the nodes of a cluster are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -20,12 +34,29 @@ pub enum NetworkMode {
 }
 
 impl NetworkMode {
+    /// Returns the mode that a system asks for in its file, if any.
+    pub fn of(system: &System) -> Option<Self> {
+        system.file()?.details().ok()?.network
+    }
+
     /// Returns the name in flags and system files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Private => "private",
             Self::Auto => "auto",
             Self::Proxy => "proxy",
+        }
+    }
+
+    /// Returns the mode that a cluster gets on this machine, which is never [`NetworkMode::Auto`].
+    ///
+    /// # Errors
+    /// Returns an error if the private network is required and this machine does not allow it.
+    pub fn resolve(self, helper: &Path) -> Result<Self, SetupError> {
+        match self {
+            Self::Proxy => Ok(self),
+            Self::Private => try_private_network(helper).map(|()| self),
+            Self::Auto => Self::Private.resolve(helper).or(Ok(Self::Proxy)),
         }
     }
 }

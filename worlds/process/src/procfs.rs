@@ -50,7 +50,7 @@ fn find_inodes(
 }
 
 /// Parses `0100007F:094B`: the address in words of the machine's byte order, and the port as a number.
-fn parse_address(text: &str) -> Option<SocketAddr> {
+pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
     let mut bytes = Vec::with_capacity(16);

@@ -3,6 +3,8 @@
 //! During a cut, bytes wait and new connections hang. Afterwards the bytes are delivered, in order, so a node may get a
 //! request whose client has given up. A proxy would accept connections to a node that is down, and so make requests
 //! indeterminate that were never sent.
+//!
+//! On the private network, the switch also cuts the node off from the host of client processes.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -16,10 +18,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::Uri;
 use tribunal_history::{Direction, NodeId};
+use tribunal_nemesis::Effect;
+use tribunal_switch::Impairment;
+
+use crate::network::{Dialer, Rule, Site};
 
 /// The cuts in force. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClientCuts(Arc<Mutex<BTreeMap<NodeId, Cut>>>);
+pub(crate) struct ClientCuts {
+    cuts: Arc<Mutex<BTreeMap<NodeId, Cut>>>,
+    dialer: Dialer,
+}
 
 #[derive(Debug)]
 struct Cut {
@@ -27,6 +36,8 @@ struct Cut {
     direction: Direction,
     /// One waker for each connection that is held.
     waiting: Vec<Waker>,
+    /// The cut in the switch, on the private network.
+    rule: Option<Rule>,
 }
 
 impl Drop for Cut {
@@ -35,12 +46,32 @@ impl Drop for Cut {
     }
 }
 
+/// Returns the routes between a node and its clients in this direction.
+fn routes(node: NodeId, direction: Direction) -> Vec<(Site, Site)> {
+    let (inbound, outbound) = ((Site::Clients, Site::Node(node)), (Site::Node(node), Site::Clients));
+    match direction {
+        Direction::Both => vec![inbound, outbound],
+        Direction::Inbound => vec![inbound],
+        Direction::Outbound => vec![outbound],
+    }
+}
+
 impl ClientCuts {
+    pub(crate) fn new(dialer: Dialer) -> Self {
+        let cuts = Arc::default();
+        Self { cuts, dialer }
+    }
+
     /// Cuts these nodes off from their clients.
     pub(crate) fn cut(&self, nodes: &[NodeId], direction: Direction) {
         for node in nodes {
-            let waiting = Vec::new();
-            self.lock().insert(*node, Cut { direction, waiting });
+            let network = self.dialer.network();
+            let cut = Cut {
+                direction,
+                waiting: Vec::new(),
+                rule: network.map(|network| network.impair(routes(*node, direction), Impairment::Cut)),
+            };
+            self.lock().insert(*node, cut);
         }
     }
 
@@ -49,21 +80,28 @@ impl ClientCuts {
         self.lock().retain(|node, _| !nodes.contains(node));
     }
 
-    /// Returns the number of connections that the cuts of these nodes have held.
-    pub(crate) fn held(&self, nodes: &[NodeId]) -> usize {
-        let cuts = self.lock();
-        nodes
-            .iter()
-            .filter_map(|node| Some(cuts.get(node)?.waiting.len()))
-            .sum()
+    /// Returns the traffic that the cuts of these nodes have blocked.
+    pub(crate) fn effect(&self, nodes: &[NodeId]) -> Effect {
+        let (mut connections, mut bytes) = (0, 0);
+        for (node, cut) in self.lock().iter().filter(|(node, _)| nodes.contains(node)) {
+            connections += cut.waiting.len();
+            for route in routes(*node, cut.direction) {
+                bytes += cut.rule.as_ref().map_or(0, |rule| rule.affected(route).bytes);
+            }
+        }
+        match (connections, bytes) {
+            (0, 0) => Effect::NotYet("no client has used the node since the fault began".to_owned()),
+            (0, _) => Effect::Proved(format!("dropped {bytes} bytes of client traffic")),
+            _ => Effect::Proved(format!("connections of clients held: {connections}")),
+        }
     }
 
     /// Connects to a node as soon as it is not cut off.
     pub(super) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<Socket>> {
         poll_fn(|context| self.poll_open(node, Direction::Both, context)).await;
         let host = uri.host().unwrap_or_default();
-        let stream = TcpStream::connect(format!("{host}:{}", uri.port_u16().unwrap_or(80))).await?;
-        stream.set_nodelay(true)?;
+        let address = format!("{host}:{}", uri.port_u16().unwrap_or(80));
+        let stream = self.dialer.connect(node, &address).await?;
         Ok(TokioIo::new(Socket {
             stream,
             node,
@@ -84,7 +122,7 @@ impl ClientCuts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Cut>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cuts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

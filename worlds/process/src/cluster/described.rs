@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
 use tokio::net::unix::pipe;
 use tribunal_history::{FaultKind, NodeId, NodeState};
 use tribunal_nemesis::{Effect, FaultError};
@@ -294,7 +293,7 @@ impl Shared {
             Some(endpoint) => endpoint.to_owned(),
             None => self.addresses.client(node).to_string(),
         };
-        match tokio::time::timeout(CONNECT_WITHIN, TcpStream::connect(&client)).await {
+        match tokio::time::timeout(CONNECT_WITHIN, self.dialer.connect(node, &client)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(format!("{client} accepts no connection: {error}")),
             Err(_) => Err(format!("{client} accepts no connection within {CONNECT_WITHIN:?}")),
@@ -393,7 +392,7 @@ impl Shared {
             node,
             number,
             start,
-            self.spawner.clone(),
+            self.client_spawner(),
             self.troubles.clone(),
         ))
     }

@@ -84,7 +84,8 @@ impl Shared {
 
     /// Connects to the node's client port.
     async fn probe(&self, node: NodeId) -> Option<TcpStream> {
-        let connect = TcpStream::connect(self.addresses.client(node));
+        let address = self.addresses.client(node).to_string();
+        let connect = self.dialer.connect(node, &address);
         tokio::time::timeout(RESPONSE_WITHIN, connect).await.ok()?.ok()
     }
 }

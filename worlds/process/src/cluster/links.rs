@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId};
 use tribunal_nemesis::links::{Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
+use tribunal_switch::Impairment;
 
 use super::shared::{Shared, State};
-use crate::link::{Blocked, Links, Terms};
-use crate::system::System;
+use crate::link::{Blocked, Links, Terms, bypass};
+use crate::network::{Rule, Site};
 
 /// A link fault in force.
 #[derive(Debug)]
@@ -17,6 +19,17 @@ pub(super) struct LinkFault {
     fault: Fault,
     nodes: Vec<NodeId>,
     pairs: BTreeSet<Pair>,
+    /// Its rule in the switch, on the private network. Dropping the fault ends the rule.
+    rule: Option<Rule>,
+    bypass: Bypass,
+}
+
+/// The result of looking for a path around the proxies.
+#[derive(Debug)]
+enum Bypass {
+    Unchecked,
+    NotFound,
+    Found(String),
 }
 
 impl LinkFault {
@@ -52,26 +65,45 @@ pub(super) fn is_of_links(fault: &Fault) -> bool {
 }
 
 pub(super) fn begin(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-    let fault = LinkFault {
+    let mut fault = LinkFault {
         fault: fault.clone(),
         nodes: nodes.to_vec(),
         pairs: pairs(fault, nodes, &shared.membership.concerned(fault)),
+        rule: None,
+        bypass: Bypass::Unchecked,
     };
-    if fault.effect().is_some_and(|effect| !Terms::default().add(effect)) {
-        return Err(FaultError(format!(
-            "{} is not possible with processes: no byte of a connection comes twice or out of order",
-            fault.fault.kind()
-        )));
-    }
     let mut state = shared.lock();
-    if state.links.is_none() {
+    if let Some(network) = &state.network {
+        let routes = fault.pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
+        fault.rule = Some(network.impair(routes, impairment(fault.effect())));
+    } else if fault.effect().is_some_and(|effect| !Terms::default().add(effect)) {
+        let kind = fault.fault.kind();
+        return Err(FaultError(format!(
+            "{kind} is not possible with proxies, which forward byte streams; use --network private"
+        )));
+    } else if state.links.is_none() {
         return Err(FaultError(
-            "the links between the nodes are bypassed or gone: nothing can be done to them".to_owned(),
+            "the links between the nodes are bypassed or gone, so they cannot be impaired".to_owned(),
         ));
     }
     state.link_faults.push(fault);
     enforce(&state);
     Ok(())
+}
+
+/// Returns the rule of the switch for an effect; no effect means a cut.
+fn impairment(effect: Option<LinkEffect>) -> Impairment {
+    let time = Duration::from_millis;
+    match effect {
+        None => Impairment::Cut,
+        Some(LinkEffect::Delay { min_ms, max_ms }) => Impairment::Delay(time(min_ms), time(max_ms)),
+        Some(LinkEffect::Loss { percent }) => Impairment::Loss(percent),
+        Some(LinkEffect::Duplicate { percent }) => Impairment::Duplicate(percent),
+        Some(LinkEffect::Reorder { percent, max_ms }) => Impairment::Reorder(percent, time(max_ms)),
+        Some(LinkEffect::Slow { bytes_per_second }) => Impairment::Throttle(bytes_per_second),
+        Some(LinkEffect::Hold) => Impairment::Hold,
+        Some(LinkEffect::Refuse) => Impairment::Refuse,
+    }
 }
 
 /// Ends a fault, and undoes the effects that no other fault needs.
@@ -87,7 +119,7 @@ pub(super) fn end(shared: &Shared, fault: &Fault, nodes: &[NodeId]) {
     }
 }
 
-/// Applies the faults in force to the links, but does not heal links whose cuts have ended.
+/// Applies the faults in force to the proxies, but does not heal links whose cuts have ended.
 fn enforce(state: &State) {
     let Some(links) = &state.links else { return };
     let mut terms: BTreeMap<Pair, Terms> = BTreeMap::new();
@@ -104,62 +136,90 @@ fn enforce(state: &State) {
     links.set_terms(terms);
 }
 
-/// Returns whether the links of a fault have held, delayed or refused something.
-pub(super) fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Effect {
-    let all = shared.hosts();
-    let state = shared.lock();
-    let Some(links) = &state.links else {
-        return Effect::NotYet("there are no links".to_owned());
-    };
-    let touched: fn(&Links, NodeId, NodeId) -> Blocked = match fault {
-        Fault::Isolate { direction, .. } => {
-            let is_described = matches!(shared.config.system, System::File(_));
-            return isolated(links, nodes, &all, *direction, is_described);
+/// Returns whether a fault has affected traffic. A cut with a path around its proxies is never proved.
+pub(super) async fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    let is_this = |active: &&mut LinkFault| active.is(fault, nodes);
+    let (effect, processes, pairs) = {
+        let mut state = shared.lock();
+        let State { link_faults, links, .. } = &mut *state;
+        let Some(active) = link_faults.iter_mut().find(is_this) else {
+            return Effect::NotYet("it is not in force".to_owned());
+        };
+        let effect = active.proof(shared, links.as_ref());
+        // The sockets are read when the cut begins, and again before it counts as proved.
+        let needs_check = match &active.bypass {
+            Bypass::Found(path) => return unverified(path),
+            Bypass::Unchecked => true,
+            Bypass::NotFound => matches!(effect, Effect::Proved(_)),
+        };
+        match links.as_ref().filter(|_| needs_check && active.effect().is_none()) {
+            Some(links) => (effect, links.processes(), active.pairs.clone()),
+            None => return effect,
         }
-        Fault::Link { .. } | Fault::DirectedLink { .. } => Links::touched,
-        _ => Links::blocked,
     };
-    let Some(active) = state.link_faults.iter().find(|active| active.is(fault, nodes)) else {
-        return Effect::NotYet("it is not in force".to_owned());
+    let Ok(sockets) = tokio::task::spawn_blocking(move || bypass::sockets(&processes)).await else {
+        return unverified("the sockets of the nodes cannot be read");
     };
-    let felt = sum(active.pairs.iter().map(|&(from, to)| touched(links, from, to)));
-    let what = match fault {
-        Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => match effect {
-            LinkEffect::Refuse => "refused or broken off",
-            LinkEffect::Hold => "held",
-            _ => "late",
-        },
-        _ => "held",
-    };
-    if felt.is_nothing() {
-        return Effect::NotYet(format!("nothing was sent on its links that could be {what}"));
+    let at = &shared.addresses;
+    let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
+    let path = bypass::find(&sockets, &pairs, ports);
+    if let Some(active) = shared.lock().link_faults.iter_mut().find(is_this) {
+        active.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found);
     }
-    Effect::Proved(format!("{what}: {}", Felt(felt)))
+    path.map_or(effect, |path| unverified(&path))
 }
 
-/// Returns whether something was held in each direction for each node. For a system that a file describes one direction
-/// is enough, since a node that only sends responses is silent once no request reaches it. Single pairs need no proof:
-/// Raft followers send each other nothing while there is a leader.
-fn isolated(links: &Links, nodes: &[NodeId], all: &[NodeId], direction: Direction, is_described: bool) -> Effect {
-    let mut proofs = Vec::new();
-    for &node in nodes {
-        let others = || all.iter().copied().filter(|other| *other != node);
-        let into = || sum(others().map(|other| links.blocked(other, node)));
-        let out_of = || sum(others().map(|other| links.blocked(node, other)));
-        let held = match direction {
-            Direction::Both => vec![("to", into()), ("from", out_of())],
-            Direction::Inbound => vec![("to", into())],
-            Direction::Outbound => vec![("from", out_of())],
+fn unverified(path: &str) -> Effect {
+    Effect::NotYet(format!("unverified: {path}; use --network private to cut all traffic"))
+}
+
+impl LinkFault {
+    /// Returns the proof from the counters of the switch or of the proxies.
+    fn proof(&self, shared: &Shared, links: Option<&Links>) -> Effect {
+        let affected = |&(from, to): &Pair| match (&self.rule, links) {
+            (Some(rule), _) => rule.affected((Site::Node(from), Site::Node(to))),
+            (None, Some(links)) if self.effect().is_some() => links.touched(from, to),
+            (None, Some(links)) => links.blocked(from, to),
+            (None, None) => Blocked::default(),
         };
-        let enough = is_described && held.iter().any(|(_, blocked)| !blocked.is_nothing());
-        for (way, blocked) in held {
-            if blocked.is_nothing() && !enough {
-                return Effect::NotYet(format!("nothing was sent {way} {node} that could be held"));
+        let what = match (self.effect(), self.rule.is_some()) {
+            (None | Some(LinkEffect::Loss { .. }), true) => "dropped",
+            (None | Some(LinkEffect::Hold), _) => "held",
+            (Some(LinkEffect::Refuse), _) => "refused or reset",
+            (Some(LinkEffect::Duplicate { .. }), _) => "duplicated",
+            (Some(_), _) => "delayed",
+        };
+        let Fault::Isolate { direction, .. } = self.fault else {
+            return match sum(self.pairs.iter().map(affected)) {
+                total if total.is_nothing() => Effect::NotYet(format!("no traffic on its links was {what}")),
+                total => Effect::Proved(format!("{what}: {}", BlockedTraffic(total))),
+            };
+        };
+        // Each isolated node needs proof in each direction. Single pairs need none, since Raft followers send each other
+        // nothing. For a system file one direction is enough: a node that only responds is silent without requests.
+        let mut proofs = Vec::new();
+        for &node in &self.nodes {
+            let inbound = ("to", sum(self.pairs.iter().filter(|pair| pair.1 == node).map(affected)));
+            let outbound = (
+                "from",
+                sum(self.pairs.iter().filter(|pair| pair.0 == node).map(affected)),
+            );
+            let ways = match direction {
+                Direction::Both => vec![inbound, outbound],
+                Direction::Inbound => vec![inbound],
+                Direction::Outbound => vec![outbound],
+            };
+            let is_described = shared.config.system.file().is_some();
+            let is_enough = is_described && ways.iter().any(|(_, blocked)| !blocked.is_nothing());
+            for (way, blocked) in ways {
+                if blocked.is_nothing() && !is_enough {
+                    return Effect::NotYet(format!("nothing was sent {way} {node} that could be {what}"));
+                }
+                proofs.push(format!("{way} {node}: {}", BlockedTraffic(blocked)));
             }
-            proofs.push(format!("{way} {node}: {}", Felt(blocked)));
         }
+        Effect::Proved(format!("{what} {}", proofs.join("; ")))
     }
-    Effect::Proved(format!("held {}", proofs.join("; ")))
 }
 
 fn sum(blocked: impl Iterator<Item = Blocked>) -> Blocked {
@@ -170,9 +230,9 @@ fn sum(blocked: impl Iterator<Item = Blocked>) -> Blocked {
 }
 
 /// Formatted for people: `512 bytes and 3 connection attempts`.
-struct Felt(Blocked);
+struct BlockedTraffic(Blocked);
 
-impl fmt::Display for Felt {
+impl fmt::Display for BlockedTraffic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Blocked { bytes, dials } = self.0;
         match dials {

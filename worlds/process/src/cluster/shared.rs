@@ -28,13 +28,15 @@ use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
 use super::restarts::{Renewed, Slowed};
 use super::status::{NodeStatus, ask, channel, name_leaders};
 use super::target::PendingRequest;
+use super::wiring::Wiring;
 use crate::addresses::Addresses;
 use crate::children::Spawner;
 use crate::client::ClientCuts;
 use crate::error::WorldError;
 use crate::host::{Host, Job, Local, Running};
-use crate::link::{LinkEnd, Links};
+use crate::link::Links;
 use crate::messages::Troubles;
+use crate::network::{Dialer, NetworkMode, PrivateNetwork, Site};
 use crate::system::file::Details;
 use crate::system::{NodeStart, System};
 use tribunal_nemesis::links::Pair;
@@ -60,6 +62,7 @@ pub(super) struct Shared {
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
     pub(super) troubles: Troubles,
     pub(super) client_cuts: ClientCuts,
+    pub(super) dialer: Dialer,
     pub(super) recorder: Arc<dyn ClusterRecorder>,
     channels: BTreeMap<NodeId, Channel>,
     state: Mutex<State>,
@@ -68,8 +71,12 @@ pub(super) struct Shared {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// None if they are bypassed, or after the shutdown.
+    /// The proxies; none on the private network, if they are bypassed, or after the shutdown.
     pub(super) links: Option<Links>,
+    /// The private network, until the shutdown.
+    pub(super) network: Option<Arc<PrivateNetwork>>,
+    /// The tasks that forward loopback addresses into the private network.
+    forwarders: JoinSet<()>,
     /// The link faults in force.
     pub(super) link_faults: Vec<LinkFault>,
     /// The disk faults in force.
@@ -108,32 +115,25 @@ impl fmt::Debug for Shared {
 }
 
 impl Shared {
-    pub(super) fn new(config: ClusterConfig, recorder: Arc<dyn ClusterRecorder>) -> Result<Self, WorldError> {
+    pub(super) fn new(
+        config: ClusterConfig,
+        mode: NetworkMode,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> Result<Self, WorldError> {
         let hosts = config.nodes.saturating_add(config.spares);
-        let addresses = Addresses::claim_with_ports(hosts, config.base_port)?;
         let ids: Vec<NodeId> = (1..=hosts).map(NodeId).collect();
         let (founders, spares) = ids.split_at(usize::from(config.nodes));
         // The founders report their ids once they answer.
         let founders = founders.iter().map(|&id| (id, MemberId::default())).collect();
         let membership = Membership::new(founders, spares.iter().copied());
-        let links = if config.bypass_links {
-            None
-        } else {
-            let first = ids.iter().map(|&node| LinkEnd {
-                node,
-                listen: addresses.link(node),
-                forward: addresses.peer(node),
-            });
-            // Only systems that a file describes can use a second peer port.
-            let described = ids.iter().filter(|_| config.system.file().is_some());
-            let second = described.map(|&node| LinkEnd {
-                node,
-                listen: addresses.second_link(node),
-                forward: addresses.second_peer(node),
-            });
-            let ends: Vec<LinkEnd> = first.chain(second).collect();
-            Some(Links::new(&ends).map_err(WorldError::Links)?)
-        };
+        let Wiring {
+            addresses,
+            links,
+            network,
+            forwarders,
+        } = Wiring::new(&config, mode, &ids)?;
+        let dialer = Dialer::new(network.as_ref());
+        let channel = |&id| (id, channel(&dialer, id, addresses.local(id)));
         let node = |id| Node {
             id,
             incarnation: Incarnation(0),
@@ -141,22 +141,26 @@ impl Shared {
             joined: false,
             leaving: false,
         };
-        let agents = Arc::new(Spawner::new(config.trampoline.clone())?);
+        let agents = Spawner::new(config.trampoline.clone())?;
         let host = |id: NodeId| -> Box<dyn Host> {
             let log = config.run_dir.join("nodes").join(id.to_string()).join("log");
-            Box::new(Local::new(Arc::clone(&agents), config.trampoline.clone(), log))
+            let agents = Arc::new(agents.on_host(dialer.ticket(Site::Node(id))));
+            Box::new(Local::new(agents, config.trampoline.clone(), log))
         };
         Ok(Self {
             details: config.system.details()?,
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
             hosts: ids.iter().map(|&id| (id, host(id))).collect(),
             troubles: Troubles::default(),
-            client_cuts: ClientCuts::default(),
+            client_cuts: ClientCuts::new(dialer.clone()),
             recorder,
-            channels: ids.iter().map(|&id| (id, channel(addresses.client(id)))).collect(),
+            channels: ids.iter().map(channel).collect(),
+            dialer,
             state: Mutex::new(State {
                 nodes: ids.iter().map(|&id| (id, node(id))).collect(),
                 links,
+                network,
+                forwarders,
                 ..State::default()
             }),
             addresses,
@@ -296,7 +300,7 @@ impl Shared {
             peer: self.addresses.peer(id),
             advertised: &advertised,
             // The address block is unique to this run, so the token is too.
-            token: &format!("tribunal-{}", self.addresses.client(NodeId(1))),
+            token: &format!("tribunal-{}", self.addresses.local(NodeId(1))),
             heartbeat: self.config.heartbeat,
             election: self.config.election,
             joins: node.joined,
@@ -523,7 +527,7 @@ impl Shared {
         let mut answers = JoinSet::new();
         for (node, incarnation) in running {
             let channel = self.channels[&node].clone();
-            let client = self.addresses.client(node);
+            let client = self.addresses.local(node);
             answers.spawn(async move { (node, incarnation, ask(channel, client).await) });
         }
         let mut statuses = BTreeMap::new();
@@ -609,8 +613,11 @@ impl Shared {
             thread::sleep(LOOK);
         }
         self.hosts.values().for_each(|host| host.close());
-        let links = self.lock().links.take();
-        drop(links);
+        let mut state = self.lock();
+        state.forwarders.abort_all();
+        let wiring = (state.links.take(), state.network.take());
+        drop(state);
+        drop(wiring);
     }
 
     pub(super) fn remove_data(&self) -> Result<(), WorldError> {

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::stream;
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
@@ -16,6 +17,8 @@ use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::etcdserverpb::watch_client::WatchClient;
 use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::etcdserverpb::{ResponseHeader, StatusRequest, WatchCreateRequest, WatchRequest};
+
+use crate::network::Dialer;
 
 /// Timeout of a status request. A node answers from memory, within a millisecond; a slower one counts as silent, and
 /// the nemesis must not wait for it.
@@ -53,11 +56,16 @@ impl NodeStatus {
 }
 
 /// Returns a channel to a node that connects when it is first needed, and reconnects whenever necessary.
-pub(super) fn channel(client: SocketAddr) -> Channel {
+pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Channel {
+    let dialer = dialer.clone();
+    let connector = tower::service_fn(move |_| {
+        let dialer = dialer.clone();
+        async move { dialer.connect(node, &client.to_string()).await.map(TokioIo::new) }
+    });
     Endpoint::from_shared(format!("http://{client}"))
         .expect("an address makes a URI")
         .connect_timeout(STATUS_TIMEOUT)
-        .connect_lazy()
+        .connect_with_connector_lazy(connector)
 }
 
 /// Requests the status of a node; the error is human-readable.

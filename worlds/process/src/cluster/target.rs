@@ -17,6 +17,7 @@ use super::restarts;
 use super::shared::{Shared, State};
 use super::status::{NodeStatus, ask};
 use crate::error::WorldError;
+use crate::network::PRIVATE_FAULTS;
 use crate::system::System;
 use tribunal_world::operator::{Answer, Change, Operator, Order};
 
@@ -44,7 +45,7 @@ impl ClusterTarget {
 
     /// Returns the address at which a node serves clients.
     pub fn endpoint(&self, node: NodeId) -> SocketAddr {
-        self.shared.addresses.client(node)
+        self.shared.addresses.local(node)
     }
 
     /// Requests the status of a node, whatever its state; the error is human-readable.
@@ -231,8 +232,9 @@ impl Target for ClusterTarget {
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {
-        let links = self.shared.lock().links.is_some() && self.shared.hosts().len() > 1;
-        let kinds = self.shared.config.system.kinds();
+        let links = self.shared.has_links() && self.shared.hosts().len() > 1;
+        let mut kinds = self.shared.config.system.kinds();
+        kinds.extend(self.shared.dialer.network().iter().flat_map(|_| PRIVATE_FAULTS));
         kinds
             .into_iter()
             .filter(|kind| links || !["partition", "link"].contains(&kind.group()))
@@ -312,13 +314,10 @@ impl Target for ClusterTarget {
             Fault::Slow { .. } => self.shared.slow_effect(fault, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => self.shared.renewed_effect(fault, nodes),
             damage if is_damage(damage) => self.shared.damage_effect(nodes),
-            of_links if links::is_of_links(of_links) => links::effect(&self.shared, of_links, nodes),
+            of_links if links::is_of_links(of_links) => links::effect(&self.shared, of_links, nodes).await,
             Fault::Disk { .. } => self.shared.disk_effect(fault, nodes),
             Fault::Clock { .. } => self.shared.clock_effect(nodes).await,
-            Fault::CutClients { .. } => match self.shared.client_cuts.held(nodes) {
-                0 => Effect::NotYet("no client has used the node since".to_owned()),
-                held => Effect::Proved(format!("connections of clients held: {held}")),
-            },
+            Fault::CutClients { .. } => self.shared.client_cuts.effect(nodes),
             request if is_admin_request(request) => self.answer(request, nodes),
             other => Effect::NotYet(impossible(other)),
         }

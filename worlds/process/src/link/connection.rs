@@ -149,6 +149,9 @@ async fn pump(
             Ok(length) => &buffer[..length],
             Err(_) => return Err(Broken),
         };
+        if let Route::Link((_, to)) = route {
+            *gates.received().entry(to).or_default() += rest.len() as u64;
+        }
         while !rest.is_empty() {
             let written = tokio::select! {
                 biased;

@@ -33,6 +33,8 @@ pub(super) struct Gates {
     blocked: Mutex<BTreeMap<Route, Blocked>>,
     /// Data and connections that degraded links have affected.
     touched: Mutex<BTreeMap<Route, Blocked>>,
+    /// Bytes that were forwarded to each node.
+    received: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The links that are cut or degraded.
@@ -123,6 +125,10 @@ impl Gates {
     /// Updates the counters of a degraded link.
     pub(super) fn touch(&self, route: Route, add: impl FnOnce(&mut Blocked)) {
         add(self.touches().entry(route).or_default());
+    }
+
+    pub(super) fn received(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn touches(&self) -> MutexGuard<'_, BTreeMap<Route, Blocked>> {

@@ -9,4 +9,6 @@ use super::SystemFile;
 pub struct Details {
     /// True if the file prefers a disk that loses unsynced writes.
     pub has_volatile_disk: bool,
+    /// The network between the nodes, if the file chooses one.
+    pub network: Option<crate::NetworkMode>,
 }

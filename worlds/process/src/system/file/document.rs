@@ -13,6 +13,7 @@ use super::error::Mistake;
 use super::faults::{self, FaultTable};
 use super::node::{Disk, NodeTable, endpoints_of};
 use super::{ClientKind, Details, Functions, Nodes, SystemFile};
+use crate::NetworkMode;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
 #[derive(Deserialize)]
@@ -27,6 +28,10 @@ pub(crate) struct Document {
     endpoints: Option<Spanned<Vec<Spanned<String>>>>,
     /// The nodes that Tribunal starts.
     node: Option<Spanned<NodeTable>>,
+
+    /// The network between the nodes: "private" gives each node its own host, "proxy" uses TCP proxies on loopback
+    /// addresses, and "auto" is private where the machine allows it. Default: "proxy".
+    network: Option<Spanned<NetworkMode>>,
 
     /// A command that exits 0 once a node is ready. Without it, a node is ready when its client port is open.
     ready: Option<Spanned<Words>>,
@@ -80,6 +85,12 @@ impl Document {
             }
         };
 
+        if let (Some(network), Nodes::Running(_)) = (&self.network, &nodes) {
+            let message =
+                "`network` applies to nodes that Tribunal starts; remove it, or replace `endpoints` with [node]";
+            return Err((network.span(), message.to_owned()));
+        }
+
         let name = match self.name {
             Some(name) if name.get_ref().trim().is_empty() => {
                 return Err((name.span(), "the name is empty; enter one or remove the key".to_owned()));
@@ -101,6 +112,7 @@ impl Document {
         let details = Details {
             // The settings that `SystemFile` has no field for.
             has_volatile_disk,
+            network: self.network.map(Spanned::into_inner),
         };
         let file = SystemFile {
             path: path.to_owned(),

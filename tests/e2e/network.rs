@@ -1,0 +1,144 @@
+//! The networks between nodes, seen from the nodes and from the command line, as root and as an ordinary user.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these tests are about real packets and real time"
+)]
+
+mod faults;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use tribunal::world::process::network::try_private_network;
+use tribunal_history::{Manifest, Record as _};
+
+use crate::support::{program, skip};
+
+/// Returns true if this machine allows the private network; otherwise skips the test.
+fn has_private_network() -> bool {
+    try_private_network(program().as_ref())
+        .inspect_err(|error| skip(error))
+        .is_ok()
+}
+
+/// Returns a command that runs the shell script in a private mount namespace, in which `/dev/net` is empty.
+fn without_tun(script: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.arg(if nix::unistd::geteuid().is_root() { "-m" } else { "-Urm" });
+    command.args([
+        "sh",
+        "-ec",
+        &format!("mount -t tmpfs -o mode=755 none /dev/net\n{script}"),
+        "sh",
+    ]);
+    command
+}
+
+/// Runs a test of this binary again as an ordinary user, with a TUN device of its own that has the usual permissions.
+fn as_ordinary_user(test: &str) {
+    if !has_private_network() || !nix::unistd::geteuid().is_root() {
+        // Without root, the test itself has run as an ordinary user.
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("it is ours");
+    // The user may have no access to the directory of the binaries.
+    let script = r#"mknod -m 666 /dev/net/tun c 10 200
+        touch test tribunal; mount --bind "$1" test; mount --bind "$2" tribunal
+        exec setpriv --reuid=65534 --regid=65534 --clear-groups env -i PATH=/usr/local/bin:/usr/bin:/bin \
+            TRIBUNAL_BIN=tribunal TRIBUNAL_REQUIRE_PEERS=1 ./test --exact "$3""#;
+    let mut command = without_tun(script);
+    command
+        .arg(std::env::current_exe().expect("this test"))
+        .args([program(), test]);
+    let (code, text) = output(command.current_dir(&directory));
+    assert!(code == 0 && text.contains(" 1 passed"), "{text}");
+}
+
+fn output(command: &mut Command) -> (i32, String) {
+    let output = command.output().expect("it runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().expect("it exits"), text)
+}
+
+fn tribunal(directory: &Path, arguments: &str) -> (i32, String) {
+    output(
+        Command::new(program())
+            .args(arguments.split(' '))
+            .current_dir(directory),
+    )
+}
+
+fn recorded_network(directory: &Path) -> String {
+    let manifest = Manifest::load_within(&directory.join("runs/run/latest"), "run.json").expect("a run");
+    manifest.config["network"].clone()
+}
+
+fn run_datagram_toy(bug: &str, flags: &str) -> (i32, String) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = include_str!("network/datagrams.toml").replace("BUG", bug);
+    fs::write(directory.path().join("store.toml"), file).expect("written");
+    fs::write(
+        directory.path().join("datagrams.py"),
+        include_str!("network/datagrams.py"),
+    )
+    .expect("written");
+    let common = "run --system store.toml --nemesis isolate --nemesis-interval 2s --seed 1 --keys 2 --min-ok 10";
+    tribunal(directory.path(), &format!("{common} {flags}"))
+}
+
+#[test]
+fn a_partition_finds_the_bug_of_a_toy_that_uses_udp_and_host_names() {
+    if !has_private_network() {
+        return;
+    }
+    let (code, text) = run_datagram_toy("cache", "--time-limit 60s --fail-fast");
+    assert!(code == 1 && text.contains("linearizable"), "{text}");
+    let (code, text) = run_datagram_toy("none", "--time-limit 5s");
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn the_bundled_store_passes_and_its_run_is_repeated_on_the_same_network() {
+    if !has_private_network() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let first = "run --network auto --nemesis none --time-limit 1s --min-ok 1 --no-sensitivity";
+    for arguments in [first, "run --from runs/run/latest"] {
+        let (code, text) = tribunal(directory.path(), arguments);
+        assert_eq!(code, 0, "{text}");
+        assert_eq!(recorded_network(directory.path()), "private");
+    }
+}
+
+#[test]
+fn without_the_tun_device_auto_falls_back_and_private_names_the_remedy() {
+    if !has_private_network() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let run = |network| {
+        let mut command = without_tun(r#"exec "$1" run -n 1 --nemesis none --time-limit 1s --min-ok 1 --network "$2""#);
+        output(command.args([program(), network]).current_dir(&directory))
+    };
+    let (code, text) = run("auto");
+    assert!(code == 0 && text.contains("using proxies"), "{text}");
+    assert_eq!(recorded_network(directory.path()), "proxy");
+    let (code, text) = run("private");
+    let has_remedy = text.contains("modprobe tun") || text.contains("--device /dev/net/tun");
+    assert!(code == 64 && has_remedy, "{text}");
+}
+
+#[test]
+fn link_faults_work_with_proxies_as_an_ordinary_user() {
+    as_ordinary_user("network::faults::each_fault_begins_and_ends_with_proxies");
+}
+
+#[test]
+fn link_faults_work_on_the_private_network_as_an_ordinary_user() {
+    as_ordinary_user("network::faults::each_fault_begins_and_ends_on_the_private_network");
+}

@@ -1,0 +1,163 @@
+//! Detects traffic between nodes that can bypass the proxies.
+//!
+//! A proxy can prove a cut only for the port that it serves. The sockets of the nodes show the other paths: a
+//! connection from one node straight to another, a listener on a port without a proxy, and UDP. Not detected are Unix
+//! sockets, shared files, and a direct connection to a known port that is not open at the time of the check.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+
+use tribunal_history::NodeId;
+
+use super::Pair;
+use crate::procfs::{Process, followers, parse_address};
+
+/// The state of a listening socket in `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+const DNS_PORT: u16 = 53;
+
+/// An open socket of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Socket {
+    node: NodeId,
+    kind: Kind,
+    local: SocketAddr,
+    remote: SocketAddr,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Listener,
+    Connection,
+    Udp,
+}
+
+/// Returns the TCP and UDP sockets of these nodes and their descendants.
+pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
+    let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
+    let roots = processes.values().map(|process| (process.pid, *process));
+    let mut owners = BTreeMap::new();
+    for (root, process) in roots.chain(followers(&nodes.keys().copied().collect())) {
+        owners.extend(process.sockets().into_iter().map(|inode| (inode, nodes[&root])));
+    }
+    let mut sockets = Vec::new();
+    for name in ["tcp", "tcp6", "udp", "udp6"] {
+        let table = fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
+        sockets.extend(table.lines().filter_map(|line| {
+            let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+            Some(Socket {
+                node: *owners.get(&fields.get(9)?.parse::<u64>().ok()?)?,
+                kind: match fields[3] {
+                    _ if name.starts_with("udp") => Kind::Udp,
+                    LISTEN => Kind::Listener,
+                    _ => Kind::Connection,
+                },
+                local: parse_address(fields[1])?,
+                remote: parse_address(fields[2])?,
+            })
+        }));
+    }
+    sockets
+}
+
+/// Describes a path around the cut of these links, if there is one. `ports` returns the ports of a node that are meant
+/// for clients or have a proxy.
+pub(crate) fn find(sockets: &[Socket], cut: &BTreeSet<Pair>, ports: impl Fn(NodeId) -> [u16; 3]) -> Option<String> {
+    let of_kind = |kind| sockets.iter().filter(move |socket| socket.kind == kind);
+    for listener in of_kind(Kind::Listener) {
+        let (to, at) = (listener.node, listener.local);
+        for Socket { node: from, remote, .. } in of_kind(Kind::Connection) {
+            let is_reached = *remote == at || at.ip().is_unspecified() && remote.port() == at.port();
+            // A connection carries data in both directions.
+            if is_reached && (cut.contains(&(*from, to)) || cut.contains(&(to, *from))) {
+                return Some(format!("{from} is connected to {to} at {remote} without a proxy"));
+            }
+        }
+    }
+    let is_separated = |socket: &&Socket| cut.iter().any(|(from, to)| [from, to].contains(&&socket.node));
+    sockets.iter().filter(is_separated).find_map(|socket| {
+        let (node, port) = (socket.node, socket.local.port());
+        match socket.kind {
+            Kind::Listener if !ports(node).contains(&port) => {
+                Some(format!("{node} listens on TCP port {port}, which has no proxy"))
+            }
+            Kind::Udp if socket.remote.port() != DNS_PORT => {
+                Some(format!("{node} uses UDP port {port}, which has no proxy"))
+            }
+            _ => None,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    fn socket(node: u16, kind: Kind, local: &str, remote: &str) -> Socket {
+        Socket {
+            node: NodeId(node),
+            kind,
+            local: local.parse().expect("an address"),
+            remote: remote.parse().expect("an address"),
+        }
+    }
+
+    /// Returns the path around a cut from n1 to n2, with one more socket than a well-behaved cluster has.
+    fn with(more: Socket) -> Option<String> {
+        let sockets = [
+            socket(1, Kind::Listener, "127.7.7.1:2379", "0.0.0.0:0"),
+            socket(2, Kind::Listener, "127.7.7.2:2380", "0.0.0.0:0"),
+            socket(1, Kind::Connection, "127.0.0.1:40000", "127.7.7.102:2380"),
+            more,
+        ];
+        find(&sockets, &[(NodeId(1), NodeId(2))].into(), |_| [2379, 2380, 2381])
+    }
+
+    #[test]
+    fn direct_connections_other_ports_and_udp_are_paths_around_a_cut() {
+        for (more, expected) in [
+            (
+                socket(2, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+                "n2 is connected to n1 at 127.7.7.1:2379",
+            ),
+            (
+                socket(2, Kind::Listener, "[::]:8008", "[::]:0"),
+                "n2 listens on TCP port 8008",
+            ),
+            (
+                socket(1, Kind::Udp, "127.7.7.1:2380", "0.0.0.0:0"),
+                "n1 uses UDP port 2380",
+            ),
+        ] {
+            assert!(with(more).is_some_and(|path| path.starts_with(expected)), "{expected}");
+        }
+    }
+
+    #[test]
+    fn sockets_that_cannot_cross_the_cut_are_ignored() {
+        for more in [
+            socket(3, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+            socket(1, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+            socket(3, Kind::Listener, "[::]:8008", "[::]:0"),
+            socket(1, Kind::Udp, "127.0.0.1:40001", "127.0.0.53:53"),
+        ] {
+            assert_eq!(with(more), None, "{more:?}");
+        }
+    }
+
+    #[test]
+    fn the_sockets_of_a_process_are_found() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let udp = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let own = Process::with_pid(std::process::id()).expect("we run");
+        let found = sockets(&[(NodeId(1), own)].into());
+        for (kind, local) in [(Kind::Listener, listener.local_addr()), (Kind::Udp, udp.local_addr())] {
+            let local = local.expect("bound");
+            assert!(found.iter().any(|it| (it.kind, it.local) == (kind, local)), "{kind:?}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Connections to the client ports of nodes from outside the private network.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tribunal_history::NodeId;
+
+use super::private::{PrivateNetwork, Site};
+use crate::addresses::{Addresses, private_client};
+
+/// Pause after a failed accept, which means that there are no free descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// Connects Tribunal's own clients to nodes. The default is for nodes on this machine's network.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dialer(Option<Weak<PrivateNetwork>>);
+
+impl Dialer {
+    pub(crate) fn new(network: Option<&Arc<PrivateNetwork>>) -> Self {
+        Self(network.map(Arc::downgrade))
+    }
+
+    /// Returns the private network, if there is one and it still runs.
+    pub(crate) fn network(&self) -> Option<Arc<PrivateNetwork>> {
+        self.0.as_ref()?.upgrade()
+    }
+
+    /// Returns the ticket with which a child joins a host of the private network. After the shutdown the ticket is
+    /// invalid, so that no child dials the private addresses on this machine's network.
+    pub(crate) fn ticket(&self, site: Site) -> Option<PathBuf> {
+        let network = self.0.as_ref()?.upgrade();
+        Some(network.map_or_else(|| "/dev/null".into(), |network| network.ticket(site).to_owned()))
+    }
+
+    /// Connects to a node, whose address on this machine's network is `address` (`HOST:PORT`).
+    ///
+    /// On the private network the socket is created on the node's own host. That skips the forwarder, which would
+    /// accept connections to a node that is down, and so make requests indeterminate that were never sent.
+    pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<TcpStream> {
+        let stream = match &self.0 {
+            Some(network) => PrivateNetwork::connect(network, Site::Node(node), private_client(node)).await?,
+            None => TcpStream::connect(address).await?,
+        };
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+}
+
+/// Forwards a loopback address to the client port of each node, for code that opens its own sockets in this process or
+/// elsewhere on the machine. Forwarding ends when the tasks are dropped.
+pub(crate) fn forward(
+    network: &Arc<PrivateNetwork>,
+    addresses: &Addresses,
+    nodes: &[NodeId],
+) -> io::Result<JoinSet<()>> {
+    let mut tasks = JoinSet::new();
+    for &node in nodes {
+        let listener = TcpListener::bind(addresses.local(node))?;
+        listener.set_nonblocking(true)?;
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        tasks.spawn(accept(listener, Arc::downgrade(network), private_client(node)));
+    }
+    Ok(tasks)
+}
+
+async fn accept(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: SocketAddr) {
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        match listener.accept().await {
+            Ok((stream, _)) => drop(connections.spawn(carry(stream, network.clone(), to))),
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn carry(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: SocketAddr) {
+    let carried = async {
+        let mut inside = PrivateNetwork::connect(&network, Site::Clients, to).await?;
+        inside.set_nodelay(true)?;
+        outside.set_nodelay(true)?;
+        tokio::io::copy_bidirectional(&mut outside, &mut inside).await
+    };
+    if carried.await.is_err() {
+        // The client sees a reset, as it would without the forwarder.
+        let _ = outside.set_zero_linger();
+    }
+}

@@ -1,0 +1,176 @@
+//! The private network: a host for each node and one for the clients, connected by a switch.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use socket2::Socket;
+use tokio::net::{TcpSocket, TcpStream};
+use tribunal_history::NodeId;
+use tribunal_switch::{Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
+
+use crate::addresses::private_address;
+use crate::helper;
+use crate::link::Blocked;
+
+/// Time for a connection across the switch when the network is tried; it takes less than a millisecond.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A host of the private network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Site {
+    Node(NodeId),
+    /// The host of all client processes.
+    Clients,
+}
+
+impl Site {
+    pub(crate) fn address(self) -> Ipv4Addr {
+        match self {
+            Self::Node(node) => private_address(node.0),
+            Self::Clients => private_address(254),
+        }
+    }
+
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Node(node) => node.to_string(),
+            Self::Clients => "clients".to_owned(),
+        }
+    }
+}
+
+/// One direction between two hosts: the sender and the receiver.
+pub(crate) type Route = (Site, Site);
+
+/// A running private network. Dropping it disconnects the hosts; each disappears with its last process.
+#[derive(Debug)]
+pub(crate) struct PrivateNetwork {
+    switch: Switch,
+    sites: BTreeMap<Site, Host>,
+    hosts: Hosts,
+}
+
+impl PrivateNetwork {
+    /// Creates the hosts through `helper`. Their files are in `directory` until the network is dropped.
+    pub(crate) fn start(helper: &Path, directory: &Path, nodes: &[NodeId], seed: u64) -> Result<Self, SetupError> {
+        if !helper::is_tribunal(helper) {
+            return Err(SetupError::new(Step::Helper, io::Error::other(helper::INSTALL)));
+        }
+        let all: Vec<Site> = nodes.iter().copied().map(Site::Node).chain([Site::Clients]).collect();
+        let names: Vec<_> = all.iter().map(|site| (site.address(), site.name())).collect();
+        let mut command = Command::new(helper);
+        command.arg0("tribunal").arg("__network");
+        let hosts = Hosts::start(command, directory, &names)?;
+        let switch = Switch::new(seed).map_err(|error| SetupError::new(Step::Helper, error))?;
+        let mut sites = BTreeMap::new();
+        for site in all {
+            let (host, device) = hosts.create(&site.name(), site.address())?;
+            switch.plug(site.address(), device);
+            sites.insert(site, host);
+        }
+        Ok(Self { switch, sites, hosts })
+    }
+
+    /// Returns the ticket with which a child joins a host.
+    pub(crate) fn ticket(&self, site: Site) -> &Path {
+        self.sites[&site].ticket()
+    }
+
+    /// Impairs these routes until the result is dropped.
+    pub(crate) fn impair(self: &Arc<Self>, routes: impl IntoIterator<Item = Route>, impairment: Impairment) -> Rule {
+        let links = routes.into_iter().map(|(from, to)| (from.address(), to.address()));
+        Rule {
+            id: self.switch.add(links, impairment),
+            network: Arc::downgrade(self),
+        }
+    }
+
+    /// Returns the number of bytes that the switch has delivered on a route.
+    pub(crate) fn delivered_bytes(&self, (from, to): Route) -> u64 {
+        self.switch.delivered_bytes((from.address(), to.address()))
+    }
+
+    fn socket(&self, site: Site) -> Result<Socket, SetupError> {
+        self.hosts.tcp_socket(&self.sites[&site]).map(Socket::from)
+    }
+
+    /// Opens a connection from a host.
+    pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: SocketAddr) -> io::Result<TcpStream> {
+        let network = network.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
+        let socket = tokio::task::spawn_blocking(move || network.socket(from)).await?;
+        let socket = socket.map_err(io::Error::other)?;
+        TcpSocket::from_std_stream(socket.into()).connect(to).await
+    }
+}
+
+/// A rule of the switch, which ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Rule {
+    id: RuleId,
+    network: Weak<PrivateNetwork>,
+}
+
+impl Rule {
+    /// Returns the traffic that the rule has affected on a route.
+    pub(crate) fn affected(&self, (from, to): Route) -> Blocked {
+        let link = (from.address(), to.address());
+        let traffic = self.network.upgrade().map(|it| it.switch.affected(self.id, link));
+        let traffic = traffic.unwrap_or_default();
+        Blocked {
+            bytes: traffic.bytes,
+            dials: traffic.dials,
+        }
+    }
+}
+
+impl Drop for Rule {
+    fn drop(&mut self) {
+        if let Some(network) = self.network.upgrade() {
+            network.switch.remove(self.id);
+        }
+    }
+}
+
+/// Tries every step of the private network: creates two hosts, runs a program on one, and connects them. A success is
+/// remembered for the life of the process.
+///
+/// # Errors
+/// Returns the first step that fails, with its remedy.
+pub fn try_private_network(helper: &Path) -> Result<(), SetupError> {
+    static WORKS_WITH: OnceLock<PathBuf> = OnceLock::new();
+    if WORKS_WITH.get().is_none_or(|known| known != helper) {
+        try_each_step(helper)?;
+        WORKS_WITH.get_or_init(|| helper.to_owned());
+    }
+    Ok(())
+}
+
+fn try_each_step(helper: &Path) -> Result<(), SetupError> {
+    let directory = tempfile::tempdir().map_err(|error| SetupError::new(Step::Helper, error))?;
+    let node = NodeId(1);
+    let network = PrivateNetwork::start(helper, directory.path(), &[node], 0)?;
+
+    let mut command = Command::new(helper);
+    command.arg0("tribunal").arg("__network");
+    let joined = command.arg(network.ticket(Site::Node(node))).stdin(Stdio::null());
+    let joined = joined.output().map_err(|error| SetupError::new(Step::Names, error))?;
+    if !joined.status.success() {
+        let cause = match joined.status.code() {
+            Some(errno) => io::Error::from_raw_os_error(errno),
+            None => io::Error::other(joined.status.to_string()),
+        };
+        return Err(SetupError::new(Step::Names, cause));
+    }
+
+    let (server, client) = (network.socket(Site::Node(node))?, network.socket(Site::Clients)?);
+    let address = SocketAddr::from((Site::Node(node).address(), 2379)).into();
+    let connected = server.bind(&address).and_then(|()| server.listen(1));
+    let connected = connected.and_then(|()| client.connect_timeout(&address, TRIAL_TIMEOUT));
+    connected.map_err(|error| SetupError::new(Step::Traffic, error))
+}

@@ -1,0 +1,85 @@
+//! The devices through which hosts send packets to the switch.
+
+use std::fs;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use tappers::Interface;
+use tappers::linux::{Tap, Tun};
+
+use crate::error::{During as _, SetupError, Step};
+use crate::netlink;
+use crate::packet::{Framing, mac};
+
+/// Name of the TAP device, which is the only interface of its host.
+const TAP: &str = "eth0";
+
+/// Name of the TUN device. The kernel replaces `%d` with a free number.
+const TUN: &str = "tribunal%d";
+
+/// The switch's end of a TAP or TUN device. Dropping it removes the device and its routes.
+#[derive(Debug)]
+pub struct Device {
+    pub(crate) fd: OwnedFd,
+    pub(crate) framing: Framing,
+}
+
+impl Device {
+    /// Creates `eth0` with `address` in a /24 network, in the network namespace of the calling thread.
+    pub(crate) fn tap(address: Ipv4Addr) -> Result<Self, SetupError> {
+        let tap = Interface::new(TAP).and_then(Tap::new_named).during(Step::Device)?;
+        let device = Self::new(&tap, TAP, Framing::Ethernet).during(Step::Device)?;
+        netlink::set_up(TAP, Some(mac(address))).during(Step::Addresses)?;
+        netlink::add_address(TAP, address).during(Step::Addresses)?;
+        Ok(device)
+    }
+
+    /// Diverts the traffic from `own` to `peers` into a new TUN device, in the network namespace of the calling thread.
+    /// Open connections continue, and traffic to other addresses is not affected.
+    ///
+    /// # Errors
+    /// Returns an error if the thread lacks `CAP_NET_ADMIN` there, or if `own` is not an address of that namespace.
+    pub fn tun(own: Ipv4Addr, peers: impl IntoIterator<Item = Ipv4Addr>) -> Result<Self, SetupError> {
+        let tun = Interface::new(TUN).and_then(Tun::new_named).during(Step::Device)?;
+        let name = tun.name().during(Step::Device)?.name();
+        let name = name.to_string_lossy();
+        let device = Self::new(&tun, &name, Framing::Ip).during(Step::Device)?;
+        netlink::set_up(&name, None).during(Step::Addresses)?;
+        for peer in peers.into_iter().filter(|peer| *peer != own) {
+            netlink::add_route(&name, own, peer).during(Step::Addresses)?;
+        }
+        Ok(device)
+    }
+
+    /// Creates a device from a descriptor that carries one Ethernet frame per read and write, such as a datagram socket
+    /// that tunnels the frames of a host on another machine.
+    ///
+    /// # Errors
+    /// Returns an error if the descriptor cannot be made nonblocking.
+    pub fn ethernet(fd: OwnedFd) -> io::Result<Self> {
+        rustix::io::ioctl_fionbio(&fd, true)?;
+        let framing = Framing::Ethernet;
+        Ok(Self { fd, framing })
+    }
+
+    fn new(device: &impl AsFd, name: &str, framing: Framing) -> io::Result<Self> {
+        // IPv6 sends packets of its own, which would count as proof of a fault. The kernel may have no IPv6.
+        let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
+        let fd = device.as_fd().try_clone_to_owned()?;
+        rustix::io::ioctl_fionbio(&fd, true)?;
+        Ok(Self { fd, framing })
+    }
+}
+
+impl From<Device> for OwnedFd {
+    fn from(device: Device) -> Self {
+        device.fd
+    }
+}
+
+impl AsFd for Device {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+}

@@ -1,0 +1,193 @@
+//! The thread that moves packets between the devices and the fabric.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::io::{Errno, read, write};
+
+use crate::device::Device;
+use crate::fabric::{Deliver, Fabric, Impairment, Link, RuleId, Traffic};
+use crate::packet::{Destination, Packet};
+
+/// Maximum number of packets that are read from one device before the others have their turn.
+const BATCH: usize = 64;
+
+/// Size of the largest IP packet, with an Ethernet header.
+const PACKET_BYTES_MAX: usize = 65_536 + 14;
+
+type Ports = BTreeMap<Ipv4Addr, Arc<Device>>;
+type Counters = BTreeMap<Link, u64>;
+
+/// A packet switch with its own thread. Dropping it removes its devices.
+#[derive(Debug)]
+pub struct Switch {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    /// An eventfd that makes the thread read the state again.
+    wake: OwnedFd,
+    started: Instant,
+}
+
+#[derive(Debug)]
+struct State {
+    fabric: Fabric,
+    ports: Ports,
+    delivered_bytes: Counters,
+    is_stopped: bool,
+}
+
+impl Switch {
+    /// Starts a switch without devices. All of its random decisions derive from `seed`.
+    ///
+    /// # Errors
+    /// Returns an error if the process has no free file descriptor or thread.
+    pub fn new(seed: u64) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            state: Mutex::new(State {
+                fabric: Fabric::new(seed),
+                ports: Ports::new(),
+                delivered_bytes: Counters::new(),
+                is_stopped: false,
+            }),
+            wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            started: Instant::now(),
+        });
+        let for_thread = Arc::clone(&shared);
+        let thread = thread::Builder::new().name("tribunal-switch".to_owned());
+        let thread = Some(thread.spawn(move || for_thread.run())?);
+        Ok(Self { shared, thread })
+    }
+
+    /// Connects the device of the host with this address, and removes its previous one. Rules stay in force. All
+    /// devices of a switch must be of the same kind.
+    pub fn plug(&self, host: Ipv4Addr, device: Device) {
+        self.change(|state| state.ports.insert(host, Arc::new(device)));
+    }
+
+    /// Removes the device of a host. Packets for the host are dropped.
+    pub fn unplug(&self, host: Ipv4Addr) {
+        self.change(|state| state.ports.remove(&host));
+    }
+
+    /// Adds a rule for these links. It applies to every packet that is delivered after this call.
+    pub fn add(&self, links: impl IntoIterator<Item = Link>, impairment: Impairment) -> RuleId {
+        self.shared.lock().fabric.add(links, impairment)
+    }
+
+    /// Ends a rule, and delivers the packets that waited only because of it.
+    pub fn remove(&self, rule: RuleId) {
+        let now = self.shared.started.elapsed();
+        self.change(|state| state.with_fabric(|fabric, deliver| fabric.remove(rule, now, deliver)));
+    }
+
+    /// Returns the traffic that a rule in force has affected on a link.
+    pub fn affected(&self, rule: RuleId, link: Link) -> Traffic {
+        self.shared.lock().fabric.affected(rule, link)
+    }
+
+    /// Returns the number of bytes that the switch has delivered on a link, with headers.
+    pub fn delivered_bytes(&self, link: Link) -> u64 {
+        self.shared.lock().delivered_bytes.get(&link).copied().unwrap_or(0)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) {
+        change(&mut self.shared.lock());
+        // It fails only if the counter is full, and then the thread wakes anyway.
+        let _ = write(&self.shared.wake, &1_u64.to_ne_bytes());
+    }
+}
+
+impl Drop for Switch {
+    fn drop(&mut self) {
+        self.change(|state| state.is_stopped = true);
+        if let Some(thread) = self.thread.take() {
+            // A panic has already been printed.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run(&self) {
+        let mut buffer = vec![0; PACKET_BYTES_MAX];
+        while !self.lock().is_stopped {
+            self.forward_until_woken(&mut buffer);
+        }
+    }
+
+    fn forward_until_woken(&self, buffer: &mut [u8]) {
+        let ports = self.lock().ports.clone();
+        let mut polled: Vec<_> = ports.values().map(|port| PollFd::new(port, PollFlags::IN)).collect();
+        polled.push(PollFd::new(&self.wake, PollFlags::IN));
+        loop {
+            let mut state = self.lock();
+            let now = self.started.elapsed();
+            for ((host, device), polled) in ports.iter().zip(&polled) {
+                if !polled.revents().is_empty() && state.receive(*host, &ports, buffer, now).is_err() {
+                    // The device was deleted or closed, and would be reported as ready forever.
+                    state.ports.retain(|_, current| !Arc::ptr_eq(current, device));
+                    return;
+                }
+            }
+            let next = state.with_fabric(|fabric, deliver| fabric.release(now, deliver));
+            drop(state);
+            let wait = next.and_then(|due| Timespec::try_from(due.saturating_sub(self.started.elapsed())).ok());
+            // After an interruption, the loop reads devices that have nothing, and polls again.
+            let _ = poll(&mut polled, wait.as_ref());
+            if polled.last().is_some_and(|wake| !wake.revents().is_empty()) {
+                let _ = read(&self.wake, &mut [0; 8]);
+                return;
+            }
+        }
+    }
+}
+
+impl State {
+    /// Reads the packets that a host has sent, and passes them to the fabric.
+    fn receive(&mut self, from: Ipv4Addr, hosts: &Ports, buffer: &mut [u8], now: Duration) -> Result<(), Errno> {
+        let device = &hosts[&from];
+        for _ in 0..BATCH {
+            let length = match read(device, &mut *buffer) {
+                Err(Errno::AGAIN | Errno::INTR) => break,
+                Ok(0) => return Err(Errno::PIPE),
+                other => other?,
+            };
+            let packet = Packet {
+                framing: device.framing,
+                bytes: &buffer[..length],
+            };
+            let mut submit = |to| self.with_fabric(|fabric, deliver| fabric.submit((from, to), packet, now, deliver));
+            match packet.destination() {
+                Some(Destination::Host(to)) => submit(to),
+                Some(Destination::All) => hosts.keys().copied().filter(|to| *to != from).for_each(submit),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls `act` with the fabric, and with the function that writes packets to the devices.
+    fn with_fabric<T>(&mut self, act: impl FnOnce(&mut Fabric, Deliver<'_>) -> T) -> T {
+        act(&mut self.fabric, &mut |link, packet| {
+            // A device that is down loses the packet, as a real one would.
+            if let Some(Ok(length)) = self.ports.get(&link.1).map(|device| write(device, packet)) {
+                *self.delivered_bytes.entry(link).or_default() += length as u64;
+            }
+        })
+    }
+}
