@@ -1,4 +1,4 @@
-//! Descriptions of all faults: behaviour, proof, requirements (`docs/guide/faults.md`, `tribunal list faults`).
+//! Descriptions of all faults, for `tribunal list faults` and `docs/reference/faults.md`.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use tribunal_history::FaultKind;
 pub struct Entry {
     /// The kind.
     pub kind: FaultKind,
-    /// Behaviour of the fault, in one line.
+    /// Behavior of the fault, in one line.
     pub does: &'static str,
     /// Proof of its effect, in one line.
     pub proof: &'static str,
@@ -17,6 +17,155 @@ pub struct Entry {
     pub worlds: &'static [&'static str],
     /// True if it needs root.
     pub needs_root: bool,
+}
+
+impl Entry {
+    /// Returns sentences that add the parameters and the details to [`Entry::does`]; empty if there are none.
+    pub fn details(&self) -> &'static str {
+        match self.kind {
+            FaultKind::Kill => "The signal reaches every process of a node.",
+            FaultKind::Crash => {
+                "Unsynced writes are lost, torn or reordered. Calls to the machine get no response, or are \
+                 rejected at once if it reboots."
+            }
+            FaultKind::CrashAtPoint => {
+                "The node first passes the point up to three times. For a point that only recovery passes, the \
+                 power fails and returns first."
+            }
+            FaultKind::Pause => "The node's sockets stay open.",
+            FaultKind::SlowProcess => "It is suspended for 50, 80 or 95% of the time.",
+            FaultKind::Isolate => "Clients still reach the node.",
+            FaultKind::LinkDelay => "The longest delay is between 20 ms and 1.5 s.",
+            FaultKind::LinkLoss => "It affects 5 to 90% of the messages.",
+            FaultKind::LinkDuplicate => "It affects 10 to 100% of the calls, and the copy arrives up to 2 s later.",
+            FaultKind::LinkReorder => "It affects 10 or 50% of the calls.",
+            FaultKind::LinkSlow => "The links carry 2 to 200 kB per second.",
+            FaultKind::LinkHold => "Old messages arrive late, without a broken connection.",
+            FaultKind::LinkRefuse => "Responses in flight are lost.",
+            FaultKind::SlowSync => "A sync takes up to 30 ms, 200 ms or 1 s.",
+            FaultKind::SyncError => "It affects 5 or 100% of the syncs.",
+            FaultKind::WriteError => "It affects 5 or 100% of the writes.",
+            FaultKind::BitRot => {
+                "The node is killed, one bit flips in each of 1 to 4 sectors of a file, and the node is \
+                 restarted."
+            }
+            FaultKind::LatentSector => {
+                "The node is killed, 1 to 4 sectors become unreadable, and the node is restarted."
+            }
+            FaultKind::LyingSync => "It affects 10 or 100% of the syncs.",
+            FaultKind::ClockDrift => "They deviate by 2 to 30%.",
+            FaultKind::ClockJump => "Both clocks jump by 50 ms to one minute, as after a suspend.",
+            FaultKind::WallJump => "It moves by half a second to one day.",
+            FaultKind::MemberReplace => "The new member has a new ID.",
+            FaultKind::Compact => "It keeps the last 0 to 100 revisions.",
+            FaultKind::Snapshot => "The node may then purge its log.",
+            FaultKind::CutClients => "New connections hang. The other nodes still reach the node.",
+            FaultKind::MemberGrow => "In the bundled store, it joins as a learner and is then promoted.",
+            FaultKind::MemberShrink => "Its data is deleted.",
+            _ => "",
+        }
+    }
+
+    /// Returns sentences that describe how the fault ends.
+    pub fn ending(&self) -> &'static str {
+        match self.kind {
+            FaultKind::Kill => "The nodes restart on the same data.",
+            FaultKind::Crash | FaultKind::CrashAfterPolls => "The nodes restart on the data that is left.",
+            FaultKind::CrashAtPoint => {
+                "The nodes restart on the data that is left. A point that was not reached is disarmed."
+            }
+            FaultKind::Pause => "The node resumes.",
+            FaultKind::SlowProcess => "The node runs at full speed.",
+            FaultKind::Restart => "It ends when all nodes serve again.",
+            FaultKind::Upgrade => "The node restarts with its own version, on the same data.",
+            FaultKind::Isolate
+            | FaultKind::IsolateInbound
+            | FaultKind::IsolateOutbound
+            | FaultKind::Split
+            | FaultKind::Bridge
+            | FaultKind::Ring => "The links are restored. Behind proxies, stalled connections are reset.",
+            FaultKind::LinkDelay
+            | FaultKind::LinkLoss
+            | FaultKind::LinkDuplicate
+            | FaultKind::LinkReorder
+            | FaultKind::LinkSlow
+            | FaultKind::LinkRefuse => "The links are restored.",
+            FaultKind::LinkHold | FaultKind::CutClients => "The held data is delivered in order.",
+            FaultKind::SlowSync => "The disk is restored.",
+            FaultKind::SyncError => "The node restarts without its unsynced data.",
+            FaultKind::WriteError | FaultKind::DiskFull => "The disk is restored, and a node that exited is restarted.",
+            FaultKind::BitRot | FaultKind::LatentSector => {
+                "A node that rejects the damage gets its data back and is restarted."
+            }
+            FaultKind::LyingSync => {
+                "The machine loses power. If a sync lied, a new member with an empty disk replaces the node."
+            }
+            FaultKind::WipedFolder | FaultKind::DeletedFiles => {
+                "A new member with an empty directory replaces a node that does not start or keeps waiting. A \
+                 node that starts stays."
+            }
+            FaultKind::CutFile | FaultKind::OldFiles => {
+                "A node that rejects the damage gets its files back, or in the simulation is replaced by a new \
+                 member."
+            }
+            FaultKind::ClockDrift => {
+                "The clocks run at normal speed and keep their offset. A process whose clock is ahead is \
+                 restarted."
+            }
+            FaultKind::ClockJump => "It is not undone, but a process is restarted.",
+            FaultKind::WallJump => "The clock is corrected.",
+            FaultKind::MemberReplace
+            | FaultKind::MemberGrow
+            | FaultKind::MemberShrink
+            | FaultKind::TransferLeader
+            | FaultKind::Compact
+            | FaultKind::Snapshot
+            | FaultKind::Recorded => "It is not undone.",
+        }
+    }
+}
+
+/// Returns a paragraph of Markdown that applies to all faults of a group; empty if there is none.
+pub fn group_notes(group: &str) -> &'static str {
+    match group {
+        "partition" => {
+            "Each direction is a separate kind, because each reveals different bugs. A leader that receives \
+             nothing still sends heartbeats, and a leader that cannot send still believes that it leads."
+        }
+        "link" => {
+            "On processes, three in ten link faults hit one direction of one link between the leader and a \
+             follower. Proxies carry byte streams, so a lossy link only delays bytes there. Duplicated and \
+             reordered packets need the private network or the simulation."
+        }
+        "disk" => {
+            "On processes, all of these faults except `bit-rot` need the volatile disk. If the machine cannot \
+             provide it, `--nemesis disk` reports why, and `all` leaves them out."
+        }
+        "folder" => {
+            "On processes, these faults and `bit-rot` damage only files that the system promises to verify: the \
+             log and the snapshots of the bundled store, the log of etcd (its database has no checksums), and the \
+             `damage` patterns of a system file. etcd treats a truncated log as the result of a crash and loses \
+             acknowledged writes, so `all` leaves out `cut-file` for etcd. `old-files` restores a file from 300 \
+             ms earlier, which no checksum detects, so `all` includes it only for the bundled store. For both \
+             faults, that store is stopped with SIGTERM, because after a power failure it cannot know where its \
+             log ended."
+        }
+        "clock" => {
+            "On processes, Tribunal patches the code that reads the time in the node's memory (x86-64 only). The \
+             machine's clock and `CLOCK_BOOTTIME` never change. The kernel wakes threads by the real clock, so a \
+             thread that sleeps until an absolute time wakes late by the skew; the timers of Go and Tokio are not \
+             affected. The `lease` workload leaves out `clock-drift` and `clock-jump`, because leases assume that \
+             clocks run at the same speed."
+        }
+        "membership" => {
+            "These faults work with the bundled store, and with a system file that has a `[membership]` table. \
+             Tribunal does not change the members of `--system etcd`."
+        }
+        "client" => {
+            "This fault works with etcd and the bundled store. For a system file, it needs the private network."
+        }
+        _ => "",
+    }
 }
 
 /// Returns the descriptions of all kinds, in the order of [`FaultKind::ALL`].
@@ -44,24 +193,6 @@ pub fn kinds_in(world: &str) -> BTreeSet<FaultKind> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Each kind has a row with its group and the worlds that support it.
-    #[test]
-    fn the_manual_has_every_fault() {
-        let manual = include_str!("../../docs/guide/faults.md");
-        for entry in catalogue() {
-            let worlds = if entry.worlds.is_empty() {
-                "none yet".to_owned()
-            } else {
-                entry.worlds.join(", ")
-            };
-            let start = format!("| `{}` | `{}` | {worlds} |", entry.kind, entry.kind.group());
-            let row = manual.lines().find(|line| line.starts_with(&start));
-            assert!(row.is_some(), "docs/guide/faults.md has no row {start}");
-        }
-        let rows = manual.lines().filter(|line| line.starts_with("| `")).count();
-        assert_eq!(rows, FaultKind::ALL.len(), "and no other rows");
-    }
 
     #[test]
     fn the_simulation_has_every_kind_but_those_about_programs_and_another_world_none() {
