@@ -49,7 +49,9 @@ fn verdict(report: &Report, id: &str) -> Outcome {
 fn usage_errors_exit_64_and_name_the_remedy() {
     for (arguments, expected) in [
         (&["run", "--nosuch"][..], "--nosuch"),
-        (&["run", "--time-limit", "20"], "30s"),
+        (&["run", "--time-limit", "soon"], "30s"),
+        (&["run", "--election-timeout", "1000"], "1000ms"),
+        (&["check", "--spec", "./model.py", "x"], "--model ./model.py"),
         (&["run", "--workload", "nosuch"], "register"),
         (&["run", "--nemesis", "kil"], "kill"),
         (&["run", "--defect", "nosuch"], "ack-before-sync"),
@@ -396,8 +398,8 @@ fn a_planted_bug_is_a_finding_with_its_files() {
     let said = text(&output.stdout);
     assert_eq!(code(&output), 1, "{said}\n{}", text(&output.stderr));
     let last: Vec<&str> = said.lines().rev().take(5).collect();
-    let repeat = format!("repeat: {PROGRAM} run --");
-    let begins = ["bundle: ", &repeat, "report: ", "", "FAIL  "];
+    let repeat = format!("repeat: {PROGRAM} rerun ");
+    let begins = ["FAIL  ", "bundle: ", &repeat, "report: "];
     for (line, begin) in last.iter().zip(begins) {
         assert!(line.starts_with(begin), "{said}");
     }
@@ -522,7 +524,10 @@ fn a_stream_is_judged_as_it_comes() {
     drop(input);
     let mut last = String::new();
     output.read_line(&mut last).expect("it says something");
-    assert_eq!(last, "violated: 2 operations on 1 key, 1 of them observed a value\n");
+    assert_eq!(
+        last,
+        "FAIL  not linearizable: 2 operations on 1 key, of which 1 observed a value\n"
+    );
     assert_eq!(child.wait().expect("it ends").code(), Some(1));
     for (arguments, expected) in [
         (&["check", "--follow", "a", "b"][..], "--follow takes one history"),
@@ -561,13 +566,13 @@ fn a_history_of_texts_is_followed_to_its_end() {
         "{printed}"
     );
     assert!(
-        printed.contains("violated: 3 operations on 1 key, 1 of them observed a value"),
+        printed.contains("not linearizable: 3 operations on 1 key, of which 1 observed a value"),
         "{printed}"
     );
     let output = tribunal(&["check", "--follow", "--spec", "list-append", &path]);
     assert_eq!(code(&output), 64);
     let printed = text(&output.stderr);
-    assert!(printed.contains("judged at their end"), "{printed}");
+    assert!(printed.contains("needs the complete history"), "{printed}");
 }
 
 #[test]

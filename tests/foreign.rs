@@ -101,7 +101,7 @@ fn a_specification_that_is_not_inferred_must_be_named() {
     assert_eq!(code, 64);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        said.contains("could be of fifo-queue, total-queue or unordered-queue: name it with --spec"),
+        said.contains("may be fifo-queue, total-queue or unordered-queue; choose one with --spec"),
         "{said}"
     );
     assert_eq!(check(folder.path(), &["--spec", "fifo-queue"], queue).0, 0);
@@ -125,7 +125,7 @@ fn an_operation_that_is_refused_is_named_by_line_and_column() {
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], &wrong);
     assert_eq!(code, 64);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("history:6:2: cannot be judged"), "{said}");
+    assert!(said.contains("history:6:2: cannot be checked"), "{said}");
     assert!(said.contains("expected read, write or cas, found peek"), "{said}");
 }
 
@@ -152,7 +152,7 @@ fn what_was_there_before_a_history_can_be_given() {
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], reads);
     assert_eq!(code, 1);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("say so with --initial"), "{said}");
+    assert!(said.contains("pass it to --initial"), "{said}");
     for (specification, initial, expected) in [("cas-register", "0", 0), ("cas-register", "1", 1), ("mutex", "0", 64)] {
         let arguments = ["--spec", specification, "--initial", initial];
         assert_eq!(check(folder.path(), &arguments, reads).0, expected, "{arguments:?}");
@@ -202,7 +202,7 @@ fn the_time_to_judge_includes_reading() {
     let said = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     assert_eq!(code, 2, "{said}");
     assert!(
-        said.contains("inconclusive") && said.contains("raise --check-time"),
+        said.contains("INCONCLUSIVE") && said.contains("raise --check-time"),
         "{said}"
     );
 }

@@ -14,6 +14,7 @@ mod released;
 mod smoke;
 mod started_as_etcd;
 mod support;
+mod terminal;
 mod text;
 mod tidy;
 mod verdicts;

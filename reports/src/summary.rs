@@ -44,7 +44,7 @@ pub fn summary(report: &Report) -> String {
 
 /// Joins the blocks that fit, and adds a note that the rest is in the file `page`.
 pub(crate) fn join(blocks: impl Iterator<Item = String>, page: &str) -> String {
-    let left_out_note = format!("*What did not fit here is in {page}.*\n");
+    let left_out_note = format!("*This summary is truncated; see {page} for the rest.*\n");
     let mut text = String::new();
     let mut left_out = false;
     for block in blocks {
@@ -145,7 +145,7 @@ fn finding(index: usize, finding: &Finding) -> String {
             ),
             (None, None) => (String::new(), words::ending(drawn.ending).to_owned()),
         };
-        let to = drawn.completed_ns.map_or("no reply".to_owned(), words::moment);
+        let to = drawn.completed_ns.map_or("no response".to_owned(), words::moment);
         let _ = writeln!(
             text,
             "| {sign} | {} | {} | {} | {} | {to} | {remark} |",
@@ -173,7 +173,7 @@ fn table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [Strin
 }
 
 fn properties(properties: &[Property]) -> String {
-    let head = "### Properties\n\n| property | verdict | what was counted |\n|---|---|---|\n";
+    let head = "### Properties\n\n| property | verdict | details |\n|---|---|---|\n";
     table(head, properties, |property| {
         let verdict = words::outcome(property.verdict);
         let verdict = match property.verdict {
@@ -185,7 +185,7 @@ fn properties(properties: &[Property]) -> String {
 }
 
 fn operations(counts: &[FunctionCounts]) -> String {
-    let head = "### Operations\n\n| function | ok | failed | indeterminate | median | 99 % | max |\n\
+    let head = "### Operations\n\n| function | ok | failed | indeterminate | p50 | p99 | max |\n\
                 |---|--:|--:|--:|--:|--:|--:|\n";
     table(head, counts, |one| {
         let latency = match one.latency_us {
@@ -198,9 +198,13 @@ fn operations(counts: &[FunctionCounts]) -> String {
 }
 
 fn faults(report: &Report) -> String {
-    let head = "### Faults\n\n| fault | from | to | effect | ok meanwhile |\n|---|---|---|---|--:|\n";
+    let head = "### Faults\n\n| fault | from | to | effect | successful operations |\n|---|---|---|---|--:|\n";
     let mut text = table(head, &report.faults, |fault| {
-        let proved = if fault.effective { "proved" } else { "**not proved**" };
+        let proved = if fault.effective {
+            "verified"
+        } else {
+            "**not verified**"
+        };
         [
             escape(&words::fault(fault)),
             words::moment(fault.start_ns),
@@ -211,7 +215,7 @@ fn faults(report: &Report) -> String {
     });
     if !report.not_tried.is_empty() {
         let kinds: Vec<&str> = report.not_tried.iter().map(|kind| kind.name()).collect();
-        let _ = writeln!(text, "\nNot tried in the time given: {}.", kinds.join(", "));
+        let _ = writeln!(text, "\nThe run was too short for these faults: {}.", kinds.join(", "));
     }
     text
 }

@@ -1,73 +1,138 @@
 //! The closing lines of a run on a terminal.
 //!
-//! Scripts rely on the last five lines of a run that did not pass: verdict, sentence, report, repeat, bundle. Each is
-//! one line, whatever text the system under test produced.
+//! The verdict is always the last line, so `tail -1` finds it and it never scrolls off the screen. The lines before it
+//! that start with `report:`, `repeat:` and `bundle:` are stable too. Each is a single line, whatever text the system
+//! under test produced.
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Property, Report};
+use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
 use crate::text::{printed, shell_word, visible};
-use crate::words::{failure, outcome, verdict};
+use crate::words::{clip, outcome, verdict};
 
 /// The instructions for reproducing a finding without Tribunal, in the run directory.
 pub(crate) const REPRODUCE: &str = "reproduce.md";
 
-/// Returns the closing lines of a run; `dir` is its run directory as the user would write it. Every line ends with a
-/// newline.
+/// Number of unexercised properties that a pass lists, and the length of each. Together they fit on half a screen.
+const UNEXERCISED_MAX: usize = 3;
+const UNEXERCISED_CHARS_MAX: usize = 240;
+
+/// The property that says how to catch a planted bug that a run missed.
+const PLANTED_BUG: &str = "planted-bug-caught";
+
+/// How much the closing lines say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Verbosity {
+    /// Only the path of the report and the verdict.
+    Quiet,
+    /// Also the properties that need attention, the first finding, and what to do next.
+    #[default]
+    Normal,
+    /// Also every other property.
+    Verbose,
+}
+
+/// Returns the closing lines of a run with all its properties. `dir` is the run directory as the user would write it.
+/// Every line ends with a newline.
 pub fn last_lines(report: &Report, dir: &str) -> String {
-    let mut lines = properties(report);
-    let verdict = format!("{}  {}", verdict(report), visible(&report.verdict.headline));
-    let page = format!("report: {}/report.html", visible(dir.trim_end_matches('/')));
-    if report.verdict.outcome == RunOutcome::Pass {
-        lines.insert(0, verdict);
-        lines.push(page);
-    } else {
-        if report.files.iter().any(|file| file == REPRODUCE) {
-            let file = format!("{}/{REPRODUCE}", visible(dir.trim_end_matches('/')));
-            lines.push(format!("with etcd and etcdctl alone: {file}"));
-        }
-        lines.extend([verdict, sentence(report), page, repeat(report, dir), bundle(dir)]);
+    closing_lines(report, dir, Verbosity::Verbose, &recorded_command(report, dir))
+}
+
+/// Like [`last_lines`], with a choice of the verbosity and of the command that repeats the run.
+pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &str) -> String {
+    let directory = dir.trim_end_matches('/');
+    let headline = &report.verdict.headline;
+    let explains = verbosity > Verbosity::Quiet && report.verdict.outcome != RunOutcome::Pass;
+    let mut lines = match verbosity {
+        Verbosity::Quiet => Vec::new(),
+        Verbosity::Normal => notable_properties(report),
+        Verbosity::Verbose => report.properties.iter().map(line).collect(),
+    };
+    if let Some(finding) = report.findings.first().filter(|_| explains)
+        && !headline.contains(&finding.sentence)
+    {
+        lines.extend([String::new(), finding.sentence.clone()]);
     }
+    if !lines.is_empty() {
+        lines.push(String::new());
+    }
+    lines.push(format!("report: {directory}/report.html"));
+    if explains {
+        if report.files.iter().any(|file| file == REPRODUCE) {
+            lines.push(format!("without Tribunal: {directory}/{REPRODUCE}"));
+        }
+        lines.extend([format!("repeat: {repeat}"), bundle(dir)]);
+    }
+    lines.push(format!("{}  {headline}", verdict(report)));
     lines.iter().map(|line| printed(&visible(line)) + "\n").collect()
 }
 
-/// Returns a line for each property, with the verdicts in a column.
-fn properties(report: &Report) -> Vec<String> {
-    let line = |property: &Property| {
-        format!(
-            "  {:<13} {}: {}",
-            outcome(property.verdict),
-            visible(&property.title),
-            visible(&property.detail)
-        )
-    };
-    report.properties.iter().map(line).collect()
+/// Formats a property, with its outcome in a column.
+fn line(property: &Property) -> String {
+    format!("{}: {}", title(property), property.detail)
 }
 
-/// Returns the reason for the result: the first finding, or the first property that does not hold.
-fn sentence(report: &Report) -> String {
-    let wrong = |property: &&Property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
-    let said = match report.findings.first() {
-        Some(finding) => finding.sentence.clone(),
-        None => match report.properties.iter().find(wrong) {
-            Some(property) => failure(property),
-            None => report.verdict.headline.clone(),
-        },
+fn title(property: &Property) -> String {
+    format!("  {:<13} {}", outcome(property.verdict), property.title)
+}
+
+/// Returns a line for each property that needs attention, and one that counts the others. Text that is printed further
+/// down is not repeated.
+fn notable_properties(report: &Report) -> Vec<String> {
+    let with = |wanted: &'static [Outcome]| report.properties.iter().filter(|one| wanted.contains(&one.verdict));
+    let sentence = report.findings.first().map(|finding| finding.sentence.as_str());
+    let is_repeated = |detail: &str| {
+        report.verdict.headline.contains(detail)
+            || sentence.is_some_and(|sentence| sentence.contains(detail) || detail.contains(sentence))
     };
-    visible(&said)
+    let mut lines: Vec<String> = with(&[Outcome::Fail, Outcome::Unknown, Outcome::Error])
+        // Low coverage does not matter once a violation has been found.
+        .filter(|property| report.verdict.outcome != RunOutcome::Violation || property.class != PropertyClass::Coverage)
+        .map(|property| match is_repeated(&property.detail) {
+            true => title(property),
+            false => line(property),
+        })
+        .collect();
+    let mut unexercised: Vec<&Property> = with(&[Outcome::Vacuous]).collect();
+    // What was not tested limits the meaning of a pass. After a failure it is only noise.
+    if report.verdict.outcome == RunOutcome::Pass {
+        unexercised.sort_by_key(|property| property.id != PLANTED_BUG);
+        lines.extend(
+            unexercised
+                .iter()
+                .take(UNEXERCISED_MAX)
+                .map(|property| match property.id.as_str() {
+                    PLANTED_BUG => line(property),
+                    _ => clip(&line(property), UNEXERCISED_CHARS_MAX),
+                }),
+        );
+    }
+    let holding = match with(&[Outcome::Pass]).count() {
+        0 => None,
+        1 => Some("1 property holds".to_owned()),
+        count => Some(format!("{count} properties hold")),
+    };
+    let unexercised = (!unexercised.is_empty()).then(|| format!("{} not exercised", unexercised.len()));
+    let unexercised = unexercised.filter(|_| holding.is_some());
+    let counts: Vec<String> = holding.into_iter().chain(unexercised).collect();
+    if !counts.is_empty() {
+        lines.push(format!("  {} (-v lists all)", counts.join(", ")));
+    }
+    lines
 }
 
 /// Returns the command that repeats the run, or else one that checks the recorded history again.
-fn repeat(report: &Report, dir: &str) -> String {
+fn recorded_command(report: &Report, dir: &str) -> String {
     let history = |name: &&String| matches!(name.as_str(), "history.jsonl" | "history.jsonl.gz");
     match (report.commands.first(), report.files.iter().find(history)) {
-        (Some(command), _) => format!("repeat: {}", visible(command)),
-        (None, Some(name)) => format!("repeat: tribunal check {}", shell_word(&format!("{dir}/{name}"))),
-        (None, None) => "repeat: no command was recorded".to_owned(),
+        (Some(command), _) => command.clone(),
+        (None, Some(name)) => format!("tribunal check {}", shell_word(&format!("{dir}/{name}"))),
+        (None, None) => "no command was recorded".to_owned(),
     }
 }
 
-/// Returns a command that packs the run directory, for sending it to somebody.
+/// Returns a command that packs the run directory for sharing.
 fn bundle(dir: &str) -> String {
     let name = dir.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let archive = match name {

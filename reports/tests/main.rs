@@ -3,6 +3,7 @@
 mod campaign;
 mod drawing;
 mod files;
+mod index;
 mod page;
 mod schema;
 mod support;

@@ -285,7 +285,7 @@ fn a_planted_bug_that_did_not_show_is_no_green_pass() {
     report.run.defect = Some("reused-revision".to_owned());
     let page = html(&report, &events);
     assert!(page.contains("<b>NOT CAUGHT</b>") && page.contains("banner doubt"));
-    assert!(last_lines(&report, "runs/x").starts_with("NOT CAUGHT  "));
+    assert!(last_lines(&report, "runs/x").contains("\nNOT CAUGHT  "));
     assert!(summary(&report).starts_with("## ⚠️ NOT CAUGHT: "));
 }
 
@@ -300,10 +300,7 @@ fn members_that_differ_are_seen_when_they_are_compared() {
     assert!(page.contains("when the members were compared") && !page.contains("at the step that broke it"));
     assert!(page.contains("href=\"./reproduce.md\""), "it is linked");
     let lines = last_lines(&report, "runs/x");
-    assert!(
-        lines.contains("with etcd and etcdctl alone: runs/x/reproduce.md\n"),
-        "{lines}"
-    );
+    assert!(lines.contains("without Tribunal: runs/x/reproduce.md\n"), "{lines}");
 }
 
 fn report_of(report: &Report, finding: &Finding) -> Report {

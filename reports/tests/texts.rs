@@ -3,7 +3,7 @@
 use crate::support;
 use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, PropertyClass};
-use tribunal_reports::{SUMMARY_BYTES_MAX, junit, last_lines, summary};
+use tribunal_reports::{SUMMARY_BYTES_MAX, Verbosity, closing_lines, junit, last_lines, summary};
 
 #[test]
 fn junit_of_a_failing_run() {
@@ -29,31 +29,78 @@ fn last_lines_of_a_passing_run() {
     insta::assert_snapshot!(last_lines(&report, "runs/register/2026-11-22T06-25-44Z-12"));
 }
 
-/// Scripts extract these five lines with `tail -5`.
 #[test]
-fn a_failing_run_ends_in_five_lines() {
+fn a_failing_run_ends_in_its_finding_the_next_steps_and_the_verdict() {
     let (mut report, _) = support::failing();
     report.findings[0].sentence = "first line\nsecond line\r\u{1b}[2J".to_owned();
-    let text = last_lines(&report, "runs/my register/2026-11-22T06-20-01Z-11");
-    assert!(text.ends_with('\n'));
-    let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(lines.len(), report.properties.len() + 5);
-    assert_eq!(
-        lines[lines.len() - 5..],
-        [
-            "FAIL  not linearizable · key k2: stale read",
-            "first line second line \\u{1b}[2J",
-            "report: runs/my register/2026-11-22T06-20-01Z-11/report.html",
-            "repeat: tribunal run --from runs/register/2026-11-22T06-20-01Z-11 --repeat 10",
-            "bundle: tar czf ./2026-11-22T06-20-01Z-11.tar.gz -- 'runs/my register/2026-11-22T06-20-01Z-11'",
-        ]
+    report.verdict.headline = "stale read".to_owned();
+    let text = closing_lines(
+        &report,
+        "my runs/x-11",
+        Verbosity::Normal,
+        "tribunal rerun 'my runs/x-11'",
+    );
+    let expected = "first line second line \\u{1b}[2J\n\n\
+                    report: my runs/x-11/report.html\n\
+                    repeat: tribunal rerun 'my runs/x-11'\n\
+                    bundle: tar czf ./x-11.tar.gz -- 'my runs/x-11'\n\
+                    FAIL  stale read\n";
+    assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn the_verdict_is_last_at_every_verbosity() {
+    for (report, _) in [
+        support::passing(),
+        support::failing(),
+        support::empty(),
+        support::hostile(),
+    ] {
+        let verdict = format!("{}  ", tribunal_reports::verdict(&report));
+        for verbosity in [Verbosity::Quiet, Verbosity::Normal, Verbosity::Verbose] {
+            let text = closing_lines(&report, "runs/x", verbosity, "again");
+            assert!(
+                text.lines().last().is_some_and(|line| line.starts_with(&verdict)),
+                "{text}"
+            );
+            assert!(verbosity != Verbosity::Quiet || text.lines().count() == 2, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_pass_fits_on_one_screen_however_many_properties_it_has() {
+    let (mut report, _) = support::passing();
+    let mut property = report.properties[0].clone();
+    property.detail = "word ".repeat(200);
+    report.properties = vec![property.clone(); 40];
+    property.verdict = Outcome::Vacuous;
+    report.properties.extend(vec![property; 40]);
+    let text = closing_lines(&report, "runs/x", Verbosity::Normal, "again");
+    // Wrapped lines are indented by 16 of the 80 columns.
+    let rows: usize = text.lines().map(|line| line.chars().count().div_ceil(64).max(1)).sum();
+    assert!(
+        rows <= 20 && text.contains("40 properties hold, 40 not exercised"),
+        "{text}"
+    );
+    assert!(
+        closing_lines(&report, "runs/x", Verbosity::Verbose, "again")
+            .lines()
+            .count()
+            > 80
     );
 }
 
 #[test]
-fn a_run_that_never_started_ends_in_five_lines_too() {
-    let (report, _) = support::empty();
-    insta::assert_snapshot!(last_lines(&report, "runs/empty"));
+fn a_sentence_is_printed_once() {
+    let (mut report, _) = support::failing();
+    let sentence = report.findings[0].sentence.clone();
+    report.properties[0].detail = sentence.clone();
+    for headline in [sentence.clone(), "stale read".to_owned()] {
+        report.verdict.headline = headline;
+        let text = closing_lines(&report, "runs/x", Verbosity::Normal, "again");
+        assert_eq!(text.matches(&sentence).count(), 1, "{text}");
+    }
 }
 
 /// If a run did not pass, its suite must not have only passing cases.
@@ -140,7 +187,7 @@ fn a_summary_stays_small_and_says_what_it_left_out() {
     assert!(text.len() < SUMMARY_BYTES_MAX, "{} bytes", text.len());
     assert!(text.starts_with("## ❌ FAIL"), "what matters most comes first");
     assert!(text.contains("and 50 more in report.html"));
-    assert!(text.ends_with("*What did not fit here is in report.html.*\n"));
+    assert!(text.ends_with("*This summary is truncated; see report.html for the rest.*\n"));
 }
 
 #[test]

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tribunal_checker::{Judgement, durability, locks, watches};
-use tribunal_history::report::RunSummary;
+use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::time::is_time;
-use tribunal_history::{Event, Manifest, Outcome, Report, Value};
+use tribunal_history::{Event, Manifest, Outcome, Property, Record as _, Report, Value};
 use tribunal_reports::plural;
 
-use super::judge::{consistent, counted, grouped, tested, unseen};
+use super::judge::{consistent, counted, coverage, grouped, tested, unseen};
 use super::model::ModelResult;
-use super::outcome::ExitPolicy;
+use super::outcome::{ExitPolicy, outcome};
 use super::plan::shell_word;
 use super::program::program;
 use super::report::Draft;
@@ -121,6 +121,13 @@ fn write_report(
             .or(not_exercised),
     );
     properties.extend(seen);
+    let failed_otherwise = source.manifest.and_then(|_| failure_of_run(source.history));
+    let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
+    let caveat = match failed_otherwise {
+        Some(_) => "; the run itself failed, but not in a way that this check covers",
+        None => "",
+    };
+    properties.extend(failed_otherwise);
     let operations = counts.operations();
     let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());
     let mut command = format!("{} check --spec {}", program(), source.specification);
@@ -144,7 +151,8 @@ fn write_report(
         ),
         nodes: counts.nodes,
         clients: counts.clients,
-        defect: config("defect"),
+        // The run did catch its planted bug, so this pass must not be shown as "not caught".
+        defect: config("defect").filter(|_| caveat.is_empty()),
         started: source.manifest.map(|manifest| manifest.started.clone()),
         duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
         disk: None,
@@ -157,10 +165,23 @@ fn write_report(
     )];
     let headline = draft.headline(|| {
         let (operations, keys) = (plural(operations, "operation"), counted(partitions, "key"));
-        format!("{operations} {} on {keys}{unseen}", model.adjective())
+        format!("{operations} {} on {keys}{unseen}{caveat}", model.adjective())
     });
     let mut report = draft.finish(policy, headline);
     super::write_report(&mut report, &dir, events, &[])
         .with_context(|| format!("the report of {} operations cannot be written", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))
+}
+
+/// Returns a note if the run that recorded `history` failed. A run also checks its nodes, which the history does not
+/// cover, so a pass of the history alone must not suggest that the run was fine.
+fn failure_of_run(history: &Path) -> Option<Property> {
+    let verdict = Report::load_within(history.parent()?, "report.json").ok()?.verdict;
+    let detail = format!(
+        "the run failed with \"{}\"; use `{} rerun` to repeat all of its checks",
+        verdict.headline,
+        program()
+    );
+    let property = coverage("checks-of-the-run", "Other checks of the run", Outcome::Vacuous, detail);
+    (verdict.outcome == RunOutcome::Violation).then_some(property)
 }

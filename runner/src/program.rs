@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use super::plan::shell_word;
 
-/// Variable that passes the command on to child processes, which nobody typed.
+/// Variable that passes the command on to child processes, whose own command line is internal.
 pub const VARIABLE: &str = "TRIBUNAL_COMMAND";
 
 /// Returns the command that started this program: `tribunal` from `PATH`, a path such as `target/release/tribunal`, or
@@ -28,9 +28,9 @@ fn called(path: Option<&str>, is_by_cargo: bool) -> String {
     if !is_by_cargo {
         return shell_word(path);
     }
-    // Cargo names the folder of each profile after it, except for the default one, which is in `debug`.
-    let folder = Path::new(path).parent().and_then(Path::file_name);
-    match folder.and_then(|folder| folder.to_str()) {
+    // Cargo names the directory of each profile after it, except for the default one, which is in `debug`.
+    let directory = Path::new(path).parent().and_then(Path::file_name);
+    match directory.and_then(|directory| directory.to_str()) {
         Some("release") => "cargo run --release --".to_owned(),
         None | Some("debug") => "cargo run --".to_owned(),
         Some(profile) => format!("cargo run --profile {} --", shell_word(profile)),

@@ -1,4 +1,4 @@
-//! The folder of a run: `runs/<name>/<UTC>-<seed>/`, with a `latest` link beside it.
+//! The directory of a run: `runs/<name>/<UTC>-<seed>/`, with a `latest` link beside it.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -21,13 +21,13 @@ pub struct RunDir {
 
 /// The error that the run directory could not be made.
 #[derive(Debug, thiserror::Error)]
-#[error("the run directory {path} cannot be made: {source}; give a folder that can be written with --runs-dir", path = path.display())]
+#[error("cannot create the run directory {path}: {source}; pass a writable directory to --runs-dir", path = path.display())]
 pub struct RunDirError {
     path: PathBuf,
     source: io::Error,
 }
 
-/// Makes the folder for the runs of this name, and tests that it is writable, for commands that write at their end.
+/// Makes the directory for the runs of this name, and tests that it is writable, for commands that write at their end.
 pub fn writable(runs: &Path, name: &str) -> Result<PathBuf, RunDirError> {
     let path = runs.join(name);
     match fs::create_dir_all(&path).and_then(|()| probe(&path)) {
@@ -36,15 +36,15 @@ pub fn writable(runs: &Path, name: &str) -> Result<PathBuf, RunDirError> {
     }
 }
 
-fn probe(folder: &Path) -> io::Result<()> {
-    let probe = folder.join(format!(".probe-{}", std::process::id()));
+fn probe(directory: &Path) -> io::Result<()> {
+    let probe = directory.join(format!(".probe-{}", std::process::id()));
     file::create(&probe)
         .and_then(|mut probe| probe.write_all(b"x"))
         .and_then(|()| fs::remove_file(&probe))
 }
 
 impl RunDir {
-    /// Makes `runs/<name>/<stamp>-<seed>`, with a number added if it exists already. Tests that the folder is writable,
+    /// Makes `runs/<name>/<stamp>-<seed>`, with a number added if it exists already. Tests that the directory is writable,
     /// so that a run does not fail at its end.
     pub fn create(runs: &Path, name: &str, stamp: &str, seed: u64) -> Result<Self, RunDirError> {
         let dir = Self::create_unlinked(runs, name, stamp, seed)?;
@@ -77,7 +77,7 @@ impl RunDir {
             }
         }
         Err(failed(&above)(io::Error::other(
-            "a thousand runs of this name and second are there already",
+            "1,000 runs with this name already started in the same second",
         )))
     }
 
@@ -94,7 +94,7 @@ impl RunDir {
         &self.path
     }
 
-    /// Returns the name of the directory, without the folders above it.
+    /// Returns the name of the directory, without the directorys above it.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -108,9 +108,9 @@ impl RunDir {
     }
 }
 
-fn collect(folder: &Path, prefix: &str, depth: usize, found: &mut Vec<String>) {
+fn collect(directory: &Path, prefix: &str, depth: usize, found: &mut Vec<String>) {
     // Everything that a run writes is at most four levels deep. Links are not followed.
-    let Some(entries) = (depth < 4).then(|| fs::read_dir(folder).ok()).flatten() else {
+    let Some(entries) = (depth < 4).then(|| fs::read_dir(directory).ok()).flatten() else {
         return;
     };
     for entry in entries.flatten() {
@@ -129,8 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_run_has_its_own_folder_and_latest_is_the_newest() {
-        let runs = tempfile::tempdir().expect("a folder");
+    fn each_run_has_its_own_directory_and_latest_is_the_newest() {
+        let runs = tempfile::tempdir().expect("a directory");
         let first = RunDir::create(runs.path(), "run", "2026-11-22T06-20-01Z", 7).expect("makes it");
         let second = RunDir::create(runs.path(), "run", "2026-11-22T06-20-01Z", 7).expect("makes another");
         assert_eq!(
@@ -139,24 +139,21 @@ mod tests {
         );
         let latest = fs::read_link(runs.path().join("run/latest")).expect("a link");
         assert_eq!(latest, Path::new(second.name()));
-        fs::create_dir_all(second.path().join("nodes/n1/data/wal")).expect("makes folders");
+        fs::create_dir_all(second.path().join("nodes/n1/data/wal")).expect("makes directorys");
         fs::write(second.path().join("nodes/n1/log"), "x").expect("writes");
         assert_eq!(second.files(), ["nodes/n1/data/", "nodes/n1/log"]);
     }
 
     #[test]
-    fn a_folder_that_cannot_be_made_is_named_with_the_remedy() {
-        let runs = tempfile::tempdir().expect("a folder");
+    fn a_directory_that_cannot_be_made_is_named_with_the_remedy() {
+        let runs = tempfile::tempdir().expect("a directory");
         let file = runs.path().join("file");
         fs::write(&file, "x").expect("writes");
         let made = RunDir::create(&file, "run", "t", 1).map(|_| ());
         let tried = writable(&file, "run").map(|_| ());
         for failed in [made, tried] {
             let error = failed.expect_err("a file is in the way").to_string();
-            assert!(
-                error.contains("file/run cannot be made") && error.contains("--runs-dir"),
-                "{error}"
-            );
+            assert!(error.contains("file/run: ") && error.contains("--runs-dir"), "{error}");
         }
     }
 }

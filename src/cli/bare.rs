@@ -7,28 +7,34 @@ use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::program::program;
 use tribunal_runner::report::ReportWithoutHistory;
 
-use super::output;
+use super::results;
 
 /// Flags of every such command.
 #[derive(Clone, Debug, Args)]
 pub struct ReportArgs {
-    /// Folder for the report
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs_dir: PathBuf,
-    /// Expect a violation: swap the exit codes 0 and 1
+    /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     pub expect_fail: bool,
-    /// Print the report as one JSON object instead of text
+    /// Print the report as one JSON object
     #[arg(long)]
     pub json: bool,
 }
 
 impl ReportArgs {
+    /// Returns true if standard output may have details besides the report.
+    pub fn prints_text(&self) -> bool {
+        !self.json && !super::output::is_quiet()
+    }
+
     /// Writes the report, prints it or its closing lines, and returns the exit code. `arguments` repeat the command.
     pub fn finish(&self, report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
         let command = format!("{} {arguments}", program());
         let (report, dir) = report.write(&self.runs_dir, command, &ExitPolicy::new(self.expect_fail))?;
-        output::report(&report, &dir, self.json);
+        results::update_index(&self.runs_dir);
+        results::print(&report, &dir, self.json);
         Ok(report.verdict.exit_code)
     }
 }

@@ -14,10 +14,10 @@ use super::values::{nodes, positive_duration};
 /// Flags of `tribunal bench`.
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// System to measure, as for `tribunal run`
+    /// System to measure; see `tribunal list systems`
     #[arg(long, default_value = "builtin", value_name = "SYSTEM")]
     system: String,
-    /// System to compare it with, such as `etcd:3.7.4`, or the path of another build of this program
+    /// System to compare with, such as `etcd:3.7.4`, or the path of another build of Tribunal
     #[arg(long, value_name = "SYSTEM")]
     vs: Option<String>,
     /// Number of nodes in each cluster
@@ -35,12 +35,12 @@ pub struct BenchArgs {
     #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNTS")]
     outstanding: Vec<u32>,
     /// Length of one measurement
-    #[arg(long, default_value = "2s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(visible_alias = "duration", long, default_value = "2s", value_parser = positive_duration, value_name = "TIME")]
     time: Duration,
-    /// Number of measurements of each kind and system; prints the median, the least and the most
+    /// Number of measurements of each kind; the table shows their median
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "COUNT")]
     rounds: u32,
-    /// Folder for logs and data
+    /// Directory for logs and data
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
 }
@@ -60,7 +60,7 @@ pub fn run(args: BenchArgs) -> Exit {
     let mut is_first = true;
     benchmark.run(&interrupted, &mut |comparison| {
         if std::mem::take(&mut is_first) {
-            let figures = ["per s", "median µs", "99 % µs", "servers' CPU µs, each"];
+            let figures = ["ops/s", "p50 µs", "p99 µs", "server CPU µs/op"];
             row(["operation", "outstanding", "system"], figures.map(str::to_owned));
         }
         print(&comparison);

@@ -1,4 +1,4 @@
-//! `tribunal check`: judges recorded histories.
+//! `tribunal check`: checks recorded histories.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -23,7 +23,7 @@ use super::export::ExportArgs;
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
-use super::{output, say_if_slow};
+use super::{results, say_if_slow, terminal};
 use tribunal_runner::ExternalModel;
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::judge::{counted, grouped};
@@ -40,47 +40,50 @@ mod model;
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Histories (Tribunal's JSON Lines or binary format, Jepsen's operations as EDN or JSON, Jepsen logs, CSV tables,
-    /// histories of Porcupine, Plume and dbcop, reports of etcd's robustness tests; plain or gzip), run directories (also Jepsen's), or - for standard input
+    /// History files or run directories, or - for standard input
+    ///
+    /// The format is detected automatically: Tribunal's JSON Lines or binary format, Jepsen operations as EDN or JSON,
+    /// Jepsen logs and store directories, CSV tables, Porcupine, Plume and dbcop histories, or reports from etcd's
+    /// robustness tests. Files may be compressed with gzip.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Specification to judge by; see `tribunal list specifications`
-    /// [default: that of the run, or inferred from the operations]
+    /// Built-in specification to check against; see `tribunal list specifications` [default: that of the run, or
+    /// inferred from the operations]
     #[arg(long, value_name = "NAME")]
     spec: Option<String>,
-    /// Check against your own model: a program, or a command line, that exchanges JSON lines; `tribunal init` writes one
+    /// Check against your own model, a program that exchanges JSON lines; `tribunal init --with model` writes an
+    /// example
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["spec", "initial", "consistency", "follow", "export"])]
     model: Option<String>,
-    /// Initial value of each object, for registers, kv and counters; for etcd-kv, the initial revision of the store
+    /// Initial value of each register, key or counter; for etcd-kv, the store's initial revision
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
-    /// Consistency model to judge by; see `tribunal list models`
-    /// [default: that of the run, or the strongest of the specification]
+    /// Consistency model to check; see `tribunal list models` [default: that of the run, or the strongest one for the
+    /// specification]
     #[arg(long, value_parser = model, value_name = "MODEL")]
     consistency: Option<ConsistencyModel>,
-    /// Time limit of the checker, reading included; beyond it the answer is unknown
+    /// Time limit, including reading; exceeding it makes the check inconclusive
     #[arg(long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
     check_time: Duration,
-    /// Memory limit of the checker; beyond it the answer is unknown
-    #[arg(long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
+    /// Memory limit; exceeding it makes the check inconclusive
+    #[arg(hide_short_help = true, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
     check_memory: u64,
-    /// Limit of search steps; beyond it the answer is unknown
-    #[arg(long, default_value_t = tribunal_checker::Options::default().steps, value_name = "COUNT")]
+    /// Limit on search steps; exceeding it makes the check inconclusive
+    #[arg(hide_short_help = true, long, default_value_t = tribunal_checker::Options::default().steps, value_name = "COUNT")]
     check_steps: u64,
-    /// Do not inject errors into a valid history to see how many would be detected
-    #[arg(long)]
+    /// Skip the sensitivity test, which adds errors to a valid history and counts how many the checker finds
+    #[arg(hide_short_help = true, long)]
     no_sensitivity: bool,
-    /// Folder for the reports
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
-    /// Swap the exit codes 0 and 1, for a history that is known to be wrong
-    #[arg(long)]
+    /// Expect a violation: swap exit codes 0 and 1
+    #[arg(hide_short_help = true, long)]
     expect_fail: bool,
-    /// Print each report as one JSON object instead of text
+    /// Print each report as one JSON object
     #[arg(long)]
     json: bool,
-    /// Judge one history while it is being written, from a file or from standard
-    /// input (-), and print each violation as soon as it is certain; writes no report
+    /// Check one history while it is being written, and print each violation as soon as it is certain; writes no report
     #[arg(long, conflicts_with = "export")]
     follow: bool,
     #[command(flatten)]
@@ -103,6 +106,12 @@ fn model(text: &str) -> Result<ConsistencyModel, String> {
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
 pub fn run(args: CheckArgs) -> Exit {
+    if let Some(name) = args.spec.as_deref().filter(|name| name.contains(['/', '.'])) {
+        let hint = format!("to check against a program, use --model {}", shell_word(name));
+        return Err(usage(anyhow!(
+            "--spec takes the name of a built-in specification; {hint}"
+        )));
+    }
     if let Some(format) = args.export.format() {
         let (history, _) = only(&args, "--export").map_err(usage)?;
         args.export.write(format, &history).map_err(usage)?;
@@ -139,6 +148,11 @@ pub fn run(args: CheckArgs) -> Exit {
         };
         worst = worse(worst, (rank, code));
     }
+    results::update_index(&args.runs_dir);
+    if args.files.len() > 1 && !args.json {
+        let (count, verdict) = (args.files.len(), verdict_of_rank(worst.0));
+        terminal::closing(&format!("{verdict}  worst result of {count} histories"));
+    }
     Ok(worst.1)
 }
 
@@ -151,12 +165,12 @@ fn worse(one: (u8, u8), other: (u8, u8)) -> (u8, u8) {
     }
 }
 
-/// The position of a history among those that are judged.
+/// The position of a history among those that are checked.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     /// The rank and the exit code of the worst history before it.
     worst: (u8, u8),
-    /// Number of histories that are judged with this one.
+    /// Number of histories that are checked with this one.
     judged: usize,
     /// Number of histories after it.
     left: usize,
@@ -191,6 +205,14 @@ fn rank(outcome: RunOutcome) -> u8 {
         RunOutcome::Inconclusive => 2,
         RunOutcome::Pass => 1,
     }
+}
+
+/// Returns the verdict for the worst of several histories.
+fn verdict_of_rank(worst: u8) -> &'static str {
+    use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
+    let outcomes = [Pass, Inconclusive, InsufficientCoverage, HarnessError, Violation];
+    let outcome = outcomes.into_iter().find(|outcome| rank(*outcome) == worst);
+    outcome.map_or("INVALID INPUT", terminal::verdict)
 }
 
 fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Fatal> {
@@ -245,7 +267,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 let seq = error.event().and_then(|seq| seq.0.checked_sub(grown));
                 let position = seq.and_then(|seq| import::position(&history, Seq(seq)));
                 let position = position.map_or_else(String::new, |position| format!(":{position}"));
-                usage(anyhow!(error).context(format!("{}{position}: cannot be judged", history.display())))
+                usage(anyhow!(error).context(format!("{}{position}: cannot be checked", history.display())))
             })?;
             if args.spec.is_none() && manifest.is_none() {
                 foreign::require_one_lock(&judgement, &events, &options, &history).map_err(usage)?;
@@ -254,7 +276,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 None => Counted::of(&events),
                 Some((key, counted)) => {
                     judgement.detail.push_str(&format!(
-                        "; only the operations on {key} were judged, since a history of more than {} is not held",
+                        "; only the operations on {key} were checked, because the history has more than {} operations",
                         grouped(JUDGED_MAX)
                     ));
                     counted
@@ -296,21 +318,21 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         policy,
     )?;
     drop(watched);
-    output::report(&report, &dir, args.json);
-    let nobody_wrote = report
+    let is_unwritten = report
         .findings
         .first()
         .is_some_and(|finding| finding.class == AnomalyClass::PhantomValue);
-    if manifest.is_none() && nobody_wrote && initial.is_none() && writes(&specification).is_some() {
-        say!(
-            "{}: if the value that nobody wrote was there before the test began, say so with --initial",
+    if manifest.is_none() && is_unwritten && initial.is_none() && writes(&specification).is_some() {
+        status!(
+            "hint: {} reads a value that it never writes; if that is the initial value, pass it to --initial",
             history.display()
         );
     }
+    results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
-/// Judges the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
+/// Checks the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
 /// reports, or if a specification or a model is requested.
 fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<Judgement>, Fatal> {
     let has_watches = import::etcd::is_reports(history) || history.ends_with("watch.json");
@@ -325,14 +347,14 @@ fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
     let judged = tribunal_checker::judge(watches::SPECIFICATION, &events, &options);
     judged
         .map(Some)
-        .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be judged", history.display()))))
+        .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be checked", history.display()))))
 }
 
 /// A history that was read.
 enum Read {
-    /// A long history that was judged while it was read, and its first events if errors can be injected into them.
+    /// A long history that was checked while it was read, and its first events if errors can be injected into them.
     Judged(Box<Streamed>, Option<Vec<Event>>),
-    /// A history that is still to be judged: the whole, or, if it is very long
+    /// A history that is still to be checked: the whole, or, if it is very long
     /// and invalid, the operations on one key, with the counts of the whole.
     Loaded(Vec<Event>, Option<(String, Counted)>),
 }
@@ -348,11 +370,11 @@ struct Subject {
 /// Number of events at the beginning of a long history that errors are injected into.
 const SAMPLE_EVENTS: u64 = 10_000;
 
-/// Largest number of operations of an invalid history that is judged as a whole. Of a longer one, a single key is
+/// Largest number of operations of an invalid history that is checked as a whole. Of a longer one, a single key is
 /// judged, since all keys would take gigabytes.
 const JUDGED_MAX: u64 = 2_000_000;
 
-/// Watches the limits while a history is judged, and ends the
+/// Watches the limits while a history is checked, and ends the
 /// command if one is exceeded. `hint` says what takes less memory.
 fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, turn: Turn) -> Watched {
     let history = history.display().to_string();
@@ -362,11 +384,15 @@ fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, turn
             Limit::Memory => ("memory", hint.as_str()),
             Limit::Time => ("time", ""),
         };
-        say!("{history}: inconclusive: the {what} that the checker may take is used up: raise --check-{what}{hint}");
+        let verdict = terminal::verdict(RunOutcome::Inconclusive);
+        say!("{verdict}  {history}: the checker ran out of {what}; raise --check-{what}{hint}");
         let worst = worse(turn.worst, inconclusive);
         if turn.left > 0 {
             let error = go_on(turn.judged, worst);
-            say!("{} after it not looked at: {error}", counted(turn.left, "file"));
+            say!(
+                "error: cannot check the remaining {}: {error}",
+                counted(turn.left, "file")
+            );
         }
         worst.1
     })
@@ -380,14 +406,16 @@ fn judged_before(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
     Ok((judged.parse()?, (rank.parse()?, code.parse()?)))
 }
 
-/// Judges the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
+/// Checks the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
 fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
     let mut arguments = env::args_os().skip(1).peekable();
     let program = match env::current_exe() {
         Ok(program) => program,
         Err(error) => return error,
     };
-    let verb = arguments.next();
+    // Global flags may come before the command.
+    let mut verb: Vec<OsString> = std::iter::from_fn(|| arguments.next_if(|word| word != "check")).collect();
+    verb.extend(arguments.next());
     // This process may itself have replaced another one.
     let is_ours = |argument: &OsString| argument.as_encoded_bytes().starts_with(b"--after=");
     let _ = arguments.next_if(is_ours);
@@ -398,7 +426,7 @@ fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
         .exec()
 }
 
-/// Reads a history, and judges it while it is read if it is long and valid. Also returns its specification, and the
+/// Reads a history, and checks it while it is read if it is long and valid. Also returns its specification, and the
 /// watch on its limits.
 fn read(
     args: &CheckArgs,
@@ -410,7 +438,7 @@ fn read(
     let mut watched = watch(String::new());
     let mut stream = open(history)?;
     for note in stream.notes() {
-        say!("{}: {note}", history.display());
+        status!("{}: {note}", history.display());
     }
     let (model, origins) = (foreign::model(args.consistency, &stream, history)?, stream.origins());
     let subject = |specification| Subject {
@@ -425,16 +453,14 @@ fn read(
         .or_else(|| of_finding(history));
     if stream.format().is_own() && named.as_deref().is_none_or(|name| online::follow(name).is_some()) {
         watched = watch(format!(
-            ", or judge it as it comes, in little memory: {} check --follow {}",
+            ", or check it as a stream, which needs little memory: {} check --follow {}",
             program(),
             shell_word(&history.display().to_string())
         ));
     }
     if named.as_deref() == Some(watches::SPECIFICATION) && stream.format() == Format::Etcd {
         if history == Path::new("-") {
-            bail!(
-                "reports of etcd's robustness tests are read for --spec watch from a file or a folder, not from standard input"
-            );
+            bail!("--spec watch needs etcd's robustness reports as a file or directory, not on standard input");
         }
         let events = import::etcd::read_watches(history)?;
         return Ok((
@@ -454,7 +480,7 @@ fn read(
     while let Some(event) = stream.next_event()? {
         events.push(event);
         if events.len() as u64 == held_max + 1 {
-            say_if_slow("judging a history of this length");
+            say_if_slow("checking");
         }
         if can_stream && events.len() as u64 == held_max + 1 {
             let certain = || match stream.format().is_own() {
@@ -466,7 +492,7 @@ fn read(
             if let Some(mut long) = LongHistory::new(&specification, model) {
                 long.reserve(stream.length().unwrap_or(0) as usize);
                 if let Followed::Holds(streamed) = streamed::judge_transactions(long, &events, &mut stream)? {
-                    say_if_truncated(&stream, history, "is judged");
+                    say_if_truncated(&stream, history);
                     return Ok((Read::Judged(streamed, Some(events)), subject(specification), watched));
                 }
                 // It needs a search, or its events are out of order or malformed: the whole history is loaded.
@@ -480,7 +506,7 @@ fn read(
             };
             match followed {
                 Followed::Holds(streamed) => {
-                    say_if_truncated(&whole, history, "is judged");
+                    say_if_truncated(&whole, history);
                     return Ok((Read::Judged(streamed, None), subject(specification), watched));
                 }
                 Followed::Violated(Some(key)) => {
@@ -500,7 +526,7 @@ fn read(
     if !events.is_sorted_by_key(Event::seq) {
         events.sort_by_key(Event::seq);
     }
-    say_if_truncated(&stream, history, "is judged");
+    say_if_truncated(&stream, history);
     let specification = match named {
         Some(named) => named,
         None if stream.format().is_own() => infer(guess_own(&events), &events, history)?,
@@ -509,11 +535,11 @@ fn read(
     Ok((Read::Loaded(events, None), subject(specification), watched))
 }
 
-/// Warns if a history ends in the middle of an event. `fate` says what happens to the complete events.
-pub(super) fn say_if_truncated(stream: &Stream, history: &Path, fate: &str) {
+/// Warns if a history ends in the middle of an event.
+pub(super) fn say_if_truncated(stream: &Stream, history: &Path) {
     if stream.truncated() {
         say!(
-            "{}: its end was being written when it was cut off; what is whole {fate}",
+            "warning: {} ends in the middle of an event; ignoring that event",
             history.display()
         );
     }
@@ -546,11 +572,11 @@ fn guarantee_of_run(history: &Path) -> Option<Consistency> {
 
 /// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.
 fn of_finding(history: &Path) -> Option<String> {
-    let folder = history.parent()?;
-    if !folder.join("finding.json").is_file() {
+    let directory = history.parent()?;
+    if !directory.join("finding.json").is_file() {
         return None;
     }
-    let report = Report::load(&folder.join("../../report.json")).ok()?;
+    let report = Report::load(&directory.join("../../report.json")).ok()?;
     Some(specification(&report.run.workload))
 }
 
@@ -560,7 +586,7 @@ fn before_finding(history: &Path) -> Option<Value> {
     Some(finding.state_before).filter(|state| *state != Value::Null)
 }
 
-/// Returns the specification that judges a workload. Reports of `tribunal check` name the specification itself.
+/// Returns the specification that checks a workload. Reports of `tribunal check` name the specification itself.
 fn specification(workload: &str) -> String {
     let known: Result<Workload, _> = workload.parse();
     let of_maelstrom = maelstrom::Kind::ALL.into_iter().find(|kind| kind.name() == workload);
@@ -590,16 +616,16 @@ fn infer(guess: Guess, events: &[Event], history: &Path) -> anyhow::Result<Strin
     };
     match could.as_slice() {
         [] => bail!(
-            "{}: its operations do not tell what object they are of; name it with --spec, one of {}",
+            "{}: cannot infer the specification; pass --spec (see `{} list specifications`)",
             history.display(),
-            known.join(", ")
+            program()
         ),
         [one] => bail!(
-            "{}: its operations could be of {one}: if they are, say --spec {one}",
+            "{}: the specification may be {one}; if so, pass --spec {one}",
             history.display()
         ),
         [others @ .., last] => bail!(
-            "{}: its operations could be of {} or {last}: name it with --spec",
+            "{}: the specification may be {} or {last}; choose one with --spec",
             history.display(),
             others.join(", ")
         ),
@@ -625,29 +651,30 @@ fn put_first(events: &mut Vec<Event>, specification: &str, value: &Value) -> any
         let revision = value.as_int().and_then(|revision| u32::try_from(revision).ok());
         let revision = revision.filter(|revision| (1..=REVISIONS_MAX).contains(revision));
         let revision = revision.with_context(|| {
-            format!("--initial of etcd-kv is the revision of the store, from 1 to {REVISIONS_MAX}, and not {value}")
+            format!("for etcd-kv, --initial must be a revision from 1 to {REVISIONS_MAX}, not {value}")
         })?;
         return Ok(import::initial::begin_at(events, revision));
     }
     let function = writes(specification).with_context(|| {
-        format!("--initial goes with register, cas-register, kv, counter and etcd-kv, not with {specification}")
+        format!("--initial works with register, cas-register, kv, counter and etcd-kv, not with {specification}")
     })?;
     Ok(import::initial::put_first(events, function, value))
 }
 
 /// Finds the history that the argument means, and the manifest beside it if there is one.
 fn locate(given: &Path) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
-    let (history, folder) = if import::etcd::is_reports(given) {
+    let (history, directory) = if import::etcd::is_reports(given) {
         (given.to_owned(), given)
     } else if given.is_dir() {
         let names = ["history.jsonl.gz", "history.jsonl", "history.edn", "history.txt"];
         let found = found(given, &names)?;
-        let found = found.with_context(|| format!("{} holds none of {}", given.display(), names.join(", ")))?;
+        let found =
+            found.with_context(|| format!("{} has no history (looked for {})", given.display(), names.join(", ")))?;
         (found, given)
     } else {
         (given.to_owned(), given.parent().unwrap_or(Path::new(".")))
     };
-    let manifest = found(folder, &["run.json"])?;
+    let manifest = found(directory, &["run.json"])?;
     let manifest = manifest.map(|path| Manifest::load(&path)).transpose()?;
     Ok((history, manifest))
 }
@@ -656,7 +683,7 @@ fn locate(given: &Path) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
 pub(super) fn found(dir: &Path, names: &[&str]) -> anyhow::Result<Option<PathBuf>> {
     for name in names {
         let found = file::within(dir, name);
-        if let Some(path) = found.with_context(|| format!("{} cannot be read", dir.join(name).display()))? {
+        if let Some(path) = found.with_context(|| format!("cannot read {}", dir.join(name).display()))? {
             return Ok(Some(path));
         }
     }

@@ -19,13 +19,13 @@ use self::control::Act;
 use super::exit::{Exit, usage};
 use super::interrupt;
 use super::run::{draw_seed, interrupted};
-use super::values::{nodes, positive_duration};
+use super::values::{duration_with_unit, nodes, positive_duration};
 use tribunal_runner::control::ControlSocket;
 use tribunal_runner::run_dir::{RunDir, STAMP};
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, System, ToolEnv, own_executable, try_own_disks};
 
-/// Time for which faults are drawn in advance: nobody keeps such a cluster for longer.
+/// Time for which faults are drawn in advance, which is longer than such a cluster is kept.
 const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);
 
 /// Flags of `tribunal cluster`.
@@ -34,39 +34,37 @@ const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);
 pub struct ClusterArgs {
     #[command(subcommand)]
     act: Option<Act>,
-    /// System to start, as for `tribunal run`: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
+    /// System to start: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
     #[arg(long, default_value = "builtin", value_name = "SYSTEM")]
     system: String,
     /// Number of nodes
     #[arg(short, long, default_value = "3", value_parser = nodes, value_name = "N")]
     nodes: u16,
-    /// Client port of n1 on 127.0.0.1; those of n2, n3 and so on are higher
-    /// by 2, 4 and so on [default: a separate address for each node]
+    /// Client port of n1 on 127.0.0.1; each further node adds 2 [default: each node gets its own address]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     base_port: Option<u16>,
-    /// Faults to inject continuously, as for `tribunal run` [default: only those that you request, such as with
-    /// `tribunal cluster pause n1`]
-    #[arg(long, value_name = "KINDS")]
+    /// Faults to inject continuously; see `tribunal list faults` [default: none]
+    #[arg(visible_alias = "faults", long, value_name = "FAULTS")]
     nemesis: Option<String>,
-    /// Mean time between the starts of two faults
-    #[arg(long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
+    /// Mean time from the start of one fault to the next
+    #[arg(visible_alias = "fault-interval", long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
     nemesis_interval: Duration,
-    /// Seed of the faults [default: random, and printed]
+    /// Seed for the faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Disk of the bundled store: `real` or `volatile`
+    /// Whether killing a node of the bundled store loses its unsynced writes: `volatile` (lost) or `real` (kept)
     #[arg(long, default_value = "real", value_name = "KIND")]
     disk: String,
     /// Plant a bug in the bundled store; see `tribunal list defects`
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     defect: Vec<String>,
     /// Heartbeat interval of the nodes
-    #[arg(long, default_value = "100ms", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, default_value = "100ms", value_parser = duration_with_unit, value_name = "TIME")]
     heartbeat_interval: Duration,
     /// Election timeout of the nodes
-    #[arg(long, default_value = "1s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, default_value = "1s", value_parser = duration_with_unit, value_name = "TIME")]
     election_timeout: Duration,
-    /// Folder for logs and data
+    /// Directory for logs and data
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
 }
@@ -89,7 +87,7 @@ fn chosen(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<FaultKind>)> {
     }
     let system = System::parse(&args.system, &args.disk, &args.defect)?;
     let mut possible = system.kinds();
-    // There is only one version, and nobody waits for a member that joins or leaves. The clients are not ours.
+    // There is only one version, and nothing waits for a member that joins or leaves. The clients are not ours.
     possible.retain(|kind| *kind != FaultKind::Upgrade && !["membership", "client"].contains(&kind.group()));
     let names = args.nemesis.as_deref().unwrap_or("none");
     let mut kinds = parse_kinds(names, &possible)?;
@@ -97,7 +95,7 @@ fn chosen(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<FaultKind>)> {
         && let Err(reason) = try_own_disks(&own_executable())
     {
         if names != "all" {
-            bail!("no node can have a disk that fails here: {reason}");
+            bail!("this machine does not support disk faults: {reason}");
         }
         kinds.retain(|kind| !needs_disk(kind));
     }
@@ -128,9 +126,12 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
         dir.link_latest()?;
         let endpoints: Vec<String> = cluster.endpoints().iter().map(|(_, at)| at.to_string()).collect();
         answer!("endpoints: {}", endpoints.join(","));
-        say!("logs and data: {}; Ctrl-C ends it", dir.path().display());
+        status!(
+            "logs and data: {}\npress Ctrl-C to stop the cluster",
+            dir.path().display()
+        );
         if !kinds.is_empty() {
-            say!("seed {seed}");
+            status!("seed {seed}");
         }
         let stop = AtomicBool::new(false);
         let faults = async {
@@ -145,7 +146,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
             tokio::select! {
                 () = interrupted() => {}
                 Err(error) = async { socket?.serve(cluster.target()).await } => {
-                    say!("this cluster cannot receive commands: {error}");
+                    say!("warning: this cluster cannot receive commands: {error}");
                     interrupted().await;
                 }
             }
@@ -173,14 +174,14 @@ struct FaultPrinter {
 impl NemesisRecorder for FaultPrinter {
     fn nemesis(&self, _: u32, action: NemesisAction, fault: &Fault, nodes: &[NodeId], detail: &str) {
         let word = match action {
-            NemesisAction::Start => "begins",
-            NemesisAction::Stop => "is over",
-            NemesisAction::Error => "went wrong",
+            NemesisAction::Start => "started",
+            NemesisAction::Stop => "ended",
+            NemesisAction::Error => "failed",
             NemesisAction::Effective | NemesisAction::NoEffect => return,
         };
         let nodes = nodes.iter().join(" ");
         let colon = if detail.is_empty() { "" } else { ": " };
         let at = self.began.elapsed().as_secs_f64();
-        say!("{at:7.1} s  {} {nodes} {word}{colon}{detail}", fault.kind());
+        status!("{at:7.1} s  {} {nodes} {word}{colon}{detail}", fault.kind());
     }
 }

@@ -5,8 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::exit::{Exit, usage};
-use super::run::{RunArgs, execute};
+use super::results;
+use super::run::{RunArgs, announced};
 use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::program;
 
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]
@@ -14,28 +17,42 @@ pub struct DemoArgs {
     /// Bug to plant; see `tribunal list defects`
     #[arg(long, default_value = "ack-before-quorum", value_name = "NAME")]
     defect: String,
-    /// Folder for run directories
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
+    /// Open the report in your browser
+    #[arg(long)]
+    open: bool,
 }
 
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
 pub fn run(args: DemoArgs) -> Exit {
-    // The seed is fixed, so that everybody gets the same faults. A client of a leader that is cut off hangs at its
-    // first read; with many clients, some write before that, which shows a lost write.
+    // The seed is fixed, so every user gets the same faults. A client of a partitioned leader hangs at its first read.
+    // With many clients, some write before that, which shows a lost write.
     let mut run = RunArgs::from_words(&["--name=demo", "--time-limit=15s", "--seed=1", "--concurrency=6n"]);
+    let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
+        "runs" => String::new(),
+        other => format!(" --runs-dir {}", shell_word(other)),
+    };
     run.plant(&args.defect, args.runs_dir);
     let plan = run.plan().map_err(usage)?;
-    say!(
-        "The bundled store runs with the planted bug `{}`. A correct checker must object.",
+    status!(
+        "Testing the bundled store with the planted bug `{}`. This run is meant to fail.",
         args.defect
     );
-    let policy = ExitPolicy::new(true);
-    let code = execute(&plan, &policy, false, None)?.verdict.exit_code;
-    if code == 0 {
-        say!("The planted bug was caught; the report shows how.");
-    } else {
-        say!("The planted bug was not caught this time; another seed may have the faults that it takes.");
+    let (report, dir) = announced((&plan).into(), &ExitPolicy::new(true), None)?;
+    match (report.verdict.exit_code, args.open) {
+        (0, false) => status!(
+            "Tribunal caught the bug. To see how, run: {} report --open{runs_dir}",
+            program()
+        ),
+        (0, true) => status!("Tribunal caught the bug."),
+        (1, _) => status!("The bug did not show this time, because timing varies between runs. Try again."),
+        _ => {}
     }
-    Ok(code)
+    if args.open {
+        results::open(&dir.join("report.html"));
+    }
+    results::print(&report, &dir, false);
+    Ok(report.verdict.exit_code)
 }

@@ -38,7 +38,7 @@ pub fn usage(error: impl Into<anyhow::Error>) -> Fatal {
     }
 }
 
-/// Like [`usage`], unless the folder for runs cannot be written.
+/// Like [`usage`], unless the runs directory cannot be written.
 pub fn usage_unless_unwritable(error: anyhow::Error) -> Fatal {
     match error.is::<RunDirError>() {
         true => error.into(),

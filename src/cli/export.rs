@@ -17,7 +17,7 @@ pub enum ExportFormat {
     Jsonl,
     /// Tribunal's binary format, compressed
     Binary,
-    /// Tribunal's binary format, not compressed: fastest to read
+    /// Tribunal's binary format, uncompressed; the fastest to read
     BinaryPlain,
     /// EDN for Knossos, Elle and elle-cli
     Edn,
@@ -26,13 +26,13 @@ pub enum ExportFormat {
 /// Flags for exporting.
 #[derive(Clone, Debug, Args)]
 pub struct ExportArgs {
-    /// Convert the history to this format instead of judging it
+    /// Convert the history to this format instead of checking it
     #[arg(long, value_name = "FORMAT", requires = "out")]
     export: Option<ExportFormat>,
-    /// File to write the history to, or - for standard output
+    /// With --export: the file to write, or - for standard output
     #[arg(long, value_name = "FILE", requires = "export")]
     out: Option<PathBuf>,
-    /// With --export edn: write only the operations on this key, without the key, as Knossos expects them
+    /// With --export edn: write only the operations on this key, in the form that Knossos expects
     #[arg(long, value_name = "KEY", requires = "export")]
     key: Option<String>,
 }
@@ -47,18 +47,18 @@ impl ExportArgs {
     /// history of any length needs little memory.
     pub fn write(&self, format: ExportFormat, from: &Path) -> anyhow::Result<()> {
         if self.key.is_some() && format != ExportFormat::Edn {
-            bail!("--key goes with --export edn only");
+            bail!("--key requires --export edn");
         }
         let mut stream = super::check::open(from)?;
         let to = self.out.as_deref().unwrap_or(Path::new("-"));
         let out: Box<dyn Write> = if to == Path::new("-") {
             Box::new(io::stdout().lock())
         } else {
-            Box::new(File::create(to).with_context(|| format!("{} cannot be written", to.display()))?)
+            Box::new(File::create(to).with_context(|| format!("cannot write {}", to.display()))?)
         };
         self.write_to(format, &mut stream, BufWriter::new(out))
-            .with_context(|| format!("{} cannot be written as {}", from.display(), to.display()))?;
-        super::check::say_if_truncated(&stream, from, "was exported");
+            .with_context(|| format!("cannot convert {} to {}", from.display(), to.display()))?;
+        super::check::say_if_truncated(&stream, from);
         Ok(())
     }
 

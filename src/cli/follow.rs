@@ -1,4 +1,4 @@
-//! `tribunal check --follow -`: judges a history while it is being written.
+//! `tribunal check --follow -`: checks a history while it is being written.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,9 +10,9 @@ use tribunal_history::import::{Guess, Stream};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::time::moment;
 use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
-use tribunal_reports::plural;
+use tribunal_reports::{grouped, plural};
 
-use super::output;
+use super::{output, terminal};
 use tribunal_runner::judge::counted;
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::plan::shell_word;
@@ -36,7 +36,7 @@ impl Follow<'_> {
         let source: Box<dyn Read + Send> = if path == Path::new("-") {
             Box::new(io::stdin())
         } else {
-            Box::new(File::open(path).with_context(|| format!("{} cannot be read", path.display()))?)
+            Box::new(File::open(path).with_context(|| format!("cannot read {}", path.display()))?)
         };
         let mut stream = Stream::new(path, source)?;
         let specification = match (self.specification, stream.guess()) {
@@ -44,23 +44,17 @@ impl Follow<'_> {
             // What a history in our own formats contains is known only after it is read.
             (None, _) if stream.format().is_own() => "register",
             (None, Guess::Certain(name)) => name,
-            (None, Guess::Ask(_)) => bail!(
-                "{}: its operations do not tell what object they are of; name it with --spec",
-                path.display()
-            ),
+            (None, Guess::Ask(_)) => bail!("{}: cannot infer the specification; pass --spec", path.display()),
         };
         let mut follow = online::follow(specification).ok_or_else(|| {
-            anyhow!(
-                "histories of {specification:?} are judged at their end, not as they come: leave out --follow, or name \
-                 another specification with --spec"
-            )
+            anyhow!("{specification:?} needs the complete history; remove --follow, or choose another --spec")
         })?;
         let (mut violations, mut done) = (0usize, 0u64);
         let mut look = |event: EventView<'_>| -> anyhow::Result<()> {
             done += u64::from(matches!(event, EventView::End(end) if end.ending == Ending::Ok));
             let violation = follow
                 .look(event)
-                .with_context(|| format!("{} cannot be judged", path.display()))?;
+                .with_context(|| format!("{} cannot be checked", path.display()))?;
             if let Some(violation) = violation {
                 violations += 1;
                 self.tell(&violation);
@@ -76,7 +70,7 @@ impl Follow<'_> {
                 }
             }
         }
-        super::check::say_if_truncated(&stream, path, "was judged");
+        super::check::say_if_truncated(&stream, path);
         for violation in follow.finish() {
             violations += 1;
             self.tell(&violation);
@@ -124,31 +118,30 @@ impl Follow<'_> {
             output::record(&summary);
             return;
         }
-        let operations = plural(followed.operations, "operation");
-        let on = counted(followed.keys, "key");
-        let verdict = match outcome {
-            RunOutcome::Violation => "violated",
-            RunOutcome::Inconclusive => "inconclusive",
-            RunOutcome::InsufficientCoverage => "nothing ended ok, so nothing was tested",
-            _ => "linearizable as far as it goes",
-        };
-        let reads = followed.reads;
-        answer!("{verdict}: {operations} on {on}, {reads} of them observed a value");
+        let mut lines = Vec::new();
+        let check = format!("{} check --spec {specification}", program());
         if followed.given_up > 0 {
             let keys = counted(followed.given_up, "key");
-            answer!(
-                "{keys} could not be followed to the end, since the answers leave too much open: {} check --spec \
-                 {specification} judges them",
-                program()
-            );
+            lines.push(format!(
+                "skipped {keys} with too many possible orders; for a full check, use: {check}"
+            ));
         }
         if violations > 0 && path != Path::new("-") {
             let path = shell_word(&path.display().to_string());
-            answer!(
-                "counterexample and report: {} check --spec {specification} {path}",
-                program()
-            );
+            lines.push(format!("for a counterexample and a report, run: {check} {path}"));
         }
+        let result = match outcome {
+            RunOutcome::Violation => "not linearizable",
+            RunOutcome::Inconclusive => "no violation found",
+            RunOutcome::InsufficientCoverage => "no operation succeeded",
+            _ => "linearizable",
+        };
+        let (operations, keys) = (plural(followed.operations, "operation"), counted(followed.keys, "key"));
+        let (verdict, reads) = (terminal::verdict(outcome), grouped(followed.reads));
+        lines.push(format!(
+            "{verdict}  {result}: {operations} on {keys}, of which {reads} observed a value"
+        ));
+        terminal::closing(&lines.join("\n"));
     }
 }
 

@@ -29,7 +29,7 @@ fn listen() -> impl Future<Output = ()> + Send + 'static {
 pub fn flag() -> anyhow::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("signals cannot be watched")?;
+    let runtime = runtime.context("cannot install the signal handlers")?;
     // Before this returns: the thread may begin late, and until then a signal would end the process.
     let interrupted = {
         let _entered = runtime.enter();

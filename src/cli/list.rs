@@ -1,5 +1,7 @@
 //! `tribunal list`: prints the possible values of flags, one per line, with the name first.
 
+use std::path::{Path, PathBuf};
+
 use clap::{Args, ValueEnum};
 use tribunal_checker::ConsistencyModel;
 use tribunal_nemesis::Script;
@@ -15,26 +17,31 @@ pub struct ListArgs {
     /// What to list
     #[arg(value_enum)]
     what: What,
-    /// Only faults or defects that exist in this world
+    /// List only the faults or defects that exist in this world
     #[arg(long, value_enum)]
     world: Option<WorldName>,
+    /// Directory that holds the runs
+    #[arg(long, default_value = "runs", value_name = "DIR")]
+    runs_dir: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
-    /// Workloads of the clients
+    /// Your finished runs and campaigns, newest first
+    Runs,
+    /// Values of --workload
     Workloads,
-    /// Faults that the nemesis can inject
+    /// Values of --faults
     Faults,
-    /// Bugs that can be planted in the bundled store
+    /// Bugs that --defect plants in the bundled store
     Defects,
-    /// Named moments of the bundled store where a simulated node can crash or linger
+    /// Places in the bundled store where a simulated node can crash or stall
     Points,
-    /// Specifications that histories can be judged by
+    /// Values of `check --spec`
     Specifications,
-    /// Consistency models that histories can be judged by
+    /// Values of `check --consistency`
     Models,
-    /// Systems that can be tested
+    /// Values of --system, with what each needs
     Systems,
 }
 
@@ -44,21 +51,32 @@ fn systems() -> Vec<(String, String)> {
         row("builtin", "the bundled store"),
         row(
             "etcd",
-            "an unmodified etcd from PATH; `etcd:NAME` or `etcd:/path/to/etcd` names another",
+            "the etcd in PATH; `etcd:NAME` or `etcd:/path/to/etcd` selects another binary",
         ),
         row(
             "etcd:VERSION",
-            "any published version from 3.5 on, such as etcd:3.6.17: built with Go where it is not there yet",
+            "any release from 3.5 on, such as etcd:3.6.17; built with Go on first use",
         ),
     ];
     rows.extend(SHIPPED.iter().map(|shipped| row(shipped.name, shipped.about)));
     rows.push(row(
         "FILE.toml",
-        "your own, described by a file: `tribunal init` writes one",
+        "your own store, described by a system file; `tribunal init` writes one",
     ));
     let built = Versions::of_user().built().into_iter();
-    rows.extend(built.map(|version| row(&format!("etcd:{version}"), "is there")));
+    rows.extend(built.map(|version| row(&format!("etcd:{version}"), "already built")));
     rows
+}
+
+/// Returns the path of each run, with its verdict, system and workload.
+fn runs(runs_dir: &Path) -> Vec<(String, String)> {
+    let entries = tribunal_reports::index::list(runs_dir);
+    let width = entries.iter().map(|entry| entry.verdict.len()).max().unwrap_or(0);
+    let rows = entries.iter().map(|entry| {
+        let summary = format!("{:<width$}  {} on {}", entry.verdict, entry.workload, entry.system);
+        (runs_dir.join(&entry.path).display().to_string(), summary)
+    });
+    rows.collect()
 }
 
 fn row(name: &str, summary: &str) -> (String, String) {
@@ -104,6 +122,7 @@ pub fn run(args: ListArgs) -> u8 {
             .map(|model| row(model.name(), model.summary()))
             .collect(),
         What::Systems => systems(),
+        What::Runs => runs(&args.runs_dir),
     };
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, summary) in rows {

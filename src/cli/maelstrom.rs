@@ -9,7 +9,7 @@ use tribunal_world_maelstrom::{example, journal};
 
 use super::exit::{Exit, usage};
 use super::run::with_progress;
-use super::{output, terminal};
+use super::{output, results};
 
 /// Flags of `tribunal maelstrom`.
 #[derive(Clone, Debug, Args)]
@@ -20,14 +20,14 @@ pub struct MaelstromArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Verb {
-    /// Start nodes, send them requests from concurrent clients, and check the recorded history
+    /// Start the nodes, send them concurrent requests, and check the history
     Test(Box<TestArgs>),
-    /// Run an example node, correct or with a bug, to try a test on
+    /// Run an example node, to try out a test
     Node {
         /// Workload to serve
         #[arg(short, long, value_parser = workload(), value_name = "NAME")]
         workload: Kind,
-        /// Make the typical mistake of that workload
+        /// Include a bug that is typical for this workload
         #[arg(long)]
         wrong: bool,
     },
@@ -35,12 +35,15 @@ enum Verb {
 
 #[derive(Clone, Debug, Args)]
 struct TestArgs {
-    /// Number of tests; stops at the first that does not pass
+    /// Number of tests; stops at the first one that does not pass
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
     test_count: u32,
-    /// Print the report as one JSON object instead of text
+    /// Print the report as one JSON object
     #[arg(long)]
     json: bool,
+    /// Open the report of the last test in your browser
+    #[arg(long)]
+    open: bool,
     #[command(flatten)]
     settings: MaelstromSettings,
 }
@@ -56,17 +59,18 @@ pub fn run(args: &MaelstromArgs) -> Exit {
     };
     for round in 1..=args.test_count {
         let test = args.settings.test(|line| say!("{line}")).map_err(usage)?;
-        say!("seed {}", test.seed());
-        let (report, dir) = with_progress(test, &ExitPolicy::default(), None)?;
-        if args.json {
-            output::record(&report);
-        } else {
-            answer!("messages: {}", dir.join(journal::DRAWING).display());
-            terminal::closing(&tribunal_reports::last_lines(&report, &dir.display().to_string()));
-        }
         if args.test_count > 1 {
-            say!("{round} of {} tests done", args.test_count);
+            status!("test {round} of {}", args.test_count);
         }
+        status!("seed {}", test.seed());
+        let (report, dir) = with_progress(test, &ExitPolicy::default(), None)?;
+        if !args.json && !output::is_quiet() {
+            answer!("messages: {}", dir.join(journal::DRAWING).display());
+        }
+        if args.open && (report.verdict.outcome != RunOutcome::Pass || round == args.test_count) {
+            results::open(&dir.join("report.html"));
+        }
+        results::print(&report, &dir, args.json);
         if report.verdict.outcome != RunOutcome::Pass {
             return Ok(report.verdict.exit_code);
         }

@@ -11,16 +11,16 @@ use super::exit::{Exit, usage};
 /// Flags of `tribunal merge`.
 #[derive(Clone, Debug, Args)]
 pub struct MergeArgs {
-    /// Folders with the results of the shards
+    /// Result directories of the shards
     #[arg(required = true, value_name = "DIR")]
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
     #[command(flatten)]
     finish: FinishArgs,
 }
 
 /// Runs `tribunal merge`.
 pub fn run(args: MergeArgs) -> Exit {
-    let shards = Shards::find(&args.folders).map_err(usage)?;
+    let shards = Shards::find(&args.directories).map_err(usage)?;
     let baseline = args.finish.baseline()?;
     let mut results = args.finish.open(shards.plan())?;
     results.merge(shards)?;

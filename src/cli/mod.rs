@@ -1,7 +1,7 @@
 //! The command line, with one file for each command.
 //!
-//! Answers go to standard output, progress and errors to standard error. `docs/guide/ci.md` lists the exit codes. A
-//! usage error is 64, not clap's 2, since 2 means *inconclusive*.
+//! Results go to standard output, and progress and errors to standard error. The verdict is always the last line.
+//! `docs/reference/exit-codes.md` lists the exit codes. A usage error is 64, not clap's 2, which means *inconclusive*.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![expect(
@@ -14,6 +14,7 @@ mod output;
 
 mod bare;
 mod bench;
+mod browser;
 mod campaign;
 mod check;
 mod child;
@@ -24,6 +25,8 @@ mod exit;
 mod explore;
 mod export;
 mod follow;
+mod generate;
+mod help;
 mod init;
 mod interrupt;
 mod limits;
@@ -37,7 +40,9 @@ mod quorum;
 mod rediscover;
 mod replay;
 mod report;
+mod rerun;
 mod reseed;
+mod results;
 mod run;
 mod shrink;
 mod simulate;
@@ -48,75 +53,92 @@ use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{ColorChoice, FromArgMatches as _, Parser, Subcommand};
 
 use self::exit::{Exit, Fatal, usage};
 use tribunal_runner::outcome::EXIT_USAGE;
-use tribunal_runner::program::program;
 use tribunal_runner::settings::values;
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;
 
-/// Tests replicated key-value stores.
+/// Test whether a replicated store loses or invents data
 ///
-/// Starts a cluster, sends it concurrent requests while a nemesis kills, pauses and cuts off its nodes, and judges the
-/// recorded history: is it linearizable, and does the cluster make progress again?
+/// Tribunal starts a cluster and sends it concurrent requests while it kills, pauses and partitions the nodes. It then
+/// checks the recorded history for consistency, and writes a report.
 #[derive(Debug, Parser)]
-#[command(name = "tribunal", version, arg_required_else_help = false, disable_help_subcommand = true, term_width = 80, after_help = AFTER)]
+#[command(name = "tribunal", version, arg_required_else_help = false)]
 struct Cli {
     #[command(subcommand)]
     verb: Option<Verb>,
+    #[command(flatten)]
+    output: output::OutputArgs,
 }
 
-const AFTER: &str = "\
-Exit codes: 0 pass, 1 a property is violated, 2 inconclusive, 3 too little was tested, 4 the harness or the system
-could not start, 64 wrong usage or malformed input, 130 interrupted without a violation.";
-
+// The first line of each description is at most 65 characters, to fit the list of commands. `help.rs` has the groups
+// and the examples.
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Test a cluster under faults, and write a report
+    /// Test a cluster under faults and write a report
+    ///
+    /// Starts the cluster, runs a workload while injecting faults, repairs the faults, and checks the recorded history.
+    /// The verdict is the last line of the output.
     Run(Box<run::RunCommand>),
-    /// Run every combination that a file describes, and report which failures are new
+    /// Run many tests from one file and report the new failures
     Campaign(Box<campaign::CampaignArgs>),
-    /// Merge the shards of a campaign
+    /// Combine the results of a campaign that ran in shards
     Merge(merge::MergeArgs),
-    /// Run the bundled store in virtual time, seed after seed, until a run fails
+    /// Test the bundled store in deterministic simulation
+    ///
+    /// Runs many seeds in virtual time. It continues after a failure unless you pass --fail-fast. A failing seed
+    /// replays exactly.
     Simulate(simulate::SimulateArgs),
-    /// Repeat a simulated run exactly
+    /// Replay a simulated run and inspect its events
+    ///
+    /// Checks that the run is identical to the recorded one. Pass -v to print its operations and faults, or -vv to
+    /// print every message and disk access too.
     Replay(replay::ReplayArgs),
-    /// Shrink a failing run until it is small enough to read
+    /// Repeat a run from its directory
+    ///
+    /// Works for every kind of run. A simulated run replays exactly. A run on real processes gets the same settings,
+    /// seed and faults, but its timing varies, so a failure may take several tries.
+    Rerun(rerun::RerunArgs),
+    /// Reduce a failing run to the faults that matter
     Shrink(shrink::ShrinkArgs),
-    /// Explore every state of a model of the protocol, within bounds
+    /// Model-check the replication protocol
     Explore(explore::ExploreArgs),
-    /// Count how many nodes a write needs, on clusters of several sizes
+    /// Measure how many nodes a write needs, for each cluster size
     Quorum(quorum::QuorumArgs),
-    /// Judge a recorded history, also one from another tool
+    /// Check a history recorded by Tribunal, Jepsen or your own tests
     Check(check::CheckArgs),
-    /// Write the report of a run directory again
+    /// Show, open or regenerate the report of a run
     Report(report::ReportArgs),
-    /// Write a system file, a client and a toy store to start from
+    /// Create a system file, a client and a toy store to start from
     Init(init::InitArgs),
-    /// Test which faults this machine allows, or what is wrong with a system file, its programs and its client
+    /// Diagnose a system file, or see which faults work on this machine
     Doctor(doctor::DoctorArgs),
-    /// Watch a planted bug being caught, in about 20 seconds
+    /// Watch Tribunal catch a planted bug, in about 20 seconds
     Demo(demo::DemoArgs),
-    /// Test nodes that were written for Maelstrom
+    /// Test nodes written for Maelstrom
     Maelstrom(maelstrom::MaelstromArgs),
-    /// Find published bugs of etcd again, and check that their fixes work
+    /// Reproduce published etcd bugs and confirm their fixes
     Rediscover(rediscover::RediscoverArgs),
-    /// Run a cluster until Ctrl-C, with faults for applications that must tolerate them
+    /// Run a cluster, optionally with faults, to test your application
     Cluster(cluster::ClusterArgs),
-    /// Measure what operations cost, and compare two systems
+    /// Measure throughput and latency, or compare two systems
     Bench(bench::BenchArgs),
-    /// Run one node of the bundled store
+    /// Run one node of the bundled store, with etcd's flags
     Node(Box<node::NodeArgs>),
-    /// Create a data folder of the bundled store from a saved snapshot
+    /// Restore a data directory from a snapshot
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    /// List workloads, faults, defects, specifications, models or systems
+    /// List runs, systems, workloads, faults and other names
     List(list::ListArgs),
-    /// Run the seeds that standard input lists
+    /// Print a completion script for your shell
+    Completions(generate::CompletionsArgs),
+    /// Print the manual page
+    Man,
+    /// Run the seeds listed on standard input
     #[command(name = "__seeds", hide = true)]
     Seeds(simulate::WorkerArgs),
     /// Start another program as a supervised child process
@@ -138,26 +160,26 @@ fn execute() -> Exit {
     if words.get(1).is_some_and(|verb| verb == tribunal_agent::VERB) {
         return Ok(tribunal_agent::main(&words[2..]));
     }
-    let cli = match Cli::try_parse_from(words) {
+    let color = color(&words);
+    output::use_color(color);
+    let mut command = help::command().color(color);
+    let matches = command.try_get_matches_from_mut(words);
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are answers, everything else is a usage error.
-            if !error.use_stderr() {
-                let _ = error.print();
-                return Ok(0);
-            }
-            // Colours are for terminals only. Elsewhere a CI service
-            // may obey commands in the text, so `say!` masks them.
-            if std::io::stderr().is_terminal() {
-                let _ = error.print();
-            } else {
+            // Outside a terminal, a CI service may obey commands in the rejected arguments. `say!` masks them.
+            if error.use_stderr() && !std::io::stderr().is_terminal() {
                 say!("{}", error.render().to_string().trim_end());
+            } else {
+                let _ = error.print();
             }
-            return Ok(EXIT_USAGE);
+            // clap also reports --help and --version as errors.
+            return Ok(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
+    cli.output.install();
     let Some(verb) = cli.verb else {
-        answer!("{}", overview().trim_end());
+        let _ = command.print_help();
         return Ok(0);
     };
     match verb {
@@ -166,6 +188,7 @@ fn execute() -> Exit {
         Verb::Merge(args) => merge::run(args),
         Verb::Simulate(args) => simulate::run(args),
         Verb::Replay(args) => replay::run(args),
+        Verb::Rerun(args) => rerun::run(&args),
         Verb::Shrink(args) => shrink::run(args),
         Verb::Explore(args) => explore::run(args),
         Verb::Quorum(args) => quorum::run(&args),
@@ -181,6 +204,8 @@ fn execute() -> Exit {
         Verb::Node(args) => node::run(*args),
         Verb::Snapshot(verb) => snapshot::run(verb),
         Verb::List(args) => Ok(list::run(args)),
+        Verb::Completions(args) => generate::completions(&args),
+        Verb::Man => generate::man(),
         Verb::Seeds(args) => simulate::run_worker(args),
         Verb::Network(args) => Ok(network::run(&args)),
         Verb::Child(args) => Ok(child::run(args)),
@@ -206,24 +231,17 @@ fn words() -> anyhow::Result<Vec<OsString>> {
     Ok(own.map(OsString::from).collect())
 }
 
-/// Returns the output of `tribunal` without arguments: the commands to begin with, and where to find the rest.
-fn overview() -> String {
-    let command = Cli::command();
-    let about = |name| {
-        let verb = command.find_subcommand(name).expect("the verb exists");
-        verb.get_about().expect("each verb has help")
-    };
-    let program = program();
-    let mut text = "Tribunal puts replicated key-value stores on trial.\n\n".to_owned();
-    for name in [
-        "run", "campaign", "check", "report", "init", "doctor", "demo", "cluster", "list",
-    ] {
-        text.push_str(&format!("  {program} {name:<9}{}\n", about(name)));
-    }
-    text.push_str(&format!(
-        "\nBegin with `{program} run`. Everything else: `{program} --help`, `{program} VERB --help`.\n"
-    ));
-    text
+/// Returns the value of `--color`. It is needed before parsing, for the help and for usage errors.
+fn color(words: &[OsString]) -> ColorChoice {
+    let words: Vec<&str> = words
+        .iter()
+        .map_while(|word| word.to_str().filter(|word| *word != "--"))
+        .collect();
+    let value = words.iter().enumerate().rev().find_map(|(index, word)| match *word {
+        "--color" => words.get(index + 1).copied(),
+        word => word.strip_prefix("--color="),
+    });
+    value.and_then(|value| value.parse().ok()).unwrap_or_default()
 }
 
 /// Prints an error with its causes.
@@ -242,10 +260,7 @@ fn complain(error: &anyhow::Error) {
 /// Prints a warning that something takes long, if this is a development build.
 fn say_if_slow(what: &str) {
     if cfg!(debug_assertions) {
-        say!(
-            "this build is not optimised, so {what} takes ten to forty times as long: cargo run --release -- runs an \
-             optimised one"
-        );
+        status!("warning: this is a debug build, so {what} is 10 to 40 times slower; use `cargo run --release --`");
     }
 }
 
@@ -321,20 +336,17 @@ mod tests {
     /// Since 3.6, etcd makes snapshots ten times as often.
     #[test]
     fn the_help_of_run_tells_the_defaults_of_each_system() {
-        let mut command = Cli::command();
+        let mut command = help::command();
         let run = command.find_subcommand_mut("run").expect("the verb");
         let help = run.render_long_help().to_string();
         let flag = help.split("--snapshot-count ").nth(1).expect("the flag");
         let flag = flag.split("      --").next().unwrap_or_default();
-        assert!(
-            flag.contains("100000") && flag.contains("10000 with etcd from 3.6"),
-            "{flag}"
-        );
+        let flag = flag.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(flag.contains("100000") && flag.contains("10000 for etcd 3.6"), "{flag}");
     }
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-        assert!(overview().contains(&format!("Begin with `{} run`", program())));
+        help::command().debug_assert();
     }
 }

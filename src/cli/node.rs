@@ -17,6 +17,7 @@ use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, Upkeep,
 use tribunal_store::service::ETCD_VERSION;
 
 use super::exit::{Exit, usage};
+use super::output::OutputArgs;
 use super::run::interrupted;
 
 /// Flags of `tribunal node`. Those that etcd has too keep their names and meaning.
@@ -26,7 +27,7 @@ pub struct NodeArgs {
     /// Name of this member
     #[arg(long, default_value = "default")]
     name: String,
-    /// Folder for its data [default: NAME.etcd]
+    /// Data directory [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// URLs to serve clients on
@@ -40,10 +41,10 @@ pub struct NodeArgs {
     /// URLs to serve HTTP pages and the JSON gateway on; the client URLs then serve only gRPC
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     listen_client_http_urls: Vec<String>,
-    /// Serve the API as JSON too, below /v3/
+    /// Also serve the API as JSON under /v3/
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", value_name = "BOOL")]
     enable_grpc_gateway: bool,
-    /// Hosts that an HTTP request without TLS may name in its Host header [default: all]
+    /// Host headers to accept in HTTP requests without TLS [default: all]
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     host_whitelist: Vec<String>,
     /// URLs to advertise to clients [default: --listen-client-urls]
@@ -60,17 +61,17 @@ pub struct NodeArgs {
     /// URLs to advertise to other members [default: --listen-peer-urls]
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     initial_advertise_peer_urls: Vec<String>,
-    /// Members of the new cluster: NAME=URL,NAME=URL,… [default: this one alone]
+    /// Members of the new cluster: NAME=URL,NAME=URL,… [default: only this member]
     #[arg(long, value_delimiter = ',', value_name = "MEMBERS")]
     initial_cluster: Vec<String>,
-    /// `new`, or `existing` for a member that was added to a running cluster; `--initial-cluster` then names its members
+    /// Use `existing` for a member that was added to a running cluster, and list all members in --initial-cluster
     #[arg(long, default_value = "new", value_parser = ["new", "existing"], value_name = "STATE")]
     initial_cluster_state: String,
-    /// Start a new cluster of this member alone from its data, after
-    /// a majority is lost for good; leave it out at the next start
+    /// Start a single-member cluster from this member's data after the majority is permanently lost; remove the flag
+    /// before the next start
     #[arg(long)]
     force_new_cluster: bool,
-    /// Name of the cluster, which keeps clusters apart
+    /// Token that distinguishes this cluster from others
     #[arg(long, default_value = "tribunal-cluster", value_name = "TOKEN")]
     initial_cluster_token: String,
     /// Heartbeat interval in milliseconds
@@ -79,19 +80,19 @@ pub struct NodeArgs {
     /// Election timeout in milliseconds
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(5..=600_000), value_name = "MS")]
     election_timeout: u64,
-    /// Number of applied entries after which a snapshot is made
+    /// Number of applied entries between snapshots
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
     snapshot_count: u64,
-    /// Number of entries that stay in the log after a snapshot, for members that are slightly behind
+    /// Number of log entries kept after a snapshot for slow followers
     #[arg(long, default_value_t = ENTRIES_KEPT, value_name = "COUNT")]
     snapshot_catchup_entries: u64,
-    /// Limit on the size of all keys and values with their history; 0 for the default
+    /// Size limit for all keys and values, including their history; 0 selects the default
     #[arg(long, default_value_t = QUOTA_BYTES, value_name = "BYTES")]
     quota_backend_bytes: u64,
     /// Additional URLs for health and metrics
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     listen_metrics_urls: Vec<String>,
-    /// History to keep: a time (`1h`, or a number of hours), or a number of revisions; 0 for everything
+    /// How much history to keep: a time (`1h`, or a number of hours) or a number of revisions; 0 keeps everything
     #[arg(long, default_value = "0", value_name = "LENGTH")]
     auto_compaction_retention: String,
     /// Unit of --auto-compaction-retention: a time (`periodic`) or a number of revisions (`revision`)
@@ -104,26 +105,25 @@ pub struct NodeArgs {
     security: security::Security,
     #[command(flatten)]
     monitoring: monitoring::Monitoring,
-    /// Kind of disk: `real`, or `volatile`, which loses unsynced writes with the process
+    /// Whether killing the process loses its unsynced writes: `volatile` (lost) or `real` (kept)
     #[arg(long, default_value = "real", value_name = "KIND")]
     disk: String,
     /// Bugs to plant; see `tribunal list defects`
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     defect: Vec<String>,
-    /// File to record evidence in
+    /// File in which to record this member's protocol steps for later checks
     #[arg(long, value_name = "FILE")]
     evidence: Option<PathBuf>,
-    /// YAML file with settings, named like these flags, that replace all others
+    /// YAML file with settings named like these flags; it replaces all other flags
     #[arg(long, value_name = "FILE")]
     config_file: Option<PathBuf>,
     /// Print the versions and exit
     #[arg(long)]
     version: bool,
-    /// Number of threads that serve requests. With one, a request costs the least processor time; more let one member
-    /// use more cores
+    /// Number of threads that serve requests; one uses the least CPU per request, and more use more cores
     #[arg(long, default_value = "1", value_name = "COUNT")]
     threads: NonZeroUsize,
-    /// Number of times that this member was started before
+    /// Number of earlier starts of this member
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     incarnation: u32,
 }
@@ -147,7 +147,7 @@ pub fn run(args: NodeArgs) -> Exit {
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
-    let runtime = runtime.context("the runtime does not start")?;
+    let runtime = runtime.context("cannot start the async runtime")?;
     let ended = runtime.block_on(run_with_options(config, options, interrupted()));
     ended.inspect_err(|error| logging.report(error))?;
     Ok(0)
@@ -160,7 +160,7 @@ pub(super) fn translator() -> Translator {
         (true, true) => FlagKind::Boolean,
         (true, false) => FlagKind::Value,
     };
-    let command = NodeArgs::augment_args(Command::new("node"));
+    let command = NodeArgs::augment_args(OutputArgs::augment_args(Command::new("node")));
     let flags = command.get_arguments();
     Translator::new(flags.filter_map(|flag| Some((flag.get_long()?.to_owned(), kind(flag)))))
 }
@@ -201,7 +201,7 @@ fn retention(mode: &str, length: &str) -> anyhow::Result<Option<Retention>> {
             let time = humantime::parse_duration(length);
             Retention::Time(time.with_context(|| format!("--auto-compaction-retention {length:?}"))?)
         }
-        _ => bail!("--auto-compaction-retention {length:?} is no number of revisions"),
+        _ => bail!("--auto-compaction-retention {length:?} is not a number of revisions"),
     };
     Ok(Some(retention))
 }
@@ -212,10 +212,7 @@ fn config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
     let advertise_peer_urls = or(args.initial_advertise_peer_urls, &args.listen_peer_urls);
     let initial_cluster = initial_cluster(&args.initial_cluster, &args.name, &advertise_peer_urls)?;
     if initial_cluster.iter().all(|(name, _)| *name != args.name) {
-        bail!(
-            "--initial-cluster does not name this member, {:?}; etcd's rule is that it must",
-            args.name
-        );
+        bail!("--initial-cluster must include this member, {:?}", args.name);
     }
     let disk = match args.disk.as_str() {
         "real" => DiskKind::Real,
@@ -227,7 +224,7 @@ fn config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
     let is_new = std::fs::read_dir(&data_dir).map_or(true, |mut files| files.next().is_none());
     if args.force_new_cluster && is_new {
         say!(
-            "--force-new-cluster has no effect: {} holds nothing to go on from, so this is a new and empty cluster",
+            "warning: --force-new-cluster has no effect because {} has no data; starting an empty cluster",
             data_dir.display()
         );
     }

@@ -1,42 +1,139 @@
-//! Prints to standard output and standard error. Everything goes through this module: [`printed`] makes visible the
-//! control characters and commands to CI services that text from elsewhere may contain.
+//! Prints to standard output and standard error. Everything goes through this module, because text from a system under
+//! test may contain control characters and commands to CI services, which [`printed`] makes harmless.
 //!
-//! The reader may be gone, like `head -1` after a line, or a terminal that was closed. That is no error and no reason
-//! to stop, since a run has faults to undo and a report to write. So [`answer!`] and [`say!`] print like `println!` and
-//! `eprintln!`, but go on where these would panic.
+//! | macro | stream | use |
+//! |---|---|---|
+//! | [`answer!`] | standard output | results |
+//! | [`detail!`] | standard output | parts of a result that `--quiet` hides |
+//! | [`say!`] | standard error | errors and warnings |
+//! | [`status!`] | standard error | progress, which `--quiet` hides |
+//!
+//! The reader may be gone, as with `| head -1`. That must not stop a run, which still has faults to undo and a report to
+//! write. Unlike `println!`, these macros therefore ignore write errors.
 
 use std::fmt;
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
+use std::sync::OnceLock;
 
+use clap::{ArgAction, Args, ColorChoice};
 use indicatif::ProgressBar;
-use tribunal_history::{Record, Report};
-use tribunal_reports::{json, last_lines, printed};
+use tribunal_history::Record;
+use tribunal_reports::{Verbosity, json, printed};
+
+use super::terminal;
 
 /// Prints a line to standard output.
 macro_rules! answer {
     ($($text:tt)*) => {
-        $crate::cli::output::line(std::io::stdout().lock(), format_args!($($text)*))
+        $crate::cli::output::to_stdout(format_args!($($text)*))
+    };
+}
+
+/// Prints a line to standard output, unless `--quiet` is given.
+macro_rules! detail {
+    ($($text:tt)*) => {
+        if !$crate::cli::output::is_quiet() {
+            answer!($($text)*)
+        }
     };
 }
 
 /// Prints a line to standard error.
 macro_rules! say {
     ($($text:tt)*) => {
-        $crate::cli::output::line(std::io::stderr().lock(), format_args!($($text)*))
+        $crate::cli::output::to_stderr(format_args!($($text)*))
     };
 }
 
-/// Writes the text and a newline in one piece, so that lines of several threads do not mix.
-pub(crate) fn line(mut to: impl Write, text: fmt::Arguments<'_>) {
-    let text = printed(&text.to_string()) + "\n";
-    let _ = to.write_all(text.as_bytes()).and_then(|()| to.flush());
+/// Prints a line of progress to standard error, unless `--quiet` is given.
+macro_rules! status {
+    ($($text:tt)*) => {
+        if !$crate::cli::output::is_quiet() {
+            say!($($text)*)
+        }
+    };
 }
 
-/// Prints text made by this program to standard output as it is, with colours and commands to a CI service.
+/// Heading of these flags in the help.
+const HEADING: &str = "Global options";
+
+// The flags that every command accepts. A doc comment would replace the description of the program in the help.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct OutputArgs {
+    /// Print more, such as every property that was checked
+    #[arg(help_heading = HEADING, short, long, global = true, action = ArgAction::Count)]
+    verbose: u8,
+    /// Print only errors, the path of the report and the verdict
+    #[arg(help_heading = HEADING, short, long, global = true)]
+    quiet: bool,
+    /// When to use color
+    #[arg(help_heading = HEADING, long, global = true, default_value = "auto", value_name = "WHEN")]
+    color: ColorChoice,
+}
+
+static ARGS: OnceLock<OutputArgs> = OnceLock::new();
+
+impl OutputArgs {
+    /// Applies these flags to all later output.
+    pub(crate) fn install(self) {
+        use_color(self.color);
+        let _ = ARGS.set(self);
+    }
+}
+
+/// Turns color on or off. With `auto`, terminals get color unless `NO_COLOR` is set.
+pub(crate) fn use_color(choice: ColorChoice) {
+    if choice != ColorChoice::Auto {
+        console::set_colors_enabled(choice == ColorChoice::Always);
+        console::set_colors_enabled_stderr(choice == ColorChoice::Always);
+    }
+}
+
+/// Returns the flags that give another process the same output.
+pub(crate) fn flags() -> Vec<String> {
+    let args = ARGS.get().cloned().unwrap_or_default();
+    let mut flags = vec!["-v".to_owned(); args.verbose.into()];
+    flags.extend(args.quiet.then(|| "-q".to_owned()));
+    flags.extend((args.color != ColorChoice::Auto).then(|| format!("--color={}", args.color)));
+    flags
+}
+
+/// Returns how often `--verbose` was given.
+pub(crate) fn verbose_count() -> u8 {
+    ARGS.get().map_or(0, |args| args.verbose)
+}
+
+/// Returns how much to print. `--verbose` overrides `--quiet`.
+pub(crate) fn verbosity() -> Verbosity {
+    match ARGS.get() {
+        Some(args) if args.verbose > 0 => Verbosity::Verbose,
+        Some(args) if args.quiet => Verbosity::Quiet,
+        _ => Verbosity::Normal,
+    }
+}
+
+/// Returns true if progress is hidden.
+pub(crate) fn is_quiet() -> bool {
+    verbosity() == Verbosity::Quiet
+}
+
+pub(crate) fn to_stdout(text: fmt::Arguments<'_>) {
+    write(io::stdout().lock(), &(printed(&text.to_string()) + "\n"));
+}
+
+pub(crate) fn to_stderr(text: fmt::Arguments<'_>) {
+    let text = terminal::colored_for_stderr(&printed(&text.to_string()));
+    write(io::stderr().lock(), &(text + "\n"));
+}
+
+/// Prints our own text to standard output unchanged, with colors and commands to a CI service.
 pub(crate) fn raw(text: &str) {
-    let mut out = io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    write(io::stdout().lock(), text);
+}
+
+/// Writes the text in one piece, so that lines of different threads do not mix.
+fn write(mut to: impl Write, text: &str) {
+    let _ = to.write_all(text.as_bytes()).and_then(|()| to.flush());
 }
 
 /// Prints many lines to standard output, until its reader is gone.
@@ -55,43 +152,11 @@ pub(crate) fn record(record: &impl Record) {
     answer!("{}", json(&record.to_json_line()));
 }
 
-/// Prints the report that was written to `dir`: as JSON, or its closing lines.
-pub(crate) fn report(report: &Report, dir: &Path, is_json: bool) {
-    match is_json {
-        true => record(report),
-        false => answer!("{}", last_lines(report, &dir.display().to_string()).trim_end()),
-    }
-}
-
-/// Prints a line to standard error, above the bar if there is one.
+/// Prints a line to standard error, above the progress bar if there is one.
 pub(crate) fn above(bar: Option<&ProgressBar>, line: &str) {
     match bar {
-        Some(bar) if !bar.is_finished() => bar.println(printed(line)),
-        _ => say!("{line}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Gone;
-
-    impl Write for Gone {
-        fn write(&mut self, _: &[u8]) -> io::Result<usize> {
-            Err(io::ErrorKind::BrokenPipe.into())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn it_goes_on_when_nobody_reads() {
-        line(Gone, format_args!("{}", 1));
-        let mut text = Vec::new();
-        line(&mut text, format_args!("{}", 1));
-        assert_eq!(text, b"1\n");
+        Some(bar) if !bar.is_finished() => bar.println(terminal::colored_for_stderr(&printed(line))),
+        _ if line.starts_with("warning:") => say!("{line}"),
+        _ => status!("{line}"),
     }
 }

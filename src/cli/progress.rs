@@ -41,7 +41,7 @@ impl Throttle {
 fn bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = || ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(8)).with_style(style);
-    std::io::stderr().is_terminal().then(bar)
+    (std::io::stderr().is_terminal() && !output::is_quiet()).then(bar)
 }
 
 /// Shows the progress of many runs on standard error, until it is dropped.
@@ -79,7 +79,7 @@ impl ManyRuns {
             bar.set_position(done);
             bar.set_message(counts.to_owned());
         } else if self.lines.is_due(elapsed) {
-            say!("  {:>5.0} s  {done}{}, {counts}", elapsed.as_secs_f64(), self.of);
+            status!("  {:>5.0} s  {done}{}, {counts}", elapsed.as_secs_f64(), self.of);
         }
     }
 }
@@ -115,7 +115,7 @@ impl Shown {
     /// Prints a line to a log, unless the last one was printed just before.
     fn plain(&self, elapsed: Duration, line: &str) {
         if self.lines.is_due(elapsed) {
-            say!("  {:>5.1} s  {line}", elapsed.as_secs_f64());
+            status!("  {:>5.1} s  {line}", elapsed.as_secs_f64());
         }
     }
 }
@@ -127,7 +127,7 @@ impl Progress for Shown {
         }
         match &self.bar {
             Some(bar) => bar.set_prefix(stage.to_string()),
-            None => say!("{stage}"),
+            None => status!("{}", activity(stage)),
         }
     }
 
@@ -140,7 +140,7 @@ impl Progress for Shown {
     }
 
     fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
-        let line = format!("request {request} of {of} is sent again, to find the one that made members differ");
+        let line = format!("resending request {request} of {of} to find the one that made the replicas diverge");
         match &self.bar {
             Some(bar) => bar.set_message(line),
             None => self.plain(elapsed, &line),
@@ -162,11 +162,25 @@ impl Progress for Shown {
     }
 }
 
+/// Describes a stage for a log.
+fn activity(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Start => "starting the cluster",
+        Stage::Safety => "running the workload",
+        Stage::Heal => "repairing faults",
+        Stage::Narrow => "narrowing down the failure",
+        Stage::Liveness => "waiting for every node to recover",
+        Stage::FinalReads => "reading the final state",
+        Stage::Check => "checking the history",
+        Stage::Report => "writing the report",
+    }
+}
+
 /// Formats the counts. What fits into 80 columns comes first.
 fn line(counts: &Counts) -> String {
     let leader = counts
         .leader
-        .map_or_else(String::new, |(node, term)| format!(" · {node} leads term {term}"));
+        .map_or_else(String::new, |(node, _)| format!(" · leader {node}"));
     let fault = counts.fault.as_deref().unwrap_or("no fault");
     format!(
         "{fault} · {} ok, {} indeterminate, {} failed{leader}",

@@ -18,20 +18,20 @@ use super::values::{Seeds, positive_duration, sizes};
 /// Flags of `tribunal quorum`.
 #[derive(Clone, Debug, Args)]
 pub struct QuorumArgs {
-    /// Sizes of the clusters, such as 3 or 1..5, both ends included
+    /// Cluster sizes, such as 3 or the inclusive range 1..5
     #[arg(short, long, default_value = "1..7", value_parser = sizes, value_name = "A..B")]
     nodes: Seeds,
-    /// System under test, as for `tribunal run`: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
+    /// System to test: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
     #[arg(long, default_value = "builtin", value_name = "SYSTEM")]
     system: String,
     /// Plant a bug in the bundled store; see `tribunal list defects`
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     defect: Vec<String>,
-    /// Time without a majority during which no write may be acknowledged
+    /// How long to confirm that a minority acknowledges no write
     #[arg(long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
     silence: Duration,
-    /// Test durability instead: after writes under faults, all nodes are killed
-    /// at once, and each majority alone must have every acknowledged write
+    /// Test durability instead: write under faults, kill all nodes at once, and check that every majority has every
+    /// acknowledged write
     #[arg(long)]
     recall: bool,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub fn run(args: &QuorumArgs) -> Exit {
     let mut quorum = Quorum::new(system, first.try_into()?..=last.try_into()?);
     (quorum.silence, quorum.recall, quorum.runs_dir) = (args.silence, args.recall, args.report.runs_dir.clone());
     let interrupted = interrupt::flag()?;
-    let report = quorum.run(&interrupted, &|result| say!("{}: {}", result.title, result.detail))?;
+    let report = quorum.run(&interrupted, &|result| status!("{}: {}", result.title, result.detail))?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let (system, recall) = (shell_word(&args.system), if args.recall { " --recall" } else { "" });
     let command = format!("quorum --nodes {first}..{last} --system {system}{planted}{recall}");

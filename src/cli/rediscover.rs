@@ -18,25 +18,25 @@ use super::values::positive_duration;
 /// Flags of `tribunal rediscover`.
 #[derive(Clone, Debug, Args)]
 pub struct RediscoverArgs {
-    /// Issue numbers of the bugs to look for [default: all]
+    /// etcd issue numbers of the bugs to reproduce [default: all]
     #[arg(value_name = "ISSUE")]
     issues: Vec<u32>,
-    /// Time limit to find each bug
+    /// Time limit for finding each bug
     #[arg(long, default_value = "3m", value_parser = positive_duration, value_name = "TIME")]
     budget: Duration,
-    /// Time for which the fixed release must not show the bug
+    /// How long to test the fixed release
     #[arg(long, default_value = "1m", value_parser = positive_duration, value_name = "TIME")]
     silence: Duration,
-    /// Release in which to look for each bug, instead of the one in the table, such as 3.5.1, which has them all
+    /// Look for the bugs in this release, such as 3.5.1 [default: depends on the bug]
     #[arg(long, value_name = "VERSION")]
     affected: Option<String>,
-    /// Release that must not show the bug, instead of the one in the table
-    #[arg(long, value_name = "VERSION")]
+    /// Use this as the fixed release [default: depends on the bug]
+    #[arg(visible_alias = "fixed", long, value_name = "VERSION")]
     mended: Option<String>,
-    /// Seed of the faults and requests
+    /// Seed for the faults and requests
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Folder for run directories
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
 }
@@ -46,12 +46,12 @@ pub fn run(args: &RediscoverArgs) -> Exit {
     let known = || BUGS.iter().map(|bug| bug.issue);
     if let Some(unknown) = args.issues.iter().find(|issue| !known().contains(*issue)) {
         let known = known().join(", ");
-        return Err(usage(anyhow!("{unknown} is not in the table; it has {known}")));
+        return Err(usage(anyhow!("unknown issue {unknown}; expected one of: {known}")));
     }
     let mut search = Search::default();
     (search.budget, search.silence) = (args.budget, args.silence);
     (search.seed, search.runs_dir) = (args.seed, args.runs_dir.clone());
-    answer!("| issue | effect | found in | silent | flags |");
+    answer!("| issue | effect | found in | not found in | flags |");
     answer!("|---|---|---|---|---|");
     let mut outcome = RunOutcome::Pass;
     let is_chosen = |bug: &&Bug| args.issues.is_empty() || args.issues.contains(&bug.issue);
@@ -79,5 +79,11 @@ pub fn run(args: &RediscoverArgs) -> Exit {
             outcome = RunOutcome::Violation;
         }
     }
+    let result = match outcome {
+        RunOutcome::Pass => "every bug was found, and its fix works",
+        _ => "a bug was not found, or its fixed release failed",
+    };
+    // Standard output is a Markdown table.
+    say!("{}  {result}", super::terminal::verdict(outcome));
     Ok(exit_code(outcome))
 }

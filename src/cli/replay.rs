@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::{ArgAction, Args};
+use clap::Args;
+use tribunal_history::report::RunOutcome;
 use tribunal_history::{Event, Record as _, TraceSummary, jsonl};
 
 use super::check::found;
 use super::exit::{Exit, usage};
 use super::values::positive_duration;
-use super::{EXIT_HARNESS, interrupt, output, reseed};
+use super::{EXIT_HARNESS, interrupt, output, reseed, terminal};
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::simulated::{self, Looked};
 use tribunal_runner::{Plan, Quiet, RunError, record};
@@ -19,29 +20,26 @@ use tribunal_runner::{Plan, Quiet, RunError, record};
 /// Flags of `tribunal replay`.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayArgs {
-    /// Run directory of a simulated run
+    /// Directory of a simulated run
     dir: PathBuf,
-    /// Print the timeline; given twice, also the complete trace
-    #[arg(short, long, action = ArgAction::Count)]
-    verbose: u8,
     /// Write the complete trace to this file, to compare runs byte for byte
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
-    /// Find the time at which the failure became inevitable: continue from many
-    /// instants with other random draws, and show how often the run still fails
-    #[arg(long, conflicts_with_all = ["verbose", "trace", "expect_fail"])]
+    /// Find when the failure became inevitable: branch from many points of the run with new randomness, and count how
+    /// often it still fails
+    #[arg(long, conflicts_with_all = ["trace", "expect_fail"])]
     reseed: bool,
-    /// Time limit of --reseed
+    /// Time limit for --reseed
     #[arg(long, default_value = "2m", value_parser = positive_duration, value_name = "TIME", requires = "reseed")]
     budget: Duration,
-    /// Expect a violation: swap the exit codes 0 and 1
+    /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     expect_fail: bool,
 }
 
 /// Runs `tribunal replay`.
 pub fn run(args: ReplayArgs) -> Exit {
-    let plan = record::load_plan(&args.dir).with_context(|| format!("{} cannot be replayed", args.dir.display()));
+    let plan = record::load_plan(&args.dir).with_context(|| format!("cannot replay {}", args.dir.display()));
     Ok(replay(&args, &plan.map_err(usage)?)?)
 }
 
@@ -51,25 +49,35 @@ fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
     if args.reseed {
         return reseed::run(plan, args.budget, &interrupted, line);
     }
-    let keep_trace = args.verbose > 1 || args.trace.is_some();
+    let keep_trace = output::verbose_count() > 1 || args.trace.is_some();
     let looked = simulated::look(plan, &policy, &Quiet, &interrupted, keep_trace);
     let trace = looked.ended.trace.as_deref().unwrap_or_default();
     if let Some(path) = &args.trace {
         std::fs::write(path, trace).map_err(RunError::write(path))?;
     }
-    if args.verbose > 1 {
+    if output::verbose_count() > 1 {
         output::lines(tribunal_simulation::trace::lines(trace).map(|line| line.to_string()));
     }
-    if args.verbose > 0 {
+    if output::verbose_count() > 0 {
         output::lines(looked.events.iter().map(line));
     }
     let is_same = compare(&args.dir, &looked)?;
-    answer!("{}", looked.report.verdict.headline);
-    Ok(if is_same {
-        looked.report.verdict.exit_code
-    } else {
-        EXIT_HARNESS
-    })
+    let verdict = &looked.report.verdict;
+    if !is_same {
+        let word = terminal::verdict(RunOutcome::HarnessError);
+        let reason = "another build of Tribunal made the run, or its files were changed";
+        terminal::closing(&format!(
+            "result of the replay: {}\n{word}  the replay differs: {reason}",
+            verdict.headline
+        ));
+        return Ok(EXIT_HARNESS);
+    }
+    terminal::closing(&format!(
+        "{}  {}",
+        tribunal_reports::verdict(&looked.report),
+        verdict.headline
+    ));
+    Ok(verdict.exit_code)
 }
 
 /// Prints and returns whether this run is identical to the recorded one.
@@ -78,8 +86,8 @@ fn compare(dir: &Path, looked: &Looked) -> anyhow::Result<bool> {
     let recorded = found(dir, &["history.jsonl.gz", "history.jsonl"])?;
     let history = match recorded {
         Some(path) => {
-            let before = jsonl::bytes(&path).with_context(|| format!("{} cannot be read", path.display()))?;
-            answer!(
+            let before = jsonl::bytes(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            detail!(
                 "history: {} ({} bytes recorded, {} now)",
                 if before == again { "identical" } else { "DIFFERENT" },
                 before.len(),
@@ -88,15 +96,15 @@ fn compare(dir: &Path, looked: &Looked) -> anyhow::Result<bool> {
             before == again
         }
         None => {
-            answer!("history: there is none to compare with");
+            detail!("history: none was recorded");
             true
         }
     };
     let trace = if let Some(path) = found(dir, &[record::TRACE_FILE])? {
         let before = TraceSummary::load(&path)?;
         let is_same = before == looked.ended.summary;
-        answer!(
-            "everything that happened: {} ({} records, hash {})",
+        detail!(
+            "trace: {} ({} records, hash {})",
             if is_same { "identical" } else { "DIFFERENT" },
             looked.ended.summary.records,
             looked.ended.summary.hash
@@ -105,9 +113,6 @@ fn compare(dir: &Path, looked: &Looked) -> anyhow::Result<bool> {
     } else {
         true
     };
-    if !(history && trace) {
-        say!("This build of the program is not the one that made the run, or the run was changed.");
-    }
     Ok(history && trace)
 }
 
@@ -124,7 +129,7 @@ fn encoded(events: &[Event]) -> io::Result<Vec<u8>> {
 fn line(event: &Event) -> String {
     let what = match event {
         Event::Invoke(invoked) => format!(
-            "client {} asks {}: {} {}",
+            "client {} to {}: {} {}",
             invoked.process, invoked.node, invoked.function, invoked.input
         ),
         Event::Ok(completion) => format!("client {} ok: {}", completion.process, completion.output),

@@ -35,15 +35,15 @@ pub fn run(
     let first = simulated::look(plan, &policy, &Quiet, interrupted, false);
     let Some(mode) = chosen(&first.report) else {
         say!(
-            "error: the run does not fail, so nothing became inevitable: {}",
+            "error: --reseed needs a failing run, but this one is not: {}",
             first.report.verdict.headline
         );
         return Ok(EXIT_USAGE);
     };
     let found = first_finding(&first.report, mode.property);
     let end = Duration::from_nanos(found.map_or(first.report.run.duration_ns, |finding| finding.time_ns));
-    answer!("it fails: {}", first.report.verdict.headline);
-    say!("runs go on from many instants with other delays, losses and orders of tasks");
+    detail!("failure: {}", first.report.verdict.headline);
+    status!("branching from many points with different delays, losses and task orders");
     let points = curve(end, SEEDS, cores(), |at, seed| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
@@ -63,7 +63,7 @@ pub fn run(
     };
     let [before, after] = [points[step], points[step + 1]];
     answer!(
-        "the step is between {:.3} s and {:.3} s; what happened around it:",
+        "the failure became much more likely between {:.3} s and {:.3} s; events around that time:",
         before.at.as_secs_f64(),
         after.at.as_secs_f64()
     );
@@ -101,8 +101,8 @@ fn drawn(point: &Point) -> String {
 /// Explains a curve without a step.
 fn flat(points: &[Point]) -> &'static str {
     match points {
-        [] => "there was no time for a single instant; give more with --budget",
-        [first, ..] if first.failed == first.runs => "it fails whatever chance decides, from the start on",
-        _ => "no step was found: until it was noticed, chance could still have prevented it",
+        [] => "time ran out before the first measurement; raise --budget",
+        [first, ..] if first.failed == first.runs => "the failure is inevitable from the start of the run",
+        _ => "the failure never became inevitable; it depended on chance until it occurred",
     }
 }

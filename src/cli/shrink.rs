@@ -12,11 +12,9 @@ use tribunal_history::{SimulatedPlan, Step};
 use super::exit::{Exit, usage};
 use super::run::Terminal;
 use super::values::positive_duration;
-use super::{interrupt, say_if_slow};
+use super::{interrupt, rerun, results, say_if_slow, terminal};
 use tribunal_runner::judge::counted;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use tribunal_runner::plan::shell_word;
-use tribunal_runner::program::program;
 use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, processes, shrink};
 use tribunal_runner::simulated::Looked;
 use tribunal_runner::{Plan, Quiet, record, run_dir, simulated};
@@ -24,15 +22,15 @@ use tribunal_runner::{Plan, Quiet, record, run_dir, simulated};
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]
 pub struct ShrinkArgs {
-    /// Run directory of a failing run
+    /// Directory of a failing run
     dir: PathBuf,
-    /// Time limit [default: 60s for a simulated run, 15m for one on processes]
+    /// Time limit [default: 60s for a simulated run, 15m for real processes]
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
-    /// System to test, if the run names a program; for runs on processes
+    /// System to test; required if the run used a system file or a binary
     #[arg(long, value_name = "SYSTEM")]
     system: Option<String>,
-    /// Folder for run directories
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
 }
@@ -40,34 +38,34 @@ pub struct ShrinkArgs {
 /// Default time limits for simulated runs and for runs on processes.
 const BUDGETS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(15 * 60)];
 
-/// Folder of the smaller runs, below that of all runs.
+/// Directory of the smaller runs, below that of all runs.
 const FOLDER: &str = "shrink";
 
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
 pub fn run(args: ShrinkArgs) -> Exit {
-    let refused = |error: anyhow::Error| usage(error.context(format!("{} cannot be shrunk", args.dir.display())));
+    let rejected = |error: anyhow::Error| usage(error.context(format!("cannot shrink {}", args.dir.display())));
     if !processes::is_process_run(&args.dir) {
-        return Ok(make_small(&args, record::load_plan(&args.dir).map_err(refused)?)?);
+        return Ok(make_small(&args, record::load_plan(&args.dir).map_err(rejected)?)?);
     }
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let shrunk = processes::shrink(&args.dir, args.system.clone(), &args.runs_dir, budget, &mut Terminal);
-    let Some(shrunk) = shrunk.map_err(refused)? else {
+    let Some(shrunk) = shrunk.map_err(rejected)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };
     let runs = counted(shrunk.runs as usize, "run");
     let Some((headline, dir)) = &shrunk.failure else {
-        answer!("it did not fail again in {runs}; more may: --budget");
+        answer!("INCONCLUSIVE  the failure did not recur in {runs}; raise --budget to try more");
         return Ok(exit_code(RunOutcome::Inconclusive));
     };
     let [before, after] = [shrunk.faults_before, shrunk.steps.len()].map(|count| counted(count, "fault"));
     let (failed, of) = (shrunk.confirmed, shrunk.confirmations);
-    answer!("from {before} to {after} in {runs}; with these, {failed} of {of} runs failed");
+    answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
     list(&shrunk.steps);
     if !shrunk.steps.is_empty() {
         let tries = processes::TRIES;
-        answer!("without any one of them, {tries} runs did not fail, unless time ran out before");
+        answer!("removing any one of these faults gave {tries} passes in a row, unless the budget ran out first");
     }
-    answer!("{headline}\nreport: {}/report.html", dir.display());
+    terminal::closing(&format!("report: {}/report.html\nFAIL  {headline}", dir.display()));
     Ok(0)
 }
 
@@ -82,17 +80,17 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         events: looked.events,
         clients: looked.clients,
     };
-    let original = record::of(&plan, &plan.schedule()).context("it is a run on processes")?;
+    let original = record::of(&plan, &plan.schedule()).context("the run was not simulated")?;
     let first = tried(simulated::look(&plan, &policy, &Quiet, &interrupted, false));
     let Some(mode) = chosen(&first.report) else {
         say!(
-            "error: the run does not fail, so there is nothing to shrink: {}",
+            "error: nothing to shrink, because the run does not fail: {}",
             first.report.verdict.headline
         );
         return Ok(EXIT_USAGE);
     };
-    say!("it fails: {}", first.report.verdict.headline);
-    say!("what is to stay is that {} is violated", mode.property);
+    status!("failure: {}", first.report.verdict.headline);
+    status!("shrinking while preserving the violation of {}", mode.property);
     let shrunk = shrink(&original, &first, |smaller: &SimulatedPlan, property: &str| {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
@@ -114,7 +112,7 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         .all(|other| other.property != mode.property)
     {
         bail!(
-            "the smaller run in {} does not fail in the same way; this is a bug of the tool",
+            "the smaller run in {} does not fail in the same way; this is a bug in Tribunal",
             dir.display()
         );
     }
@@ -125,13 +123,12 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         counted(shrunk.runs as usize, "run")
     );
     list(&shrunk.plan.schedule.steps);
-    answer!("{}", report.verdict.headline);
-    answer!("report: {}/report.html", dir.display());
-    answer!(
-        "replay: {} replay {}",
-        program(),
-        shell_word(&dir.display().to_string())
-    );
+    results::update_index(&args.runs_dir);
+    let (repeat, headline) = (rerun::command(&dir, &report), &report.verdict.headline);
+    terminal::closing(&format!(
+        "report: {}/report.html\nrepeat: {repeat}\nFAIL  {headline}",
+        dir.display()
+    ));
     Ok(0)
 }
 

@@ -1,4 +1,4 @@
-//! `tribunal snapshot`: creates a data folder from a saved snapshot, with the flags of `etcdctl snapshot restore`.
+//! `tribunal snapshot`: creates a data directory from a saved snapshot, with the flags of `etcdctl snapshot restore`.
 
 use std::path::PathBuf;
 
@@ -15,10 +15,10 @@ use tribunal_runner::program::program;
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SnapshotVerb {
-    /// Create the data folder of a member of a new cluster from a snapshot
+    /// Create the data directory of a new cluster member from a snapshot
     ///
-    /// Restore every member from the same file, then start all of them with `tribunal node`. The file must be written
-    /// by `etcdctl snapshot save`, from this store or from etcd.
+    /// Restore every member from the same file, then start them all with `tribunal node`. The file must come from
+    /// `etcdctl snapshot save`, run against this store or etcd.
     Restore(RestoreArgs),
 }
 
@@ -31,7 +31,7 @@ pub struct RestoreArgs {
     /// Name of this member
     #[arg(long, default_value = "default")]
     name: String,
-    /// Folder for its data, which must be empty or not exist [default: NAME.etcd]
+    /// Data directory, which must be empty or not exist [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// URLs to advertise to other members
@@ -42,16 +42,16 @@ pub struct RestoreArgs {
         value_name = "URLS"
     )]
     initial_advertise_peer_urls: Vec<String>,
-    /// Members of the new cluster: NAME=URL,NAME=URL,… [default: this one alone]
+    /// Members of the new cluster: NAME=URL,NAME=URL,… [default: only this member]
     #[arg(long, value_delimiter = ',', value_name = "MEMBERS")]
     initial_cluster: Vec<String>,
-    /// Name of the cluster, which keeps clusters apart
+    /// Token that distinguishes this cluster from others
     #[arg(long, default_value = "tribunal-cluster", value_name = "TOKEN")]
     initial_cluster_token: String,
-    /// Accept a file without a hash, such as one copied from the data folder of etcd
+    /// Accept a file without a hash, such as one copied from etcd's data directory
     #[arg(long)]
     skip_hash_check: bool,
-    /// Amount to add to the revision, the same on every member, so that it is above any that clients have seen
+    /// Add this to the revision, so that it exceeds any that clients have seen; use the same amount on every member
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1 << 62), value_name = "AMOUNT")]
     bump_revision: u64,
     /// Compact all revisions before the bumped one, so that watchers discard their caches; required with --bump-revision

@@ -1,5 +1,5 @@
-//! Prints closing lines: on a terminal, wrapped to its width, with
-//! the verdicts in colour; unchanged to a file, a pipe or a script.
+//! Formats closing lines: wrapped to the width of the terminal, with the verdicts in color. Output to a file or a pipe is
+//! not wrapped, so scripts can rely on its lines.
 
 use console::{Color, Style, Term};
 use tribunal_reports::printed;
@@ -12,36 +12,61 @@ const WIDTH_MAX: usize = 120;
 /// Smallest width of a line: nothing fits into a narrower terminal.
 const WIDTH_MIN: usize = 40;
 
-/// Beginnings of lines that people copy, which are not wrapped, since they would copy the break too.
-const WHOLE: [&str; 4] = ["repeat: ", "report: ", "bundle: ", "replay: "];
+/// Prefixes of lines that people copy. These lines are not wrapped, because the line break would be copied too.
+const WHOLE: [&str; 6] = [
+    "repeat: ",
+    "report: ",
+    "bundle: ",
+    "shrink: ",
+    "resume: ",
+    "without Tribunal: ",
+];
 
-/// The verdicts and their colours. A verdict comes before any shorter one that it begins with.
-const VERDICTS: [(&str, Color); 12] = [
-    ("NOT CAUGHT", Color::Yellow),
+/// The longest outcome of a property, which fills its column.
+const UNEXERCISED: &str = "not exercised ";
+
+/// The words that are colored at the start of a line.
+const VERDICTS: [(&str, Color); 16] = [
     ("PASS", Color::Green),
     ("FAIL", Color::Red),
+    ("NOT CAUGHT", Color::Yellow),
     ("INCONCLUSIVE", Color::Yellow),
     ("INSUFFICIENT COVERAGE", Color::Yellow),
     ("HARNESS ERROR", Color::Yellow),
     ("INTERRUPTED", Color::Yellow),
+    ("VIOLATED", Color::Red),
+    ("VIOLATED:", Color::Red),
     ("holds", Color::Green),
     ("violated", Color::Red),
     ("inconclusive", Color::Yellow),
     ("error", Color::Yellow),
+    ("error:", Color::Red),
+    ("warning:", Color::Yellow),
     ("New:", Color::Red),
 ];
 
-/// Prints the closing lines to standard output.
+/// Returns the word for an outcome, as in the banner of a report.
+pub use tribunal_reports::run_outcome as verdict;
+
+/// Prints the closing lines to standard output. With `--quiet`, only the paths of reports and the last line remain.
 pub fn closing(text: &str) {
     let term = Term::stdout();
-    if !term.is_term() {
-        answer!("{}", text.trim_end());
-        return;
-    }
-    let width = usize::from(term.size().1).clamp(WIDTH_MIN, WIDTH_MAX);
-    let text = printed(text);
-    let lines = text.lines().map(|line| coloured(&wrapped(line, width)) + "\n");
+    let width = match term.is_term() {
+        true => usize::from(term.size().1).clamp(WIDTH_MIN, WIDTH_MAX),
+        false => usize::MAX,
+    };
+    let text = printed(text.trim_end());
+    let mut lines: Vec<&str> = text.lines().collect();
+    let verdict = lines.pop();
+    lines.retain(|line| !output::is_quiet() || line.trim_start().starts_with("report: "));
+    let lines = lines.into_iter().chain(verdict);
+    let lines = lines.map(|line| colored(&wrapped(line, width), Style::new()) + "\n");
     output::raw(&lines.collect::<String>());
+}
+
+/// Colors the first word of a message for standard error, such as `error:`.
+pub fn colored_for_stderr(text: &str) -> String {
+    colored(text, Style::new().for_stderr())
 }
 
 /// Wraps a line, and indents the following lines to where its text begins.
@@ -51,8 +76,10 @@ fn wrapped(line: &str, width: usize) -> String {
     }
     let indent = line.len() - line.trim_start().len();
     // A verdict in a column is followed by two spaces or more.
+    let is_unexercised = line[indent..].starts_with(UNEXERCISED);
     let column = line[indent..].rfind("  ").map(|gap| indent + gap + 2);
-    let inner = column.filter(|column| *column <= width / 3).unwrap_or(indent + 2);
+    let column = column.or(is_unexercised.then_some(indent + UNEXERCISED.len()));
+    let inner = column.filter(|column| *column <= width / 3).unwrap_or(indent);
     let mut text = String::with_capacity(line.len() + 40);
     let mut used = 0;
     for (index, word) in line.split(' ').enumerate() {
@@ -71,17 +98,17 @@ fn wrapped(line: &str, width: usize) -> String {
     text
 }
 
-/// Colours the verdict of a line, if it begins with one.
-fn coloured(line: &str) -> String {
+/// Colors the verdict of a line, if it begins with one.
+fn colored(line: &str, style: Style) -> String {
     let (indent, rest) = line.split_at(line.len() - line.trim_start().len());
-    let verdict = VERDICTS.iter().find_map(|(word, colour)| {
+    let verdict = VERDICTS.iter().find_map(|(word, color)| {
         let after = rest.strip_prefix(word)?;
-        after.starts_with(' ').then_some((word, colour, after))
+        after.starts_with(' ').then_some((word, color, after))
     });
-    let Some((word, colour, after)) = verdict else {
+    let Some((word, color, after)) = verdict else {
         return line.to_owned();
     };
-    format!("{indent}{}{after}", Style::new().fg(*colour).bold().apply_to(word))
+    format!("{indent}{}{after}", style.fg(*color).bold().apply_to(word))
 }
 
 #[cfg(test)]

@@ -187,12 +187,12 @@ fn a_campaign_goes_on_where_it_stopped_and_takes_no_other_folder() {
     let text = fs::read_to_string(&lines).expect("lines");
     fs::write(&lines, &text[..text.len() - 20]).expect("writes");
     let again = tribunal(&folder, &words);
-    assert!(said(&again).contains("3 of them done before"), "{}", said(&again));
+    assert!(said(&again).contains("3 already done"), "{}", said(&again));
     assert_eq!(fs::read_to_string(&lines).expect("lines").lines().count(), 4);
 
     let other = tribunal(&folder, &["campaign", "c.toml", "--block", "2", "--out", "out"]);
     assert_eq!(other.status.code(), Some(64), "{}", said(&other));
-    assert!(said(&other).contains("its block of seeds is 1"), "{}", said(&other));
+    assert!(said(&other).contains("its seed block is 1"), "{}", said(&other));
     let taken = tribunal(&folder, &["campaign", "c.toml", "--out", "."]);
     assert_eq!(taken.status.code(), Some(64), "{}", said(&taken));
 }
@@ -204,10 +204,10 @@ fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
         ("[[runs]]\nworkload = \"regster\"\n", "c.toml:2:12: "),
         ("[[runs]]\nnodes = [3, 50]\n", "c.toml:2:13: "),
         ("[[runs]]\nnods = 3\n", "c.toml:2:1: "),
-        ("[[runs]]\nseed = 3\n", "c.toml:2:1: seeds are drawn by the campaign"),
+        ("[[runs]]\nseed = 3\n", "c.toml:2:1: the campaign chooses the seeds"),
         (
             "[[runs]]\nruns-dir = \"x\"\n",
-            "c.toml:2:1: runs-dir belongs to the command line",
+            "c.toml:2:1: runs-dir cannot be set in a campaign file",
         ),
         (
             "[[runs]]\nsystem = [\"builtin\", \"etcd:/nosuch/etcd\"]\n",

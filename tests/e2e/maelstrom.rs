@@ -372,7 +372,7 @@ fn nothing_outlives_an_interrupted_test() {
 fn a_test_that_cannot_begin_says_why() {
     let folder = tempfile::tempdir().expect("a folder");
     for (arguments, expected) in [
-        (&["--bin", "/nosuch/node"][..], "there is no program /nosuch/node"),
+        (&["--bin", "/nosuch/node"][..], "cannot find the program /nosuch/node"),
         (&["--bin", "sh", "-w", "nosuch"], "txn-list-append"),
         (
             &["--bin", "sh", "--consistency-models", "linearizable"],

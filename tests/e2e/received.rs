@@ -253,7 +253,7 @@ fn no_link_leads_out_of_a_folder() {
     fs::rename(place.path().join("campaign/runs"), place.path().join("elsewhere")).expect("moves");
     symlink("../elsewhere", place.path().join("campaign/runs")).expect("links");
     let merged = tribunal(place.path(), &["merge", "campaign", "--out", "merged"]);
-    assert!(merged.said.contains("a link is on the way"), "{}", merged.said);
+    assert!(merged.said.contains("contains a symbolic link"), "{}", merged.said);
     assert!(!place.path().join("merged/runs").exists());
     assert_eq!(place.own_files(), own);
 }
@@ -282,12 +282,8 @@ fn numbers_that_nobody_counts_up_to_end_with_a_message() {
             "it is shard 1 of 1000000000000000000",
         ),
         ("\"seeds\": 1", "\"seeds\": 1000000000000000000", "or 1000000 runs"),
-        (
-            "\"block\": 1",
-            "\"block\": 18446744073709551615",
-            "its block of seeds is",
-        ),
-        ("\"name\": \"test\"", "\"name\": \"../../own\"", "it is called"),
+        ("\"block\": 1", "\"block\": 18446744073709551615", "its seed block is"),
+        ("\"name\": \"test\"", "\"name\": \"../../own\"", "its name"),
     ] {
         place.change("campaign/campaign.json", from, to);
         let refused = tribunal(place.path(), &["merge", "campaign"]);

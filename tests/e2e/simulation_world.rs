@@ -103,7 +103,7 @@ fn a_planted_bug_is_found_replayed_and_shrunk() {
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
     // Only a development build prints that an optimized one is faster.
     let is_debug = crate::support::program() == env!("CARGO_BIN_EXE_tribunal") && cfg!(debug_assertions);
-    assert_eq!(text(&output).contains("this build is not optimised"), is_debug);
+    assert_eq!(text(&output).contains("this is a debug build"), is_debug);
     let summary = SweepSummary::from_json(&String::from_utf8_lossy(&output.stdout)).expect("one JSON object");
     let kept = SweepSummary::load(&runs.path().join("simulate/summary.json")).expect("what was counted is kept");
     assert_eq!(kept, summary);
@@ -115,7 +115,7 @@ fn a_planted_bug_is_found_replayed_and_shrunk() {
     let said = text(&replayed);
     assert_eq!(replayed.status.code(), Some(1), "{said}");
     assert!(
-        said.contains("history: identical") && said.contains("happened: identical"),
+        said.contains("history: identical") && said.contains("trace: identical"),
         "{said}"
     );
     assert!(said.contains("leads term"), "the timeline is there: {said}");

@@ -57,7 +57,7 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
         }
     }
     if tests.is_empty() {
-        let why = "it did not fit into the budget, or was interrupted";
+        let why = "skipped because the budget ran out or the campaign was interrupted";
         tests.push(("run", not_passed(None, "not-run", why)));
     }
     // All runs of a case test all of its properties; an equal share makes the times add up.

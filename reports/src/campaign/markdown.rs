@@ -31,7 +31,7 @@ pub fn markdown(summary: &CampaignSummary) -> String {
         escape(&summary.name),
         extent(summary),
         match &summary.baseline {
-            Some(baseline) => format!(" · compared with that of {}", escape(baseline)),
+            Some(baseline) => format!(" · compared with the campaign of {}", escape(baseline)),
             None => String::new(),
         }
     )];
@@ -69,7 +69,7 @@ fn describe(failure: &SeenFailure, summary: &CampaignSummary) -> String {
 }
 
 fn cases(cases: &[CaseSummary]) -> String {
-    let mut text = "### Runs\n\n| case | system | runs | failing | operations ok | not holding |\n\
+    let mut text = "### Runs\n\n| case | system | runs | failing | successful operations | failed properties |\n\
                     |---|---|--:|--:|--:|---|\n"
         .to_owned();
     for case in cases.iter().take(ROWS_MAX) {

@@ -26,7 +26,7 @@ pub use terminal::last_lines;
 /// The summary for scripts, and for comparison with the next campaign.
 pub const SUMMARY_FILE: &str = "summary.json";
 
-/// Writes `index.html`, `summary.md`, `junit.xml` and finally `summary.json` into the campaign's folder.
+/// Writes `index.html`, `summary.md`, `junit.xml` and finally `summary.json` into the campaign's directory.
 ///
 /// Returns an error if a file cannot be written, or the JUnit writer fails.
 pub fn write(dir: &Path, summary: &CampaignSummary) -> io::Result<()> {
@@ -56,7 +56,7 @@ fn heading(status: FailureStatus) -> &'static str {
         FailureStatus::Known => "Known",
         FailureStatus::Follows => "Another symptom",
         FailureStatus::Accepted => "Accepted",
-        FailureStatus::Gone => "Not seen any more",
+        FailureStatus::Gone => "No longer seen",
     }
 }
 
@@ -80,7 +80,7 @@ fn circumstances(failure: &SeenFailure, summary: &CampaignSummary) -> String {
             words::plural(runs, "run")
         ));
     } else if failure.status != FailureStatus::Gone {
-        parts.push("not seen in the runs that are done".to_owned());
+        parts.push("not seen in the finished runs".to_owned());
     }
     match failure.status {
         FailureStatus::New | FailureStatus::Follows => {}
@@ -91,7 +91,7 @@ fn circumstances(failure: &SeenFailure, summary: &CampaignSummary) -> String {
     if let Some(accepted) = &failure.accepted {
         let until = match failure.status {
             FailureStatus::Accepted => "accepted until",
-            _ => "was accepted until",
+            _ => "acceptance expired on",
         };
         parts.push(format!("{until} {}: {}", accepted.until, accepted.reason));
     }
@@ -104,7 +104,7 @@ fn extent(summary: &CampaignSummary) -> String {
         1 => String::new(),
         of => format!(", shard {}/{of}", summary.shard.number),
     };
-    format!("seeds of block {}{part}", summary.block)
+    format!("seed block {}{part}", summary.block)
 }
 
 /// Returns one line for a job's output, without commands to the terminal or the CI service.

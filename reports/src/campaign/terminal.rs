@@ -10,8 +10,8 @@ use crate::words::{plural, run_outcome};
 /// Maximum number of failures with the same status; the page has more.
 const FAILURES_MAX: usize = 10;
 
-/// Returns the closing lines of a campaign; `dir` is its folder as the user would write it. The last two lines are the
-/// verdict and the report.
+/// Returns the closing lines of a campaign; `dir` is its directory as the user would write it. The last line is the
+/// verdict.
 pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
     let mut text = String::new();
     for status in STATUSES {
@@ -35,7 +35,7 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
     for problem in &summary.problems {
         let _ = writeln!(text, "problem: {}", logged(problem));
     }
-    let _ = writeln!(text, "{}  {}", run_outcome(summary.outcome), logged(&summary.headline));
     let _ = writeln!(text, "report: {}/index.html", logged(dir.trim_end_matches('/')));
+    let _ = writeln!(text, "{}  {}", run_outcome(summary.outcome), logged(&summary.headline));
     text
 }

@@ -80,7 +80,7 @@ pub fn combinations(file: &CampaignFile) -> Result<Vec<Combination<'_>>, FileErr
             .filter(|runs| *runs <= RUNS_MAX)
             .ok_or_else(|| {
                 let message = format!(
-                    "these are more than {CASES_MAX} combinations or {RUNS_MAX} runs; give fewer values or seeds"
+                    "the campaign has more than {CASES_MAX} combinations or {RUNS_MAX} runs; use fewer values or seeds"
                 );
                 file.source.error(&block.at, message)
             })?;
@@ -108,7 +108,7 @@ pub fn cases(file: &CampaignFile, combinations: &[Combination<'_>]) -> Result<Ve
         let name = combination.name();
         if names.insert(name.clone(), combination).is_some() {
             let message =
-                format!("there are runs called {name} already; give this table a name, such as name = \"more\"");
+                format!("another table already has runs named {name}; give this table a name, such as name = \"more\"");
             return Err(file.source.error(&combination.block.at, message));
         }
         cases.push(CampaignCase {

@@ -211,7 +211,7 @@ impl Execution<'_> {
         let (report, dir, ended) = simulated::run_test(test, &ExitPolicy::default(), &Quiet, self.interrupted, false)?;
         if ended.summary.hash != first.ended.summary.hash && !self.interrupted.load(Ordering::SeqCst) {
             anyhow::bail!(
-                "the same seed ended in another way when it was run again: {}",
+                "the simulation is not deterministic: the same seed gave a different result: {}",
                 dir.display()
             );
         }

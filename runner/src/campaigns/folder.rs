@@ -50,7 +50,7 @@ pub enum FolderError {
         what: String,
     },
     /// The folder does not belong to a campaign.
-    #[error("{path} is no campaign's folder: {source}", path = path.display())]
+    #[error("{path} is not a campaign directory: {source}", path = path.display())]
     Foreign {
         /// The folder.
         path: PathBuf,
@@ -58,13 +58,13 @@ pub enum FolderError {
         source: RecordError,
     },
     /// The folder contains something else.
-    #[error("{path} has something else in it; give a new folder, or that of a campaign that is to go on", path = path.display())]
+    #[error("{path} is not empty; pass a new directory, or that of a campaign to resume", path = path.display())]
     Taken {
         /// The folder.
         path: PathBuf,
     },
     /// The folder contains another campaign.
-    #[error("{path} has another campaign in it ({what}); give a new folder with --out", path = path.display())]
+    #[error("{path} holds a different campaign ({what}); pass a new directory to --out", path = path.display())]
     Other {
         /// The folder.
         path: PathBuf,
@@ -72,7 +72,7 @@ pub enum FolderError {
         what: String,
     },
     /// Another process writes to the folder.
-    #[error("another process works on the campaign in {path}; wait for it, or give a new folder with --out", path = path.display())]
+    #[error("another process is running the campaign in {path}; wait for it, or pass a new directory to --out", path = path.display())]
     Busy {
         /// The folder.
         path: PathBuf,
@@ -209,14 +209,17 @@ fn impossible(plan: &CampaignPlan) -> Option<String> {
         .iter()
         .try_fold(0, |runs: u64, case| runs.checked_add(case.seeds));
     if plain(&plan.name) != plan.name || plan.started.contains('/') {
-        Some(format!("it is called {:?} and was begun {:?}", plan.name, plan.started))
+        Some(format!(
+            "its name {:?} or its start time {:?} is invalid",
+            plan.name, plan.started
+        ))
     } else if !(1..=SHARDS_MAX).contains(&of) || !(1..=of).contains(&number) {
         Some(format!(
-            "it is shard {number} of {of}, and there are at most {SHARDS_MAX}"
+            "it is shard {number} of {of}, but the limit is {SHARDS_MAX} shards"
         ))
     } else if !(1..=BLOCKS_MAX).contains(&plan.block) {
         Some(format!(
-            "its block of seeds is {}, and the last one is {BLOCKS_MAX}",
+            "its seed block is {}, but the limit is {BLOCKS_MAX}",
             plan.block
         ))
     } else if plan.cases.len() as u64 > CASES_MAX || runs.is_none_or(|runs| runs > RUNS_MAX) {
@@ -230,11 +233,11 @@ fn impossible(plan: &CampaignPlan) -> Option<String> {
 /// different numbers belong to the same campaign.
 pub fn difference(one: &CampaignPlan, other: &CampaignPlan) -> Option<String> {
     if one.name != other.name {
-        Some(format!("it is called {}", one.name))
+        Some(format!("its name is {}", one.name))
     } else if one.block != other.block {
-        Some(format!("its block of seeds is {}", one.block))
+        Some(format!("its seed block is {}", one.block))
     } else if one.cases != other.cases {
-        Some("its file had other runs".to_owned())
+        Some("its file listed different runs".to_owned())
     } else if one.shard.of != other.shard.of {
         Some(shard(one))
     } else {
@@ -265,7 +268,7 @@ pub fn visit(path: &Path, plan: &CampaignPlan, mut each: impl FnMut(CampaignRun)
         }
         let read = match line.strip_suffix(b"\n") {
             None if line.len() as u64 == LINE_BYTES_MAX => {
-                problems.push(format!("{}:{number}: this is no line of a campaign", name.display()));
+                problems.push(format!("{}:{number}: not a valid result", name.display()));
                 break;
             }
             // The line was being written when the machine or the process stopped.
@@ -289,10 +292,10 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
     let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
     let run = CampaignRun::from_json(text).map_err(|error| error.to_string())?;
     if !contains(plan, (run.case, run.seed)) {
-        return Err("this run is not one of the campaign".to_owned());
+        return Err("this run does not belong to the campaign".to_owned());
     }
     if run.ok.max(run.took_ms) > COUNT_MAX {
-        return Err("it has more operations, or took longer, than any run".to_owned());
+        return Err("its operation count or duration is impossibly large".to_owned());
     }
     let stays_inside = |dir: &String| {
         Path::new(dir)
@@ -300,7 +303,7 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
             .all(|part| matches!(part, Component::Normal(_)))
     };
     if !run.dir.iter().all(stays_inside) {
-        return Err("its run directory is outside of the campaign's folder".to_owned());
+        return Err("its run directory is outside the campaign directory".to_owned());
     }
     Ok(run)
 }
@@ -354,7 +357,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
 
 fn linked(path: &Path) -> FolderError {
     system(path)(io::Error::other(
-        "a link is on the way to it, which may lead out of the campaign's folder; put the folder itself there",
+        "its path contains a symbolic link, which could leave the campaign directory; replace the link with a copy",
     ))
 }
 
@@ -440,7 +443,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         drop(Folder::open(&folder.path().join("out"), &mut plan(1)).expect("a new folder"));
         let error = Folder::open(&folder.path().join("out"), &mut plan(2)).expect_err("another block");
-        assert!(error.to_string().contains("its block of seeds is 1"), "{error}");
+        assert!(error.to_string().contains("its seed block is 1"), "{error}");
         let error = Folder::open(folder.path(), &mut plan(1)).expect_err("it has a folder in it");
         assert!(matches!(error, FolderError::Taken { .. }), "{error}");
         assert!(load_plan(folder.path()).is_err());

@@ -11,7 +11,7 @@ use super::file::{CampaignFile, FileError};
 use crate::{Registry, Settings};
 
 /// Flags of `tribunal run` that only the campaign may set.
-const RESERVED: [&str; 10] = [
+pub(super) const RESERVED: [&str; 11] = [
     "seed",
     "name",
     "runs-dir",
@@ -20,6 +20,7 @@ const RESERVED: [&str; 10] = [
     "fail-on",
     "expect-fail",
     "json",
+    "open",
     "trace",
     "help",
 ];
@@ -54,8 +55,8 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
     for setting in file.blocks.iter().flat_map(|block| &block.settings) {
         if RESERVED.contains(&setting.flag.as_str()) {
             let message = match setting.flag.as_str() {
-                "seed" => "seeds are drawn by the campaign: say how many with seeds = 3".to_owned(),
-                flag => format!("{flag} belongs to the command line and not into a campaign's file"),
+                "seed" => "the campaign chooses the seeds; set how many, as in seeds = 3".to_owned(),
+                flag => format!("{flag} cannot be set in a campaign file"),
             };
             return Err(file.source.error(&setting.at, message));
         }
@@ -73,7 +74,7 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Formats an error of clap without the usage of a command that nobody typed.
+/// Formats an error of clap without the usage of a command, which the user did not type.
 fn in_one_line(text: &str) -> String {
     let text = text
         .lines()

@@ -103,7 +103,7 @@ impl Results {
         let damaged = folder::visit(path, &self.plan, |run| tally.add(&run))?;
         let summary = tally.finish(against, [self.problems.clone(), damaged].concat(), interrupted);
         tribunal_reports::campaign::write(path, &summary)
-            .with_context(|| format!("the report in {} cannot be written", path.display()))?;
+            .with_context(|| format!("cannot write the report in {}", path.display()))?;
         Ok(summary)
     }
 }
@@ -132,12 +132,12 @@ impl Shards {
         let plans = || parts.iter().map(|(_, plan)| plan);
         let differing = |plan: &&CampaignPlan| plans().filter_map(|other| difference(other, plan)).count();
         let Some(common) = plans().min_by_key(differing).cloned() else {
-            bail!("there is nothing to merge: {}", problems.join("; "));
+            bail!("nothing to merge: {}", problems.join("; "));
         };
         parts.retain(|(path, plan)| match difference(plan, &common) {
             None => true,
             Some(what) => {
-                problems.push(format!("{} is of another campaign: {what}", path.display()));
+                problems.push(format!("{} belongs to a different campaign: {what}", path.display()));
                 false
             }
         });

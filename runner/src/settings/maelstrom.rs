@@ -13,31 +13,31 @@ use tribunal_history::NodeId;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{Config, Distribution, Printer, Topology};
 
-use super::values::{PerNode, consistency, per_node};
+use super::values::{PerNode, consistency, duration as seconds, per_node, positive_duration as positive_seconds};
 use crate::plan::shell_word;
 
 /// The settings of a test of nodes that were written for Maelstrom.
 #[derive(Clone, Debug, Args)]
 pub struct MaelstromSettings {
-    /// Workload of the clients
+    /// What the clients do
     #[arg(short, long, default_value = "lin-kv", value_parser = workload(), value_name = "NAME")]
     pub(crate) workload: Kind,
-    /// Program of a node
+    /// Program that implements a node
     #[arg(long, value_name = "FILE")]
     bin: PathBuf,
-    /// Number of nodes, which are then called n0, n1, … [default: five nodes, n1 to n5]
+    /// Number of nodes, named n0, n1 and so on [default: five nodes, n1 to n5]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100), value_name = "COUNT")]
     node_count: Option<u16>,
     /// Names of the nodes, such as n1,n2
     #[arg(long, value_delimiter = ',', conflicts_with = "node_count", value_name = "NAMES")]
     nodes: Vec<NodeId>,
-    /// Time for which clients work, in seconds
-    #[arg(long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
+    /// How long to run the workload
+    #[arg(visible_alias = "duration", long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) time_limit: Duration,
-    /// Operations per second of all clients together; 0 for none
+    /// Total operations per second; 0 sends none
     #[arg(long, default_value = "5", value_parser = rate, value_name = "RATE")]
     pub(crate) rate: f64,
-    /// Number of clients; 4n for four times as many as nodes
+    /// Number of clients; `4n` means four per node
     #[arg(long, default_value = "1n", value_parser = per_node, value_name = "COUNT")]
     pub(crate) concurrency: PerNode,
     /// Mean latency of messages between nodes, in milliseconds
@@ -50,13 +50,13 @@ pub struct MaelstromSettings {
     #[arg(long, default_value = "0", value_parser = percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject
-    #[arg(long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
+    #[arg(visible_alias = "faults", long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
     pub(crate) nemesis: Vec<String>,
-    /// Approximate duration of a fault and time until the next one, in seconds; shortened to fit the time limit
-    #[arg(long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
+    /// Approximate length of each fault and of the gap after it; shortened to fit the time limit
+    #[arg(visible_alias = "fault-interval", long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
     pub(crate) nemesis_interval: Duration,
-    /// Share of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
-    #[arg(long, value_parser = availability, value_name = "PART")]
+    /// Fraction of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
+    #[arg(long, value_parser = availability, value_name = "FRACTION")]
     pub(crate) availability: Option<f64>,
     /// Consistency models that transactions must satisfy; see `tribunal list models`
     #[arg(
@@ -67,13 +67,13 @@ pub struct MaelstromSettings {
     /// Number of keys in use at a time [default: depends on the workload]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     pub(crate) key_count: Option<u32>,
-    /// Largest number of operations in a transaction
+    /// Maximum number of operations in a transaction
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "COUNT")]
     pub(crate) max_txn_length: u32,
     /// Number of writes to a key before it is replaced by a new one
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     pub(crate) max_writes_per_key: u32,
-    /// Topology that a broadcast test proposes to the nodes
+    /// Topology that the broadcast workload suggests to the nodes
     #[arg(long, default_value = "grid", value_parser = one_of(&Topology::ALL, |one| one.name().into()), value_name = "TYPE")]
     topology: Topology,
     /// Print the standard error of the nodes
@@ -85,13 +85,13 @@ pub struct MaelstromSettings {
     /// Print each message when it arrives
     #[arg(long)]
     log_net_recv: bool,
-    /// Time from the end of the faults to the final reads, in seconds, for eventually consistent workloads
+    /// Time between the last fault and the final reads, for eventually consistent workloads
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) recovery_time: Duration,
-    /// Seed of everything random: operations, latencies, faults [default: random]
+    /// Seed for the operations, latencies and faults [default: random]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) seed: Option<u64>,
-    /// Directory for run directories
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub(crate) runs_dir: PathBuf,
     /// Arguments for the program
@@ -155,31 +155,15 @@ fn found(program: &Path) -> anyhow::Result<PathBuf> {
     };
     let file = in_path().unwrap_or_else(|| program.to_owned());
     let metadata = file.metadata();
-    let metadata = metadata.with_context(|| format!("--bin: there is no program {}", program.display()))?;
+    let metadata = metadata.with_context(|| format!("--bin: cannot find the program {}", program.display()))?;
     if !metadata.is_file() {
         bail!("--bin: {} is not a file", program.display());
     }
     if metadata.permissions().mode() & 0o111 == 0 {
         let word = shell_word(&program.display().to_string());
-        bail!("--bin: {word} cannot be executed; try `chmod +x {word}`");
+        bail!("--bin: {word} is not executable; try `chmod +x {word}`");
     }
-    std::path::absolute(&file).with_context(|| format!("--bin: {} has no path", program.display()))
-}
-
-/// Parses `20`, `0.5`, or a duration with its unit.
-fn seconds(text: &str) -> Result<Duration, String> {
-    let expected = "expected seconds such as 20, or a time such as 2m";
-    match text.parse::<f64>() {
-        Ok(number) => Duration::try_from_secs_f64(number).map_err(|_| expected.to_owned()),
-        Err(_) => humantime::parse_duration(text).map_err(|_| expected.to_owned()),
-    }
-}
-
-fn positive_seconds(text: &str) -> Result<Duration, String> {
-    match seconds(text)? {
-        Duration::ZERO => Err("it must be longer than zero".to_owned()),
-        longer => Ok(longer),
-    }
+    std::path::absolute(&file).with_context(|| format!("--bin: cannot resolve the path {}", program.display()))
 }
 
 fn milliseconds(text: &str) -> Result<Duration, String> {
@@ -191,7 +175,7 @@ fn milliseconds(text: &str) -> Result<Duration, String> {
 fn rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(rate) if (0.0..=1_000_000.0).contains(&rate) => Ok(rate),
-        _ => Err("expected operations a second, from 0 to 1000000".to_owned()),
+        _ => Err("expected a rate from 0 to 1000000 operations per second".to_owned()),
     }
 }
 
@@ -231,7 +215,7 @@ mod tests {
         assert!(
             found("/nosuch")
                 .expect_err("there is none")
-                .contains("there is no program /nosuch")
+                .contains("cannot find the program /nosuch")
         );
         assert!(found("/").expect_err("a directory").contains("not a file"));
         let file = tempfile::NamedTempFile::new().expect("a file");

@@ -18,7 +18,7 @@ use tribunal_world_process::System;
 
 pub(crate) use self::resolve::Selection;
 pub use self::resolve::draw_seed;
-use self::values::{PerNode, WorldName, nodes, per_node, positive_duration, rate, size};
+use self::values::{PerNode, WorldName, duration_with_unit, nodes, per_node, positive_duration, rate, size};
 use crate::plan::shell_word;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
@@ -34,46 +34,52 @@ const RESULTS: &str = "Results";
 /// The settings of a run before defaults are filled in. [`Settings::test`] resolves them.
 #[derive(Clone, Debug, Args)]
 pub struct Settings {
-    /// World to run in: `process` (real processes in real time) or `simulation`
-    /// (the bundled store in virtual time, repeated exactly by its seed)
-    #[arg(help_heading = CLUSTER, long, default_value = "process", value_enum, value_name = "WORLD")]
+    /// Where to run the cluster
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, default_value = "process", value_enum, value_name = "WORLD")]
     world: WorldName,
-    /// System under test: `builtin`, `etcd` from PATH, `etcd:3.6.17` (any version from
-    /// 3.5 on, built if necessary), `etcd:/path/to/etcd`, or a file that describes
-    /// your own, such as toy/store.toml (see `tribunal init`) [default: builtin]
+    /// System to test: `builtin`, `etcd`, another name from `tribunal list systems`, or a system file [default:
+    /// builtin]
+    ///
+    /// `etcd` is the one in PATH. `etcd:3.6.17` selects any release from 3.5 on and builds it if necessary, and
+    /// `etcd:/path/to/etcd` selects a binary. To write a system file for your own store, start with `tribunal init`.
     #[arg(help_heading = CLUSTER, long, value_name = "SYSTEM")]
     system: Option<String>,
-    /// Number of nodes [default: 3, in simulation drawn from the seed]
+    /// Number of nodes [default: 3; in simulation, chosen by the seed]
     #[arg(help_heading = CLUSTER, short, long, value_parser = nodes, value_name = "N")]
     nodes: Option<u16>,
-    /// Workload of the clients; see `tribunal list workloads` [default: register, or one that shows the planted bug]
+    /// What the clients do; see `tribunal list workloads` [default: register]
+    ///
+    /// With --defect or a system file, the default is a workload that suits it.
     #[arg(help_heading = CLIENTS, short, long)]
     workload: Option<String>,
-    /// Number of keys that the workload uses [default: 10, in simulation drawn from the seed]
-    #[arg(help_heading = CLIENTS, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    /// Number of keys that the workload uses [default: 10; in simulation, chosen by the seed]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     keys: Option<u32>,
-    /// Size of the longest values; the others have an eighth of it, two eighths
-    /// and so on [default: 0, just a number; in simulation drawn from the seed]
-    #[arg(help_heading = CLIENTS, long, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX), value_name = "BYTES")]
+    /// Size of the largest values; the others are 1/8, 2/8 and so on of it [default: 0, which writes plain numbers; in
+    /// simulation, chosen by the seed]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX), value_name = "BYTES")]
     value_bytes: Option<u32>,
-    /// Number of clients, or 4n for four on each node [default: 4n, in simulation 5]
+    /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 5 in simulation]
     #[arg(help_heading = CLIENTS, long, value_parser = per_node, value_name = "CLIENTS")]
     concurrency: Option<PerNode>,
-    /// Operations per second of all clients together [default: 200, in simulation drawn from the seed]
+    /// Total operations per second [default: 200; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, short, long, value_parser = rate)]
     rate: Option<f64>,
-    /// Length of the phase under faults [default: 30s, in simulation 60s]
-    #[arg(help_heading = FAULTS, long, value_parser = positive_duration, value_name = "TIME")]
+    /// How long to run the workload under faults, such as `90` (seconds) or `5m` [default: 30s; 60s in simulation]
+    #[arg(help_heading = FAULTS, visible_alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     time_limit: Option<Duration>,
-    /// Time after which a client gives up an operation as indeterminate
-    #[arg(help_heading = CLIENTS, long, default_value = "1s", value_parser = positive_duration, value_name = "TIME")]
+    /// Client timeout; an operation that times out is indeterminate
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, default_value = "1s", value_parser = positive_duration, value_name = "TIME")]
     op_timeout: Duration,
-    /// Faults to inject: groups such as `kill`, `pause`, `partition`, `membership`, single kinds, `all`, `none`, or a
-    /// sequence such as `late-acks`; see `tribunal list faults` [default: kill, pause and the isolations; in simulation all]
-    #[arg(help_heading = FAULTS, long, value_name = "KINDS")]
+    /// Faults to inject, such as `kill,partition`, `all` or `none`; see `tribunal list faults`
+    ///
+    /// Separate faults and groups of faults with commas, or name one sequence such as `late-acks`. By default, nodes
+    /// are killed, paused and isolated. A system file adds link delays and its own faults. Simulation injects all
+    /// faults.
+    #[arg(help_heading = FAULTS, visible_alias = "faults", long, value_name = "FAULTS")]
     nemesis: Option<String>,
-    /// Mean time between the starts of two faults [default: 2s to 4s, so that every kind has its turn]
-    #[arg(help_heading = FAULTS, long, value_parser = positive_duration, value_name = "TIME")]
+    /// Mean time from the start of one fault to the next [default: 2s to 4s, so that every kind gets a turn]
+    #[arg(help_heading = FAULTS, visible_alias = "fault-interval", hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     nemesis_interval: Option<Duration>,
     /// Let up to N faults be active at the same time, from 1 to 4 [default: 1, or that of the system file]
     #[arg(help_heading = FAULTS, long, value_parser = clap::value_parser!(u16).range(1..=tribunal_nemesis::OVERLAP_MAX.into()), value_name = "N")]
@@ -82,78 +88,78 @@ pub struct Settings {
     /// `kill:all,n1`. `none` removes the exclusions of the system file
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     exclude: Vec<String>,
-    /// Seed of the faults and requests [default: random, and printed]
+    /// Seed for the faults and requests [default: random]
     #[arg(help_heading = FAULTS, long)]
     seed: Option<u64>,
     /// Plant a bug in the bundled store; see `tribunal list defects`
-    #[arg(help_heading = CLUSTER, long, value_delimiter = ',', value_name = "NAME")]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_delimiter = ',', value_name = "NAME")]
     defect: Vec<String>,
-    /// Let clients record false answers now and then, to see a
-    /// violation in your own setup: `stale-read` or `lost-write`
-    #[arg(help_heading = CLIENTS, long, value_name = "LIE")]
+    /// Make clients occasionally record a false result, to confirm that your setup detects it: `stale-read` or
+    /// `lost-write`
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_name = "LIE")]
     lie: Option<Lie>,
-    /// What happens to unsynced writes when a node is killed: `volatile` loses them, `real` leaves them to the system
-    /// [default: volatile for the bundled store, that of the system file, or real]
+    /// Whether killing a node loses its unsynced writes: `volatile` (lost) or `real` (kept) [default: volatile for the
+    /// bundled store; otherwise as in the system file, or real]
     #[arg(help_heading = CLUSTER, long, value_name = "KIND")]
     disk: Option<String>,
     /// Network between the nodes: `private` gives each node its own host, `proxy` uses TCP proxies, and `auto` is private
     /// where this machine allows it [default: that of the system file, or proxy]
     #[arg(help_heading = CLUSTER, long, value_name = "MODE")]
     network: Option<tribunal_world_process::NetworkMode>,
-    /// Version that nodes run for a while in the fault `upgrade`: `etcd:3.6.17`, or the path of a program
-    #[arg(help_heading = FAULTS, long, value_name = "VERSION")]
+    /// Version that the `upgrade` fault switches nodes to: `etcd:3.6.17`, or the path of a program
+    #[arg(help_heading = FAULTS, hide_short_help = true, long, value_name = "VERSION")]
     upgrade_to: Option<String>,
-    /// Heartbeat interval of the nodes [default: 100ms, in simulation drawn from the seed]
-    #[arg(help_heading = CLUSTER, long, value_parser = positive_duration, value_name = "TIME")]
+    /// Heartbeat interval of the nodes [default: 100ms; in simulation, chosen by the seed]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_parser = duration_with_unit, value_name = "TIME")]
     heartbeat_interval: Option<Duration>,
-    /// Election timeout of the nodes [default: 500ms, in simulation drawn from the seed]
-    #[arg(help_heading = CLUSTER, long, value_parser = positive_duration, value_name = "TIME")]
+    /// Election timeout of the nodes [default: 500ms; in simulation, chosen by the seed]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_parser = duration_with_unit, value_name = "TIME")]
     election_timeout: Option<Duration>,
-    /// Number of applied entries after which a node makes a snapshot, as in etcd [default: the system's own, 100000, or
-    /// 10000 with etcd from 3.6 on; in simulation drawn from the seed]
-    #[arg(help_heading = CLUSTER, long, value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
+    /// Number of applied entries between snapshots, as in etcd [default: 100000, or 10000 for etcd 3.6 and later; in
+    /// simulation, chosen by the seed]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
     snapshot_count: Option<u64>,
-    /// Number of entries that stay in the log after a snapshot, for nodes that are slightly behind; for the bundled
-    /// store and etcd from 3.6 on [default: 5000, in simulation drawn from the seed]
-    #[arg(help_heading = CLUSTER, long, value_name = "COUNT")]
+    /// Number of log entries kept after a snapshot for slow followers; needs the bundled store or etcd 3.6 or later
+    /// [default: 5000; in simulation, chosen by the seed]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_name = "COUNT")]
     snapshot_catchup_entries: Option<u64>,
-    /// Time within which each node must serve again after the faults are undone
-    #[arg(help_heading = VERDICT, long, default_value = "15s", value_parser = positive_duration, value_name = "TIME")]
+    /// How soon every node must serve requests again after the faults are repaired
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, default_value = "15s", value_parser = positive_duration, value_name = "TIME")]
     liveness_bound: Duration,
-    /// Number of operations that must end ok for the run to count [default: 10 for each second under faults]
-    #[arg(help_heading = VERDICT, long, value_name = "COUNT")]
+    /// Minimum number of successful operations for a pass [default: 10 per second of --time-limit, fewer at low rates]
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "COUNT")]
     min_ok: Option<u64>,
-    /// Time limit of the checker; beyond it the answer is unknown
-    #[arg(help_heading = VERDICT, long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
+    /// Time limit of the checker; exceeding it makes the run inconclusive
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
     check_time: Duration,
-    /// Memory limit of the checker; beyond it the answer is unknown
-    #[arg(help_heading = VERDICT, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
+    /// Memory limit of the checker; exceeding it makes the run inconclusive
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
     check_memory: u64,
-    /// Limit of search steps; beyond it the answer is unknown
-    #[arg(help_heading = VERDICT, long, default_value_t = tribunal_checker::Options::default().steps, value_name = "COUNT")]
+    /// Step limit of the checker; exceeding it makes the run inconclusive
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, default_value_t = tribunal_checker::Options::default().steps, value_name = "COUNT")]
     check_steps: u64,
-    /// Do not inject errors into a valid history to see how many would be detected
-    #[arg(help_heading = VERDICT, long)]
+    /// Skip the sensitivity test, which adds errors to a valid history and counts how many the checker finds
+    #[arg(help_heading = VERDICT, hide_short_help = true, long)]
     no_sensitivity: bool,
-    /// Folder for run directories
+    /// Directory that holds the runs
     #[arg(help_heading = RESULTS, long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
-    /// Name of the run's folder in --runs-dir
-    #[arg(help_heading = RESULTS, long, default_value = "run", value_parser = plain_name)]
+    /// Subdirectory of --runs-dir for this run
+    #[arg(help_heading = RESULTS, hide_short_help = true, long, default_value = "run", value_parser = plain_name)]
     name: String,
-    /// Keep the nodes' data even if the run passes
-    #[arg(help_heading = RESULTS, long)]
+    /// Keep the nodes' data directories even if the run passes
+    #[arg(help_heading = RESULTS, hide_short_help = true, long)]
     keep_data: bool,
-    /// End the run as soon as a violation is certain; faults are still undone, and the history judged and reported
+    /// Stop at the first violation, then check and report as usual
     #[arg(help_heading = VERDICT, long)]
     fail_fast: bool,
 }
 
-/// Parses the name of a folder, which must not lead out of the folder above.
+/// Parses the name of a directory, which must not lead out of the directory above.
 fn plain_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
-        return Err("expected letters, digits, `-`, `_` and `.`, not beginning with `.`".to_owned());
+        return Err("use only letters, digits, `-`, `_` and `.`, and do not start with `.`".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -169,7 +175,7 @@ impl Settings {
         Self::parse_words(words.iter().map(ToString::to_string)).expect("our own words are valid")
     }
 
-    /// Plants a bug, and sets the folder for run directories.
+    /// Plants a bug, and sets the directory for run directories.
     pub fn plant(&mut self, defect: &str, runs_dir: PathBuf) {
         self.defect = vec![defect.to_owned()];
         self.runs_dir = runs_dir;
@@ -196,13 +202,13 @@ impl Settings {
         Ok(Self::from_arg_matches(&matches)?)
     }
 
-    /// Sets the folder for run directories.
+    /// Sets the directory for run directories.
     pub fn write_into(&mut self, runs_dir: PathBuf) {
         self.runs_dir = runs_dir;
     }
 
     /// Returns the settings of the run in `from`, with another
-    /// folder for run directories; `system` replaces its system.
+    /// directory for run directories; `system` replaces its system.
     ///
     /// # Errors
     /// Like `--from`: if it is no run directory, or names a program and `system` does not.
@@ -223,7 +229,7 @@ impl Settings {
 }
 
 /// The flags that a run records. Nothing else is taken from a run directory,
-/// which may come from somebody else: a flag that names a file would write to it.
+/// which may come from another person: a flag that names a file would write to it.
 const SETTINGS: &[&str] = &[
     "concurrency",
     "defect",
@@ -261,14 +267,14 @@ impl Settings {
     pub fn repeating(&self, from: &Path) -> anyhow::Result<Settings> {
         let path = from.join("run.json");
         let mut manifest = Manifest::load_within(from, "run.json")
-            .with_context(|| format!("{} is not a run directory that can be repeated", from.display()))?;
+            .with_context(|| format!("{} is not a run directory", from.display()))?;
         if let Some(system) = &self.system {
             manifest.config.insert("system".to_owned(), system.clone());
         } else if let Some(system) = manifest.config.get("system")
             && System::names_program(system)
         {
             bail!(
-                "{} names a program to be tested; if you trust it, say so with --system {}",
+                "{} names a program to test; if you trust it, add --system {}",
                 path.display(),
                 shell_word(system)
             );
@@ -279,7 +285,7 @@ impl Settings {
             && System::names_program(&format!("etcd:{}", version.trim_start_matches("etcd:")))
         {
             bail!(
-                "{} names a program to be run; if you trust it, say so with --upgrade-to {}",
+                "{} names a program to run; if you trust it, add --upgrade-to {}",
                 path.display(),
                 shell_word(version)
             );
@@ -288,7 +294,7 @@ impl Settings {
         for (flag, value) in &manifest.config {
             if !SETTINGS.contains(&flag.as_str()) {
                 bail!(
-                    "{} sets --{flag}, which is no setting of a run; if you want it, give it on the command line",
+                    "{} sets --{flag}, which a run directory cannot set; pass it on the command line instead",
                     path.display()
                 );
             }

@@ -95,7 +95,7 @@ impl Settings {
             && given.nodes.map(usize::from) != Some(endpoints.len())
         {
             bail!(
-                "{} names {} endpoints; leave out --nodes",
+                "{} lists {} endpoints; remove --nodes",
                 file.path.display(),
                 endpoints.len()
             );
@@ -208,15 +208,15 @@ impl Settings {
                 is_drawn: true,
             })),
             (WorldName::Simulation, System::Etcd(_) | System::File(_)) => {
-                bail!("only the bundled store runs in simulation; leave out --system, or run it on processes");
+                bail!("only the bundled store can be simulated; remove --system or --world");
             }
         };
         if self.lie.is_some() && backend.is_simulated() {
-            bail!("clients of the simulation do not lie; plant a --defect, or leave out --world");
+            bail!("--lie does not work in simulation; use --defect instead, or remove --world");
         }
         if self.fail_fast && backend.is_simulated() {
             bail!(
-                "--fail-fast ends a run on processes; many seeds of the simulation end so with tribunal simulate --fail-fast"
+                "--fail-fast does not apply to one simulated run; to stop at the first failing seed, use `tribunal simulate --fail-fast`"
             );
         }
         let started = jiff::Timestamp::now();
@@ -322,7 +322,7 @@ impl Settings {
                 file.require_functions()?;
                 ensure!(
                     backend.functions(name).is_some(),
-                    "the client in {} has no functions for {name}; it has some for: {}",
+                    "the client in {} does not support the workload {name}; it supports: {}",
                     file.path.display(),
                     file.functions().keys().join(", ")
                 );
@@ -332,9 +332,9 @@ impl Settings {
         match client.protocol() {
             protocol if workload.supports(protocol) => Ok(client),
             Protocol::Etcd => bail!(
-                "{name} is for a store with a client of its own: describe it with `tribunal init`, and name its file with --system"
+                "the workload {name} needs your own client; create a system file with `tribunal init` and pass it to --system"
             ),
-            _ => bail!("{name} needs a client of etcd's API"),
+            _ => bail!("the workload {name} needs a client for etcd's API"),
         }
     }
 
@@ -379,7 +379,7 @@ impl Settings {
         }
         if system.is_running() {
             bail!(
-                "--disk volatile is for nodes that are started here; {} runs already",
+                "--disk volatile needs nodes that Tribunal starts, but {} is already running",
                 system.name()
             );
         }
@@ -389,7 +389,7 @@ impl Settings {
                 kinds.retain(|kind| !is_fault(kind));
                 Ok(false)
             }
-            Err(reason) => bail!("no node can have a disk that forgets or fails here: {reason}"),
+            Err(reason) => bail!("this machine does not support volatile disks or disk faults: {reason}"),
         }
     }
 
@@ -402,12 +402,12 @@ impl Settings {
     ) -> anyhow::Result<Option<System>> {
         let Some(other) = &self.upgrade_to else {
             if kinds.remove(&FaultKind::Upgrade) && nemesis != "all" && nemesis.contains("upgrade") {
-                bail!("the fault `upgrade` needs another version: name it with --upgrade-to");
+                bail!("the fault `upgrade` needs a second version; pass it to --upgrade-to");
             }
             return Ok(None);
         };
         if self.world != WorldName::Process {
-            bail!("the simulation runs one version; leave out --upgrade-to, or test processes");
+            bail!("--upgrade-to does not work in simulation; remove it or --world");
         }
         kinds.insert(FaultKind::Upgrade);
         Ok(Some(system.other_version(other)?))
@@ -441,11 +441,11 @@ impl Settings {
             catchup_entries: self.snapshot_catchup_entries,
         };
         if self.world == WorldName::Simulation && snapshots != Snapshots::default() {
-            bail!("in simulation the seed draws how the log is kept short; leave out --snapshot-*");
+            bail!("in simulation, the seed chooses the snapshot settings; remove the --snapshot-* flags");
         }
         if snapshots.catchup_entries.is_some() && !system.keeps_entries() {
             bail!(
-                "etcd {} has no flag --snapshot-catchup-entries, 3.6 and later have; leave it out",
+                "--snapshot-catchup-entries needs etcd 3.6 or later, but this is etcd {}",
                 system.version()
             );
         }
@@ -577,11 +577,11 @@ fn script(nemesis: &str, possible: &BTreeSet<FaultKind>) -> anyhow::Result<Optio
         return Ok(None);
     };
     if names.any(|name| name != script.name()) {
-        bail!("--nemesis {} stands alone or not at all", script.name());
+        bail!("the sequence {} cannot be combined with other faults", script.name());
     }
     if let Some(kind) = script.kinds().difference(possible).next() {
         bail!(
-            "--nemesis {} needs the fault {kind}, which is not possible here",
+            "--nemesis {} needs the fault {kind}, which this system does not support",
             script.name()
         );
     }
@@ -608,7 +608,7 @@ fn checks(
     checks.extend(extensions.checks(name));
     ensure!(
         !checks.is_empty(),
-        "nothing checks the workload {name}: give it a model or a check"
+        "nothing checks the workload {name}; give it a model or a check"
     );
     Ok(checks)
 }
@@ -647,7 +647,7 @@ pub fn draw_seed() -> anyhow::Result<u64> {
     let mut bytes = [0; 8];
     std::fs::File::open("/dev/urandom")
         .and_then(|mut file| file.read_exact(&mut bytes))
-        .context("no randomness for a seed; give one with --seed")?;
+        .context("cannot generate a random seed; pass --seed")?;
     // Short enough to be read aloud.
     Ok(u64::from_le_bytes(bytes) % 1_000_000_000)
 }

@@ -10,15 +10,34 @@ use tribunal_history::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum WorldName {
-    /// Real processes
+    /// Real processes in real time
     Process,
-    /// Virtual time
+    /// The bundled store in virtual time; a seed replays exactly
     Simulation,
 }
 
-/// Parses a duration such as `30s`, `2m` or `1500ms`.
+/// Longest time that a flag accepts. A much longer one would overflow when it is added to a clock.
+const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Parses a duration such as `30s`, `2m` or `1500ms`. A bare number is a number of seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("{error}; write it as 30s, 2m or 500ms"))
+    let parsed = match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => humantime::parse_duration(text).ok(),
+    };
+    match parsed {
+        Some(duration) if duration > DURATION_MAX => Err("the time must be at most 100 years".to_owned()),
+        Some(duration) => Ok(duration),
+        None => Err("expected a time such as 30s, 2m or 500ms, or a number of seconds".to_owned()),
+    }
+}
+
+/// Parses a positive duration that must have a unit, because etcd's flag of the same name counts milliseconds.
+pub fn duration_with_unit(text: &str) -> Result<Duration, String> {
+    match text.parse::<f64>() {
+        Ok(_) => Err(format!("add a unit, as in {text}ms")),
+        Err(_) => positive_duration(text),
+    }
 }
 
 /// Parses the name of a consistency model.
@@ -32,7 +51,7 @@ pub fn consistency(text: &str) -> Result<Consistency, String> {
 /// Parses a positive duration.
 pub fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("it must be longer than zero".to_owned()),
+        Duration::ZERO => Err("the time must be greater than zero".to_owned()),
         longer => Ok(longer),
     }
 }
@@ -84,7 +103,7 @@ pub fn per_node(text: &str) -> Result<PerNode, String> {
 pub fn rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate > 0.0 && rate <= 1_000_000.0 => Ok(rate),
-        _ => Err("expected operations a second, more than 0 and at most 1000000".to_owned()),
+        _ => Err("expected a rate above 0 and up to 1000000 operations per second".to_owned()),
     }
 }
 
@@ -120,14 +139,12 @@ fn range(text: &str, what: &str) -> Result<Seeds, String> {
     let number = |digits: &str| {
         digits
             .parse::<u64>()
-            .map_err(|_| format!("{digits:?} is not {what}: expected a number of 64 bits, or two such as 1..7"))
+            .map_err(|_| format!("{digits:?} is not {what}: expected a number, or a range such as 1..7"))
     };
     let (first, last) = text.split_once("..").unwrap_or((text, text));
     let (first, last) = (number(first)?, number(last)?);
     if first > last {
-        return Err(format!(
-            "{first} is more than {last}: write the smaller one first, {last}..{first}"
-        ));
+        return Err(format!("the range is backwards; did you mean {last}..{first}?"));
     }
     Ok(Seeds { first, last })
 }
@@ -172,6 +189,17 @@ mod tests {
         assert!(sizes("x").expect_err("no number").contains("a number of nodes"));
         assert!(seeds("5..3").is_err() && seeds("a..3").is_err() && seeds("1..=3").is_err() && seeds("").is_err());
         assert!(nodes("0").is_err() && nodes("10").is_err() && nodes("5").is_ok());
-        assert!(positive_duration("0s").is_err() && positive_duration("5").is_err() && duration("20s").is_ok());
+        assert!(positive_duration("0s").is_err() && positive_duration("0").is_err() && duration("20s").is_ok());
+    }
+
+    #[test]
+    fn a_bare_number_is_seconds_unless_etcd_would_read_milliseconds() {
+        assert_eq!(duration("5"), Ok(Duration::from_secs(5)));
+        assert_eq!(duration("0.25"), Ok(Duration::from_millis(250)));
+        for wrong in ["", "-1", "NaN", "inf", "1e18", "1000y", "soon"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(duration_with_unit("100"), Err("add a unit, as in 100ms".to_owned()));
+        assert_eq!(duration_with_unit("100ms"), Ok(Duration::from_millis(100)));
     }
 }

@@ -20,19 +20,19 @@ use tribunal_runner::run_dir::RunDir;
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
 pub struct FinishArgs {
-    /// Folder for the results; that of an interrupted campaign resumes it [default: a new one in --runs-dir]
+    /// Directory for the results; pass that of an interrupted campaign to resume it [default: a new one in --runs-dir]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Folder for new folders of results
+    /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
-    /// Results of an earlier campaign, to tell new failures from known ones
+    /// Results of an earlier campaign; failures that it had are reported as known
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
-    /// Fail only for new failures; those in the baseline are listed and do not count
+    /// Exit 0 if all failures are known from the baseline
     #[arg(long, requires = "baseline")]
     only_new: bool,
-    /// Outcomes that cause a non-zero exit code: violation, harness, coverage, inconclusive
+    /// Outcomes that cause a non-zero exit code
     #[arg(
         long,
         value_delimiter = ',',
@@ -40,7 +40,7 @@ pub struct FinishArgs {
         value_name = "OUTCOMES"
     )]
     fail_on: Vec<FailOn>,
-    /// Print the summary as one JSON object instead of text
+    /// Print the summary as one JSON object
     #[arg(long)]
     json: bool,
 }
@@ -54,7 +54,7 @@ impl FinishArgs {
                 .path()
                 .to_owned(),
         };
-        // A folder with other contents is a usage error, one that cannot be written is not.
+        // A directory with other contents is a usage error, one that cannot be written is not.
         Results::open(&path, plan).map_err(|error| match error {
             FolderError::System { .. } => error.into(),
             _ => usage(error),
@@ -64,20 +64,20 @@ impl FinishArgs {
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
     /// error; a summary that cannot be read is an error.
     pub fn baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
-        let Some(folder) = &self.baseline else { return Ok(None) };
-        match CampaignSummary::load(&folder.join(pages::SUMMARY_FILE)) {
+        let Some(dir) = &self.baseline else { return Ok(None) };
+        match CampaignSummary::load(&dir.join(pages::SUMMARY_FILE)) {
             Ok(summary) => Ok(Some(summary)),
             Err(RecordError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 say!(
-                    "there is no campaign in {} to compare with, so every failure is new",
-                    folder.display()
+                    "warning: the baseline {} has no campaign, so every failure counts as new",
+                    dir.display()
                 );
                 Ok(None)
             }
             Err(error) => Err(error).with_context(|| {
                 format!(
-                    "{} cannot be compared with; make its summary again with `tribunal merge`, or leave --baseline out",
-                    folder.display()
+                    "cannot read the baseline {}; regenerate its summary with `tribunal merge`, or remove --baseline",
+                    dir.display()
                 )
             }),
         }
@@ -95,14 +95,17 @@ impl FinishArgs {
             },
         };
         let summary = results.summarize(&against, is_interrupted)?;
+        // Shards leave the annotations to the merge, so that they appear once.
+        if results.plan().shard.of == 1 {
+            on_github(&summary);
+        }
+        if self.out.is_none() {
+            crate::cli::results::update_index(&self.runs_dir);
+        }
         if self.json {
             output::record(&summary);
         } else {
             terminal::closing(&pages::last_lines(&summary, &results.path().display().to_string()));
-        }
-        // Shards leave the annotations to the merge, so that they appear once.
-        if results.plan().shard.of == 1 {
-            on_github(&summary);
         }
         Ok(summary.exit_code)
     }
@@ -121,7 +124,7 @@ fn on_github(summary: &CampaignSummary) {
     let written = file.and_then(|mut file| file.write_all(pages::markdown(summary).as_bytes()));
     if let Err(error) = written {
         say!(
-            "the summary of the step cannot be written to {}: {error}",
+            "warning: cannot write the step summary to {}: {error}",
             Path::new(&path).display()
         );
     }

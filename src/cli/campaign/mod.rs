@@ -25,21 +25,21 @@ pub(super) use finish::FinishArgs;
 /// Flags of `tribunal campaign`.
 #[derive(Clone, Debug, Args)]
 pub struct CampaignArgs {
-    /// File that describes the runs, such as campaigns/nightly.toml; see docs/guide/campaigns.md
+    /// Campaign file, such as campaigns/nightly.toml
     file: PathBuf,
-    /// Block of seeds; blocks have no seed in common. All shards of a campaign need the same block
+    /// Selects a set of seeds; pass your CI build number to get new ones. All shards need the same block
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=folder::BLOCKS_MAX))]
     block: u64,
-    /// Run only part I of N, such as 1/3; `tribunal merge` merges the parts
+    /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
     #[arg(long, value_parser = shard, value_name = "I/N")]
     shard: Option<Shard>,
-    /// Start no run that would not end within this time [default: as in the file, or no limit]
+    /// Total time limit; runs that would exceed it are skipped [default: as in the file, or none]
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
-    /// Number of concurrent runs [default: as in the file, or one for each core that this process may use]
+    /// Number of concurrent runs [default: as in the file, or one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// Print each combination with its seeds and flags, and run nothing
+    /// Print each combination with its seeds and flags, but run nothing
     #[arg(long)]
     list: bool,
     #[command(flatten)]
@@ -55,7 +55,7 @@ fn shard(text: &str) -> Result<Shard, String> {
         };
         ((1..=folder::SHARDS_MAX).contains(&shard.of) && (1..=shard.of).contains(&shard.number)).then_some(shard)
     });
-    parts.ok_or_else(|| "expected which part of how many, such as 1/3".to_owned())
+    parts.ok_or_else(|| "expected I/N with I from 1 to N, such as 1/3".to_owned())
 }
 
 /// Runs `tribunal campaign`.
@@ -74,10 +74,10 @@ pub fn run(args: CampaignArgs) -> Exit {
     let (pending, path) = (results.pending().len(), results.path().display().to_string());
     let resumed = match results.finished() {
         0 => String::new(),
-        done => format!(", {done} of them done before"),
+        done => format!(" ({done} already done)"),
     };
-    say!(
-        "{} of {}{resumed}; seeds of block {}; results in {path}",
+    status!(
+        "{} of {}{resumed}, seed block {}; results go to {path}",
         counted(pending + results.finished(), "run"),
         counted(plan.cases.len(), "case"),
         plan.block,
@@ -96,15 +96,17 @@ pub fn run(args: CampaignArgs) -> Exit {
     })?;
     drop(shown);
     if counts.skipped > 0 {
-        say!("{} of {pending} runs did not fit into the budget", counts.skipped);
+        say!(
+            "warning: skipped {} of {pending} runs to stay within the budget",
+            counts.skipped
+        );
     }
     let is_interrupted = interrupted.load(Ordering::SeqCst);
-    let code = args.finish.finish(&results, baseline.as_ref(), is_interrupted)?;
     if is_interrupted {
-        let words = in_folder(std::env::args().skip(1), &path);
-        say!("to go on: {} {}", program(), words.join(" "));
+        let words = with_out(std::env::args().skip(1), &path);
+        say!("resume: {} {}", program(), words.join(" "));
     }
-    Ok(code)
+    args.finish.finish(&results, baseline.as_ref(), is_interrupted)
 }
 
 fn list(plan: &CampaignPlan) {
@@ -115,8 +117,8 @@ fn list(plan: &CampaignPlan) {
     }
 }
 
-/// Returns the words of this command line, quoted for a shell, with this folder for the results.
-fn in_folder(mut words: impl Iterator<Item = String>, folder: &str) -> Vec<String> {
+/// Returns the words of this command line, quoted for a shell, with this directory for the results.
+fn with_out(mut words: impl Iterator<Item = String>, directory: &str) -> Vec<String> {
     let mut kept = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -125,7 +127,7 @@ fn in_folder(mut words: impl Iterator<Item = String>, folder: &str) -> Vec<Strin
             word => kept.push(shell_word(word)),
         }
     }
-    kept.extend(["--out".to_owned(), shell_word(folder)]);
+    kept.extend(["--out".to_owned(), shell_word(directory)]);
     kept
 }
 
@@ -136,7 +138,7 @@ mod tests {
     #[test]
     fn a_campaign_goes_on_with_all_of_its_flags() {
         let words = "campaign same.toml --out=x --baseline last --only-new --out y --shard 1/3";
-        let words = in_folder(words.split(' ').map(str::to_owned), "my runs");
+        let words = with_out(words.split(' ').map(str::to_owned), "my runs");
         assert_eq!(
             words.join(" "),
             "campaign same.toml --baseline last --only-new --shard 1/3 --out 'my runs'"

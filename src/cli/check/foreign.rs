@@ -19,13 +19,13 @@ pub fn model(
         _ if stream.has_real_time() => Ok(requested),
         Some(model) if STRONGEST.implies(model.nearest()) => Ok(requested),
         Some(model) => bail!(
-            "{}: it records sessions without times, so it cannot be checked against {model}; use --consistency {STRONGEST} \
-             or a weaker model",
+            "{}: the history has no timestamps, so it cannot be checked against {model}; use --consistency \
+             {STRONGEST} or a weaker model",
             history.display()
         ),
         None => {
-            say!(
-                "{}: it records sessions without times, so the model is {STRONGEST}",
+            status!(
+                "{}: the history has no timestamps, so it is checked against {STRONGEST}",
                 history.display()
             );
             Ok(Some(STRONGEST.into()))
@@ -46,8 +46,8 @@ pub fn require_one_lock(
         && as_names().is_ok_and(|named| named.outcome != Outcome::Fail)
     {
         bail!(
-            "{}: it is ambiguous: the values of its operations may be the names of several locks. If they are, use --spec \
-             named-mutex; if there is only one lock, which was violated then, use --spec mutex",
+            "{}: the history is ambiguous. If the values in it are names of different locks, use --spec named-mutex. If \
+             there is only one lock, use --spec mutex, which reports a violation",
             history.display()
         );
     }

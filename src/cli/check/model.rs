@@ -13,7 +13,7 @@ use tribunal_runner::run_dir::{self, STAMP};
 use super::{CheckArgs, Turn, locate, open, say_if_truncated, watch};
 use crate::cli::exit::{Fatal, usage};
 use crate::cli::limits::Limits;
-use crate::cli::output;
+use crate::cli::results;
 
 pub(super) fn check(
     args: &CheckArgs,
@@ -50,20 +50,20 @@ pub(super) fn check(
     };
     let (report, dir) = again::write_for_model(&args.runs_dir, &source, &events, result, policy)?;
     drop(watched);
-    output::report(&report, &dir, args.json);
+    results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
 fn read(history: &Path) -> anyhow::Result<Vec<Event>> {
     let mut stream = open(history)?;
     for note in stream.notes() {
-        say!("{}: {note}", history.display());
+        status!("{}: {note}", history.display());
     }
     let mut events = Vec::new();
     while let Some(event) = stream.next_event()? {
         events.push(event);
     }
     events.sort_by_key(Event::seq);
-    say_if_truncated(&stream, history, "is checked");
+    say_if_truncated(&stream, history);
     Ok(events)
 }

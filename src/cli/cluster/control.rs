@@ -12,13 +12,13 @@ pub enum Act {
     Kill(Targets),
     /// Pause nodes (SIGSTOP) until `heal`
     Pause(Targets),
-    /// Cut nodes off from the others until `heal`; clients still reach them
+    /// Partition nodes from their peers until `heal`; clients can still reach them
     Isolate(Targets),
-    /// Stop nodes gracefully and start them again, one after the other
+    /// Gracefully restart nodes, one at a time
     Restart(Targets),
-    /// Undo all faults, and start the nodes that are down
+    /// Repair all faults and start the nodes that are down
     Heal(ClusterDir),
-    /// Print the leader, and which nodes answer
+    /// Show the leader and which nodes respond
     Status(ClusterDir),
 }
 
@@ -35,7 +35,7 @@ pub struct Targets {
 /// The cluster that a command applies to.
 #[derive(Clone, Debug, Args)]
 pub struct ClusterDir {
-    /// Folder of the cluster, as printed when it started
+    /// Directory of the cluster, which it prints when it starts
     #[arg(long, default_value = "runs/cluster/latest", value_name = "DIR")]
     dir: PathBuf,
 }

@@ -19,17 +19,17 @@ use tribunal_runner::judge::grouped;
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Layers of the protocol, each explored on its own: basic, core, reads,
-    /// members, snapshots [default: all but basic, or that of the defect]
+    /// Protocol layers to check, one after another: basic, core, reads, members, snapshots [default: all except basic,
+    /// or the layer of --defect]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     layer: Vec<Layer>,
     #[command(flatten)]
     bounds: Bounds,
-    /// Number of search threads [default: one for each core]
+    /// Number of threads [default: one per core]
     #[arg(long, value_name = "N")]
     threads: Option<NonZeroUsize>,
-    /// Time limit for each layer, after which the states explored so far are reported
-    #[arg(long, value_parser = positive_duration, value_name = "TIME")]
+    /// Time limit for each layer; the report then covers the states visited so far
+    #[arg(visible_alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     time_limit: Option<Duration>,
     /// Memory limit for each layer [default: three quarters of the free memory]
     #[arg(long, value_parser = size, value_name = "SIZE")]
@@ -60,20 +60,20 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         None => memory_free()? / 4 * 3,
     };
     let cores = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-    say!(
-        "there is room for about {} states in {} MiB",
+    status!(
+        "memory limit: about {} states in {} MiB",
         grouped(memory / STATE_BYTES),
         memory >> 20
     );
     let interrupted = interrupt::flag()?;
     let mut exploration = Exploration::new(args.bounds.defect);
     for (name, settings) in plan {
-        say!("{name}: {settings}");
+        status!("{name}: {settings}");
         let mut reported_at = Duration::ZERO;
         let progress = exploration.check(name, settings, args.threads.unwrap_or(cores), &mut |progress| {
             if progress.took >= reported_at + REPORT_EVERY || progress.took < reported_at {
                 reported_at = progress.took;
-                say!("{name}: {}", progress_text(progress));
+                status!("{name}: {}", progress_text(progress));
             }
             if interrupted.load(Ordering::SeqCst) {
                 Some(StopReason::Interrupted)
@@ -83,7 +83,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
                 (progress.distinct * STATE_BYTES >= memory).then_some(StopReason::Memory)
             }
         })?;
-        say!("{name}: {}", progress_text(&progress));
+        status!("{name}: {}", progress_text(&progress));
         if exploration.is_interrupted() || !exploration.violations().is_empty() {
             break;
         }
@@ -101,7 +101,7 @@ fn progress_text(progress: &Progress) -> String {
     let millis = progress.took.as_millis().max(1);
     let rate = u128::from(progress.generated) * 1000 / millis;
     format!(
-        "{} states, {} steps deep, {} steps taken a second",
+        "{} states, depth {}, {} steps/s",
         grouped(progress.distinct),
         progress.depth,
         grouped(u64::try_from(rate).unwrap_or(u64::MAX))
@@ -111,6 +111,7 @@ fn progress_text(progress: &Progress) -> String {
 /// Returns the memory that programs can still take.
 fn memory_free() -> anyhow::Result<u64> {
     let path = "/proc/meminfo";
-    let text = std::fs::read_to_string(path).with_context(|| format!("{path} cannot be read; give --memory"))?;
-    limits::bytes_in(&text, "MemAvailable:").with_context(|| format!("{path} does not say what is free; give --memory"))
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}; pass --memory"))?;
+    limits::bytes_in(&text, "MemAvailable:")
+        .with_context(|| format!("{path} does not show the free memory; pass --memory"))
 }

@@ -25,36 +25,36 @@ pub struct ExploreArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum How {
-    /// Visit every state within the bounds, or find the shortest trace to a violation
+    /// Visit every state within the bounds, and print the shortest trace to any violation
     Check(check::CheckArgs),
-    /// Follow random traces, beyond what can be explored completely
+    /// Follow random traces in a model that is too large to check completely
     Walk(walk::WalkArgs),
-    /// Replay traces of the model on the bundled store, and compare the two after each step
+    /// Replay the model's traces on the bundled store, and compare them after each step
     Replay(replay::ReplayArgs),
-    /// Check that the model allows what the nodes of runs did, by their evidence
+    /// Check that the model allows every step that the nodes of a run took
     Validate(Box<validate::ValidateArgs>),
-    /// Browse the model's states step by step, in a browser on this machine
+    /// Step through the model's states in your browser
     Serve(serve::ServeArgs),
 }
 
 /// The bounds of an exploration.
 #[derive(Clone, Debug, Args)]
 struct Bounds {
-    /// Number of nodes [default: that of the layer]
+    /// Number of nodes [default: depends on the layer]
     #[arg(short, long, value_name = "N")]
     nodes: Option<u8>,
-    /// Highest term [default: that of the layer]
+    /// Highest term [default: depends on the layer]
     #[arg(long, value_name = "N")]
     terms: Option<u8>,
-    /// Longest log, in entries [default: that of the layer]
+    /// Maximum log length [default: depends on the layer]
     #[arg(long, value_name = "N")]
     entries: Option<u8>,
-    /// Leave out pre-vote, so that nodes that cannot win start elections too
+    /// Disable pre-vote, so that nodes start elections even if they cannot win
     #[arg(long)]
     no_pre_vote: bool,
-    /// Plant a bug in the protocol, within the smallest bounds in which it does harm:
-    /// vote-not-persisted, older-term-by-count, read-without-quorum, ack-before-sync,
-    /// change-before-commit, progress-miscounted or snapshot-over-newer-log
+    /// Plant a bug in the protocol, and use the smallest bounds that expose it: vote-not-persisted,
+    /// older-term-by-count, read-without-quorum, ack-before-sync, change-before-commit, progress-miscounted or
+    /// snapshot-over-newer-log
     #[arg(long, value_name = "NAME")]
     defect: Option<Defect>,
 }
@@ -118,15 +118,15 @@ pub fn run(args: ExploreArgs) -> Exit {
         How::Walk(args) => begin(&args.report).and_then(|()| walk::run(&args)),
         How::Replay(args) => begin(&args.report).and_then(|()| replay::run(&args)),
         How::Validate(args) => begin(&args.report).and_then(|()| validate::run(&args)),
-        How::Serve(args) => serve::run(&args),
+        How::Serve(args) => return serve::run(&args),
     };
     ended.map_err(usage_unless_unwritable)
 }
 
 /// Prints the trace of each violation and the report, and returns the exit code.
 fn finish(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
-    for (_, violation) in exploration.violations().into_iter().filter(|_| !report.json) {
-        answer!("{}: {}", violation.invariant, violation.invariant.title());
+    for (_, violation) in exploration.violations().into_iter().filter(|_| report.prints_text()) {
+        answer!("trace that violates {}:", violation.invariant);
         print_steps(&violation.steps);
     }
     report.finish(exploration.report(), command)

@@ -23,16 +23,16 @@ pub struct ReplayArgs {
     /// Highest term
     #[arg(long, default_value_t = 2, value_name = "N")]
     terms: u8,
-    /// Longest log, in entries
+    /// Maximum log length
     #[arg(long, default_value_t = 2, value_name = "N")]
     entries: u8,
     /// Plant a bug in the bundled store; see `tribunal list defects --world simulation`
     #[arg(long, value_name = "NAME")]
     defect: Option<Defect>,
-    /// Number of traces to replay, spread over all of them [default: all]
+    /// Number of traces to replay, sampled evenly [default: all]
     #[arg(long, alias = "ways", value_name = "COUNT")]
     traces: Option<usize>,
-    /// Number of threads [default: one for each core]
+    /// Number of threads [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
@@ -52,8 +52,8 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let cover = replay.cover();
     let [states, transitions, all] = [cover.states, cover.transitions, cover.ways.len()];
     let count = |number: usize| grouped(number as u64);
-    say!(
-        "{settings}: {} states, {} transitions, {} traces that take them all",
+    status!(
+        "{settings}: {} states, {} transitions, covered by {} traces",
         count(states),
         count(transitions),
         count(all)
@@ -65,10 +65,10 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let (began, lines) = (Instant::now(), Throttle::default());
     let (report, trace) = replay.run(&interrupted, &|done| {
         if lines.is_due(began.elapsed()) {
-            say!("{} of {} traces", count(done), count(replay.traces));
+            status!("{} of {} traces", count(done), count(replay.traces));
         }
     });
-    if !args.report.json {
+    if args.report.prints_text() {
         print_steps(&trace);
     }
     let planted = args.defect.map(|defect| format!(" --defect {}", defect.name()));

@@ -1,45 +1,52 @@
 //! `tribunal explore serve`: shows the model in a browser.
 
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 
+use anyhow::Context as _;
 use clap::Args;
 use tribunal_exploration::{Layer, Search, browse, explore, page};
 
 use super::Bounds;
+use crate::cli::exit::{Exit, usage};
 
 /// Flags of `tribunal explore serve`.
 #[derive(Clone, Debug, Args)]
 pub struct ServeArgs {
-    /// Layer of the protocol: basic, core, reads, members or snapshots
+    /// Protocol layer: basic, core, reads, members or snapshots
     #[arg(long, value_name = "NAME")]
     layer: Option<Layer>,
     #[command(flatten)]
     bounds: Bounds,
-    /// Port to serve on at 127.0.0.1
+    /// Port to listen on, at 127.0.0.1
     #[arg(long, default_value_t = 3000)]
     port: u16,
 }
 
 /// Runs `tribunal explore serve` until it is interrupted.
-pub fn run(args: &ServeArgs) -> anyhow::Result<u8> {
-    let settings = args.bounds.settings(args.layer)?;
-    say!("{settings}");
+pub fn run(args: &ServeArgs) -> Exit {
+    let settings = args.bounds.settings(args.layer).map_err(usage)?;
+    // Fail before the address is printed. The server binds it again.
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
+    TcpListener::bind(address).with_context(|| format!("cannot listen on {address}; choose another --port"))?;
+    status!("{settings}");
     let mut trace = Vec::new();
     if let Some(defect) = args.bounds.defect {
         let search = Search {
             threads: NonZeroUsize::MIN,
             until: Some(defect.harm()),
         };
-        let explored = explore(&settings, search, |_| true)?;
+        let explored = explore(&settings, search, |_| true).map_err(usage)?;
         let mut violations = explored.violations.into_iter();
         if let Some(harm) = violations.find(|violation| violation.invariant == defect.harm()) {
-            say!(
-                "{}: the page is at the end of the shortest trace",
+            status!(
+                "the page opens at the end of the shortest trace that violates: {}",
                 harm.invariant.title()
             );
             trace = harm.steps;
         }
     }
+    status!("serving the model with the Stateright Explorer; press Ctrl-C to stop");
     answer!("{}", page(&settings, args.port, &trace));
     Err(browse(&settings, args.port).into())
 }

@@ -6,6 +6,7 @@ use anyhow::bail;
 use clap::Args;
 use itertools::Itertools as _;
 use tribunal_runner::explore::Validation;
+use tribunal_runner::plan::shell_word;
 use tribunal_runner::threads::cores;
 
 use crate::cli::bare::ReportArgs;
@@ -16,15 +17,15 @@ use crate::cli::values::{Seeds, seeds};
 /// Flags of `tribunal explore validate`.
 #[derive(Clone, Debug, Args)]
 pub struct ValidateArgs {
-    /// Run directories: simulated runs are repeated, and the evidence of runs on processes is read
+    /// Run directories of the bundled store, simulated or real
     #[arg(required_unless_present = "seeds", conflicts_with = "seeds", value_name = "RUN")]
     runs: Vec<PathBuf>,
-    /// Simulate these seeds, both ends included, like `tribunal simulate`
+    /// Simulate and validate this inclusive range of seeds instead
     #[arg(long, value_parser = seeds, value_name = "A..B")]
     seeds: Option<Seeds>,
     #[command(flatten)]
     passed: Passed,
-    /// Number of concurrent simulations [default: one for each core]
+    /// Number of concurrent simulations [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
@@ -34,9 +35,14 @@ pub struct ValidateArgs {
 /// Runs `tribunal explore validate`.
 pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     let interrupted = interrupt::flag()?;
+    // The result of a single run is the verdict, and is printed only once.
+    let is_single = args
+        .seeds
+        .map_or(args.runs.len() == 1, |seeds| seeds.first == seeds.last);
     let print = |name: &str, line: &str| match args.report.json {
-        true => say!("{name}: {line}"),
-        false => answer!("{name}: {line}"),
+        _ if is_single => {}
+        false if args.report.prints_text() => answer!("{name}: {line}"),
+        _ => status!("{name}: {line}"),
     };
     let validation = Validation::new(&interrupted, &print);
     let arguments = if let Some(Seeds { first, last }) = args.seeds {
@@ -44,10 +50,10 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
         validation.seeds(&args.passed.run()?, first..=last, threads)?;
         format!("--seeds {first}..{last} {}", args.passed.words().join(" "))
     } else if args.passed.is_any() {
-        bail!("how a run is simulated can be said with --seeds only; the runs in directories are as they are");
+        bail!("simulation flags require --seeds; a run directory has its own settings");
     } else {
         validation.directories(&args.runs)?;
-        args.runs.iter().map(|dir| dir.display()).join(" ")
+        args.runs.iter().map(|dir| shell_word(&dir.to_string_lossy())).join(" ")
     };
     let report = validation.report(args.passed.defect());
     args.report.finish(report, &format!("explore validate {arguments}"))

@@ -16,18 +16,18 @@ use tribunal_runner::program::program;
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]
 pub struct WalkArgs {
-    /// Layer of the protocol: basic, core, reads, members or snapshots
+    /// Protocol layer: basic, core, reads, members or snapshots
     #[arg(long, value_name = "NAME")]
     layer: Option<Layer>,
     #[command(flatten)]
     bounds: Bounds,
-    /// Number of steps of the longest trace
+    /// Maximum length of a trace
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     steps: u64,
     /// Stop after this time
-    #[arg(long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(visible_alias = "duration", long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
     time_limit: Duration,
-    /// Seed of the traces [default: random, and printed]
+    /// Seed for the traces [default: random]
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
@@ -50,10 +50,10 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
         args.bounds.words(),
         args.steps
     );
-    say!("{} {command}\n{settings}", program());
+    status!("{} {command}\n{settings}", program());
     let interrupted = interrupt::flag()?;
     let mut exploration = Exploration::new(args.bounds.defect);
     let (traces, steps) = exploration.walk(settings, seed, args.steps, args.time_limit, &interrupted)?;
-    say!("{traces} traces, {steps} steps");
+    status!("{traces} traces, {steps} steps");
     finish(&exploration, &args.report, &command)
 }

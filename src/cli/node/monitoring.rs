@@ -5,19 +5,19 @@ use tribunal_store::real::{LogFormat, LogLevel, Logging, NodeOptions};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Monitoring {
-    /// Least severe events to log: trace, debug, info, warn or error
+    /// Minimum level to log: trace, debug, info, warn or error
     #[arg(long, default_value = "info", value_name = "LEVEL")]
     log_level: LogLevel,
-    /// Format of the log: console or json [default: console, or json with --logger zap]
+    /// Log format: console or json [default: console, or json with --logger zap]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
     /// Where to write the log: stderr, stdout, or paths of files
     #[arg(long, value_delimiter = ',', default_value = "stderr", value_name = "OUTPUTS")]
     log_outputs: Vec<String>,
-    /// etcd's older way to select the format of the log: zap is json, and capnslog is console
+    /// etcd's older flag for the log format: zap selects json, and capnslog selects console
     #[arg(long, value_parser = ["zap", "capnslog"], value_name = "NAME")]
     logger: Option<String>,
-    /// Detail of /metrics; basic leaves out the durations of gRPC requests
+    /// Detail of /metrics; basic omits the durations of gRPC requests
     #[arg(long, default_value = "extensive", value_parser = ["basic", "extensive"], value_name = "DETAIL")]
     metrics: String,
 }

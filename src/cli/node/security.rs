@@ -12,61 +12,61 @@ use tribunal_store::real::{BCRYPT_COST, NodeOptions, TlsFiles, TlsLimits, TokenK
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Certificates and users")]
 pub(super) struct Security {
-    /// PEM file with the certificate for clients on https URLs; it is read again when it changes
+    /// PEM certificate for https client URLs; reloaded when it changes
     #[arg(long, value_name = "FILE")]
     cert_file: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --cert-file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Require a certificate from clients; its common name is their user
+    /// Require client certificates, and use their common name as the user name
     #[arg(long)]
     client_cert_auth: bool,
-    /// Certificate authorities that sign the certificates of clients
+    /// Certificate authorities for client certificates
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Revoked certificates of clients
+    /// Revocation list for client certificates
     #[arg(long, value_name = "FILE")]
     client_crl_file: Option<PathBuf>,
-    /// Generate a certificate for clients if none is given
+    /// Generate a self-signed certificate for client URLs if none is given
     #[arg(long)]
     auto_tls: bool,
-    /// Certificate for other members
+    /// Certificate for peer URLs
     #[arg(long, value_name = "FILE")]
     peer_cert_file: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --peer-cert-file
     #[arg(long, value_name = "FILE")]
     peer_key_file: Option<PathBuf>,
-    /// Certificate for connections to other members [default: --peer-cert-file]
+    /// Certificate for outgoing peer connections [default: --peer-cert-file]
     #[arg(long, requires = "peer_client_key_file", value_name = "FILE")]
     peer_client_cert_file: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --peer-client-cert-file
     #[arg(long, requires = "peer_client_cert_file", value_name = "FILE")]
     peer_client_key_file: Option<PathBuf>,
-    /// Accept a member that connects from an address that its certificate does not name
+    /// Accept peers whose certificate does not list the address they connect from
     #[arg(long)]
     peer_skip_client_san_verification: bool,
-    /// Require a certificate from other members
+    /// Require certificates from peers
     #[arg(long)]
     peer_client_cert_auth: bool,
-    /// Certificate authorities that sign the certificates of members
+    /// Certificate authorities for peer certificates
     #[arg(long, value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// Revoked certificates of members
+    /// Revocation list for peer certificates
     #[arg(long, value_name = "FILE")]
     peer_crl_file: Option<PathBuf>,
-    /// Generate a certificate for other members if none is given; it does not prove the identity of this member
+    /// Generate a self-signed certificate for peer URLs if none is given; traffic is encrypted but not authenticated
     #[arg(long)]
     peer_auto_tls: bool,
-    /// Common names that are allowed in certificates of members [default: all]
+    /// Common names to accept in peer certificates [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     peer_cert_allowed_cn: Vec<String>,
-    /// Hosts that are allowed in certificates of members [default: all]
+    /// Host names to accept in peer certificates [default: all]
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     peer_cert_allowed_hostname: Vec<String>,
-    /// Common names that are allowed in certificates of clients [default: all]
+    /// Common names to accept in client certificates [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     client_cert_allowed_cn: Vec<String>,
-    /// Hosts that are allowed in certificates of clients [default: all]
+    /// Host names to accept in client certificates [default: all]
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     client_cert_allowed_hostname: Vec<String>,
     /// Cipher suites to allow for TLS 1.2
@@ -78,10 +78,10 @@ pub(super) struct Security {
     /// Newest version of TLS to allow
     #[arg(long, default_value = "TLS1.3", value_parser = ["TLS1.2", "TLS1.3"], value_name = "VERSION")]
     tls_max_version: String,
-    /// Kind of token that users get for their passwords: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,ttl=10m`
+    /// Type of authentication token: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,ttl=10m`
     #[arg(long, default_value = "simple", value_name = "KIND")]
     auth_token: String,
-    /// Seconds after its last use at which a simple token expires
+    /// Seconds of inactivity after which a simple token expires
     #[arg(long, default_value_t = TOKEN_TTL.as_secs(), value_parser = clap::value_parser!(u64).range(1..), value_name = "SECONDS")]
     auth_token_ttl: u64,
     /// Cost of hashing a password; each increment doubles the time

@@ -10,7 +10,7 @@ use tribunal_runner::{Backend, Registry, RunError, Settings, Test, TestRunner, s
 
 use self::tally::Tally;
 use super::exit::{Exit, usage};
-use super::{complain, interrupt, output, progress, terminal};
+use super::{complain, interrupt, progress, results, terminal};
 
 mod tally;
 
@@ -27,28 +27,32 @@ const RESULTS: &str = "Results";
 pub struct RunCommand {
     #[command(flatten)]
     settings: Settings,
-    /// Use the settings of an earlier run, given by its run directory; --system replaces the system that it tested
-    #[arg(help_heading = RESULTS, long, value_name = "RUN", conflicts_with_all = ["world", "nodes", "workload", "seed", "defect", "nemesis", "time_limit", "concurrency", "rate", "keys", "value_bytes"])]
+    /// Use the settings and seed of this run directory; --system replaces its system
+    #[arg(help_heading = RESULTS, hide_short_help = true, long, value_name = "DIR", conflicts_with_all = ["world", "nodes", "workload", "seed", "defect", "nemesis", "time_limit", "concurrency", "rate", "keys", "value_bytes"])]
     from: Option<PathBuf>,
-    /// Number of runs, to see how often a violation recurs
-    #[arg(help_heading = RESULTS, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "TIMES")]
+    /// Run the test this many times, and count the failures
+    #[arg(help_heading = RESULTS, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
     repeat: u32,
-    /// Outcomes that cause a non-zero exit code: violation, harness, coverage, inconclusive
+    /// Outcomes that cause a non-zero exit code
     #[arg(
         help_heading = VERDICT,
+        hide_short_help = true,
         long,
         value_delimiter = ',',
         default_value = "violation,harness,coverage,inconclusive",
         value_name = "OUTCOMES"
     )]
     fail_on: Vec<FailOn>,
-    /// Expect a violation: swap the exit codes 0 and 1
-    #[arg(help_heading = VERDICT, long)]
+    /// Expect a violation: swap exit codes 0 and 1
+    #[arg(help_heading = VERDICT, hide_short_help = true, long)]
     expect_fail: bool,
     /// In simulation, write the complete trace to this file, to compare runs byte for byte
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
-    /// Print the report as one JSON object instead of text
+    /// Open the report in your browser; with --repeat, that of the first failure or else the last run
+    #[arg(help_heading = RESULTS, long)]
+    open: bool,
+    /// Print the report as one JSON object
     #[arg(help_heading = RESULTS, long)]
     json: bool,
 }
@@ -63,16 +67,22 @@ pub fn run(args: RunCommand) -> Exit {
         fail_on: args.fail_on.iter().copied().collect(),
         expect_fail: args.expect_fail,
     };
-    let mut tally = Tally::default();
+    let (mut tally, mut to_open) = (Tally::default(), args.open);
     for round in 1..=args.repeat {
         let test = settings.test(&Registry::default()).map_err(usage)?;
         if args.trace.is_some() && !matches!(test.backend(), Backend::Simulation(_)) {
-            return Err(usage(anyhow::anyhow!("--trace needs --world simulation")));
+            return Err(usage(anyhow::anyhow!("--trace requires --world simulation")));
         }
-        match execute(test, &policy, args.json, args.trace.as_deref()) {
-            Ok(report) => {
-                tally.count(report.verdict.outcome, policy.code(report.verdict.outcome));
-                if report.verdict.outcome == RunOutcome::Interrupted {
+        match announced(test, &policy, args.trace.as_deref()) {
+            Ok((report, dir)) => {
+                let outcome = report.verdict.outcome;
+                if to_open && (outcome == RunOutcome::Violation || round == args.repeat) {
+                    results::open(&dir.join("report.html"));
+                    to_open = false;
+                }
+                results::print(&report, &dir, args.json);
+                tally.count(outcome, policy.code(outcome));
+                if outcome == RunOutcome::Interrupted {
                     break;
                 }
             }
@@ -81,28 +91,23 @@ pub fn run(args: RunCommand) -> Exit {
                 tally.count(RunOutcome::HarnessError, policy.code(RunOutcome::HarnessError));
             }
         }
-        if args.repeat > 1 {
-            say!("{} after {round} of {} runs", tally.sentence(), args.repeat);
+        if round < args.repeat {
+            status!("{}; starting run {} of {}", tally.sentence(), round + 1, args.repeat);
         }
     }
-    if args.repeat > 1 && !args.json {
-        answer!("{}", tally.sentence());
+    match (args.repeat > 1, args.json) {
+        (false, _) => {}
+        (true, false) => terminal::closing(&tally.verdict()),
+        (true, true) => status!("{}", tally.verdict()),
     }
     Ok(tally.code)
 }
 
-/// Runs one test, shows its progress, and prints the result. The trace of a simulated run is written to `trace`.
-pub fn execute(test: impl Into<Test>, policy: &ExitPolicy, json: bool, trace: Option<&Path>) -> anyhow::Result<Report> {
-    let test = test.into();
-    say!("seed {}", test.seed());
-    say!("run again: {}", test.command());
-    let (report, dir) = with_progress(test, policy, trace)?;
-    if json {
-        output::record(&report);
-    } else {
-        terminal::closing(&tribunal_reports::last_lines(&report, &dir.display().to_string()));
-    }
-    Ok(report)
+/// Like [`with_progress`], but first prints the seed and the command, so that even a run that hangs can be repeated.
+pub fn announced(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
+    status!("seed {}", test.seed());
+    status!("run again: {}", test.command());
+    with_progress(test, policy, trace)
 }
 
 /// Runs one test until its end or Ctrl-C, and shows its progress. Returns the report and its directory.
@@ -124,7 +129,7 @@ pub fn with_progress(
         _ => interrupt::block_on(test.run_processes(policy, &shown, Box::pin(interrupted()))),
     };
     shown.finish();
-    result
+    result.inspect(|(_, dir)| results::add_to_index(dir))
 }
 
 /// Runs the tests of a longer command, and shows their progress on standard error.
@@ -136,6 +141,6 @@ impl TestRunner for Terminal {
     }
 
     fn status(&mut self, line: &str) {
-        say!("{line}");
+        status!("{line}");
     }
 }

@@ -11,6 +11,7 @@ pub struct Tally {
     outcomes: BTreeMap<&'static str, u32>,
     runs: u32,
     rank: u8,
+    worst: Option<RunOutcome>,
     /// The exit code.
     pub code: u8,
 }
@@ -22,29 +23,37 @@ impl Tally {
             RunOutcome::Pass => ("passed", 0),
             RunOutcome::Interrupted => ("interrupted", 1),
             RunOutcome::Inconclusive => ("inconclusive", 2),
-            RunOutcome::InsufficientCoverage => ("without enough coverage", 3),
-            RunOutcome::HarnessError => ("not started", 4),
+            RunOutcome::InsufficientCoverage => ("with insufficient coverage", 3),
+            RunOutcome::HarnessError => ("with a harness error", 4),
             RunOutcome::Violation => ("violated", 5),
         };
         *self.outcomes.entry(name).or_default() += 1;
         if self.runs == 0 || rank > self.rank {
             self.rank = rank;
+            self.worst = Some(outcome);
             self.code = code;
         }
         self.runs += 1;
     }
 
-    /// Describes how often the violation was reproduced.
+    /// Returns the last line: the worst outcome and the counts.
+    pub fn verdict(&self) -> String {
+        let worst = self.worst.unwrap_or(RunOutcome::Pass);
+        format!("{}  {}", crate::cli::terminal::verdict(worst), self.sentence())
+    }
+
+    /// Describes how many runs found a violation.
     pub fn sentence(&self) -> String {
         let violated = self.outcomes.get("violated").copied().unwrap_or(0);
+        let runs = tribunal_reports::plural(self.runs.into(), "run");
         let others = self.outcomes.iter().filter(|(name, _)| **name != "violated");
         match others
             .map(|(name, count)| format!("{count} {name}"))
             .join(", ")
             .as_str()
         {
-            "" => format!("reproduced {violated} of {}", self.runs),
-            others => format!("reproduced {violated} of {} ({others})", self.runs),
+            "" => format!("{violated} of {runs} failed"),
+            others => format!("{violated} of {runs} failed ({others})"),
         }
     }
 }
@@ -65,7 +74,7 @@ mod tests {
         }
         assert_eq!(
             (tally.code, tally.sentence().as_str()),
-            (1, "reproduced 1 of 3 (1 not started, 1 passed)")
+            (1, "1 of 3 runs failed (1 passed, 1 with a harness error)")
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `tribunal simulate`: runs seed after seed in virtual time, until one fails.
+//! `tribunal simulate`: runs many seeds in virtual time.
 
 mod summary;
 mod worker;
@@ -18,47 +18,47 @@ use super::exit::{Exit, usage_unless_unwritable};
 use super::progress::ManyRuns;
 use super::run::{RunArgs, draw_seed};
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
-use super::{interrupt, output, say_if_slow};
+use super::{interrupt, output, results, say_if_slow, terminal};
 pub use worker::{WorkerArgs, run as run_worker};
 
 /// Flags of `tribunal simulate`.
 #[derive(Clone, Debug, Args)]
 pub struct SimulateArgs {
-    /// Seeds from A to B, both included, such as 1..1000
+    /// Inclusive range of seeds, such as 1..1000
     #[arg(long, value_parser = parse_seeds, value_name = "A..B", conflicts_with = "seed")]
     seeds: Option<Seeds>,
     /// A single seed
     #[arg(long)]
     seed: Option<u64>,
-    /// Stop after this time; without --seeds, the first seed is random, and printed
+    /// Stop after this much real time; without --seeds, start at a random seed
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
     #[command(flatten)]
     passed: Passed,
-    /// Replace the data folders of nodes by older copies, and check that all nodes that still answer agree
+    /// Replace data directories with older copies, and check that the nodes that keep serving agree
     #[arg(long)]
     old_copies: bool,
     /// Stop at the first seed that fails
     #[arg(long)]
     fail_fast: bool,
-    /// Stop after this number of failing seeds
+    /// Stop after this many failing seeds
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     stop_after: Option<u64>,
-    /// Number of processes that run seeds [default: one for each core]
+    /// Number of seeds to run in parallel [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// Folder for run directories; the first 50 failing seeds get one each
+    /// Directory that holds the runs; the first 50 failing seeds are saved
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
-    /// Expect a violation: swap the exit codes 0 and 1
+    /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     expect_fail: bool,
-    /// Print the summary as one JSON object instead of text
+    /// Print the summary as one JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// Folder for the run directories of sweeps, below that of all runs.
+/// Directory for the run directories of sweeps, below that of all runs.
 const FOLDER: &str = "simulate";
 
 /// Default simulated time under faults.
@@ -70,40 +70,40 @@ const OLD_COPIES: &str = "--old-copies";
 /// Flags that are passed to the run of each seed, like those of `tribunal run`.
 #[derive(Clone, Debug, Args)]
 pub struct Passed {
-    /// Simulated time under faults, for each seed
-    #[arg(long, default_value = TIME_LIMIT, value_name = "TIME")]
+    /// Simulated time under faults, per seed
+    #[arg(visible_alias = "duration", long, default_value = TIME_LIMIT, value_name = "TIME")]
     time_limit: String,
     /// Plant a bug in the bundled store; see `tribunal list defects --world simulation`
     #[arg(long, value_name = "NAME")]
     defect: Option<String>,
-    /// Number of nodes [default: drawn from the seed]
+    /// Number of nodes [default: chosen by the seed]
     #[arg(short, long, value_name = "N")]
     nodes: Option<String>,
-    /// Workload of the clients; see `tribunal list workloads`
+    /// What the clients do; see `tribunal list workloads`
     #[arg(short, long)]
     workload: Option<String>,
-    /// Number of keys that the workload uses [default: drawn from the seed]
+    /// Number of keys that the workload uses [default: chosen by the seed]
     #[arg(long)]
     keys: Option<String>,
-    /// Size of the longest values [default: drawn from the seed]
+    /// Size of the largest values [default: chosen by the seed]
     #[arg(long, value_name = "BYTES")]
     value_bytes: Option<String>,
-    /// Number of concurrent clients
+    /// Number of clients [default: 5]
     #[arg(long, value_name = "CLIENTS")]
     concurrency: Option<String>,
-    /// Operations per second of all clients together [default: drawn from the seed]
+    /// Total operations per second [default: chosen by the seed]
     #[arg(short, long)]
     rate: Option<String>,
-    /// Faults to inject: groups, single kinds, `all` or `none`; see `tribunal list faults`
-    #[arg(long, value_name = "KINDS")]
+    /// Faults to inject; see `tribunal list faults --world simulation` [default: all]
+    #[arg(visible_alias = "faults", long, value_name = "FAULTS")]
     nemesis: Option<String>,
-    /// Mean time between the starts of two faults
-    #[arg(long, value_name = "TIME")]
+    /// Mean time from the start of one fault to the next
+    #[arg(visible_alias = "fault-interval", long, value_name = "TIME")]
     nemesis_interval: Option<String>,
-    /// Heartbeat interval of the nodes [default: drawn from the seed]
+    /// Heartbeat interval of the nodes [default: chosen by the seed]
     #[arg(long, value_name = "TIME")]
     heartbeat_interval: Option<String>,
-    /// Election timeout of the nodes [default: drawn from the seed]
+    /// Election timeout of the nodes [default: chosen by the seed]
     #[arg(long, value_name = "TIME")]
     election_timeout: Option<String>,
 }
@@ -155,13 +155,13 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     args.passed.run()?.with_seed(0).test(&Registry::default())?;
     if args.passed.defect() == Some(Defect::OtherPastKept.name()) && !args.old_copies {
-        bail!("this defect shows only if data directories are replaced by older copies: add {OLD_COPIES}");
+        bail!("this defect shows only when data directories are replaced with older copies; add {OLD_COPIES}");
     }
     let (first, last) = match (args.seeds, args.seed, args.budget) {
         (Some(seeds), _, _) => (seeds.first, seeds.last),
         (None, Some(seed), _) => (seed, seed),
         (None, None, Some(_)) => (draw_seed()?, u64::MAX),
-        (None, None, None) => bail!("which seeds? Give --seeds A..B, --seed N or --budget TIME"),
+        (None, None, None) => bail!("choose the seeds with --seeds A..B, --seed N or --budget TIME"),
     };
     let total = (last < u64::MAX).then(|| last - first + 1);
     let mut sweep = Sweep::new(first..=last);
@@ -173,22 +173,23 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     let jobs_max = total.and_then(|total| total.try_into().ok()).unwrap_or(usize::MAX);
     sweep.jobs = args.jobs.map_or(sweep.jobs, usize::from).min(jobs_max);
 
-    let folder = run_dir::writable(&args.runs_dir, FOLDER)?;
+    let directory = run_dir::writable(&args.runs_dir, FOLDER)?;
     let interrupted = interrupt::flag()?;
     say_if_slow("simulating");
-    say!("seeds from {first} on, {} at a time", sweep.jobs);
+    status!("starting at seed {first}, {} at a time", sweep.jobs);
     let (began, shown) = (Instant::now(), ManyRuns::new(total, "seeds"));
     let summary = sweep.run(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.failing(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.counts(began.elapsed(), sums.seeds, &summary::progress(sums, began.elapsed())),
     });
     drop(shown);
-    let file = folder.join("summary.json");
+    let file = directory.join("summary.json");
     summary.save(&file)?;
+    results::update_index(&args.runs_dir);
     if args.json {
         output::record(&summary);
     } else {
-        answer!("{}", summary::text(&summary, began.elapsed(), &sweep.flags, &file));
+        terminal::closing(&summary::text(&summary, began.elapsed(), &sweep.flags, &file));
     }
     Ok(summary.exit_code)
 }

@@ -3,15 +3,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tribunal_history::SweepSummary;
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
-use tribunal_runner::judge::{counted, grouped};
+use tribunal_runner::judge::grouped;
 use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
 use tribunal_runner::sweep::ineffective_faults;
 
 use super::OLD_COPIES;
+use crate::cli::terminal;
+
+/// Number of seeds that the last line lists.
+const LISTED_MAX: usize = 20;
 
 /// Describes the counts so far, for the display.
 pub(super) fn progress(sums: &SweepSummary, elapsed: Duration) -> String {
@@ -36,7 +40,7 @@ fn per_second(summary: &SweepSummary, took: Duration) -> f64 {
 /// Formats the summary for people. `words` are the flags of each run, and `file` contains all counts.
 pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> String {
     let mut lines = vec![format!(
-        "{}, {:.2} simulated hours, {} operations ok, in {:.1} s ({:.1} seeds/s)",
+        "{}, {:.2} simulated hours, {} successful operations, in {:.1} s ({:.1} seeds/s)",
         plural(summary.seeds, "seed"),
         hours(summary),
         grouped(summary.ok),
@@ -61,50 +65,53 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
                         false => "run --world simulation",
                     };
                     let words = words.join(" ");
-                    format!("             {} {verb} --seed {} {words}", program(), failing.seed)
+                    format!(
+                        "             repeat: {} {verb} --seed {} {words}",
+                        program(),
+                        failing.seed
+                    )
                 }
             });
         }
     }
-    lines.push(sentence(summary));
-    lines.push(format!("faults and rare events: {}", file.display()));
+    lines.push(format!("statistics: {}", file.display()));
     if let Some(dir) = summary.failing.iter().find_map(|failing| failing.dir.as_deref()) {
-        lines.push(format!("make it small: {} shrink {}", program(), shell_word(dir)));
+        lines.push(format!("shrink: {} shrink {}", program(), shell_word(dir)));
     }
-    let seeds: Vec<String> = summary.failing.iter().map(|failing| failing.seed.to_string()).collect();
-    let colon = if seeds.is_empty() { "" } else { ": " };
-    let undecided: Vec<String> = summary.undecided.iter().map(|one| one.seed.to_string()).collect();
-    let undecided = match undecided.len() {
-        0 => String::new(),
-        count => format!("; {count} without a verdict: {}", undecided.join(" ")),
-    };
-    lines.push(format!(
-        "{} seeds, {} failing{colon}{}{undecided}",
-        summary.seeds,
-        seeds.len(),
-        seeds.join(" ")
-    ));
+    lines.push(format!("{}  {}", terminal::verdict(summary.outcome), sentence(summary)));
     lines.join("\n")
 }
 
+/// Returns the counts of seeds, with the numbers of the first ones that did not pass.
 fn sentence(summary: &SweepSummary) -> String {
-    let undecided = summary.undecided.len();
-    match summary.outcome {
-        RunOutcome::Pass => "PASS  no seed failed".to_owned(),
-        RunOutcome::Violation => format!("FAIL  {} failed", counted(summary.failing.len(), "seed")),
-        RunOutcome::Inconclusive => format!("UNKNOWN  {} could not be decided", counted(undecided, "seed")),
-        RunOutcome::InsufficientCoverage => match ineffective_faults(&summary.faults).as_slice() {
-            [] => "TOO LITTLE  no seed tested enough".to_owned(),
-            dead => format!("TOO LITTLE  never took effect: {}", dead.join(", ")),
-        },
-        RunOutcome::HarnessError => format!("ERROR  {} could not be run", counted(undecided, "seed")),
-        RunOutcome::Interrupted => "INTERRUPTED  no seed failed so far".to_owned(),
+    let listed = |seeds: &[FailingSeed]| {
+        let mut numbers: Vec<String> = seeds.iter().take(LISTED_MAX).map(|one| one.seed.to_string()).collect();
+        numbers.extend((seeds.len() > LISTED_MAX).then(|| "…".to_owned()));
+        numbers.join(" ")
+    };
+    let mut text = format!("{}, {} failing", plural(summary.seeds, "seed"), summary.failing.len());
+    if !summary.failing.is_empty() {
+        text += &format!(": {}", listed(&summary.failing));
     }
+    if !summary.undecided.is_empty() {
+        text += &format!(
+            "; {} without a verdict: {}",
+            summary.undecided.len(),
+            listed(&summary.undecided)
+        );
+    }
+    if summary.outcome == RunOutcome::InsufficientCoverage {
+        text += &match ineffective_faults(&summary.faults).as_slice() {
+            [] => "; no seed tested enough".to_owned(),
+            faults => format!("; these faults never took effect: {}", faults.join(", ")),
+        };
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{FailingSeed, FaultKind};
+    use tribunal_history::FaultKind;
 
     use super::*;
 
@@ -128,12 +135,13 @@ mod tests {
         };
         let file = "runs/simulate/summary.json";
         let text = text(&summary, Duration::from_secs(1), &[], Path::new(file));
-        let next = format!("make it small: {} shrink runs/simulate/x-2", program());
+        let next = format!("shrink: {} shrink runs/simulate/x-2", program());
         for expected in ["report: runs/simulate/x-2/report.html", &next, file, "not confirmed"] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         assert!(!text.contains("elections"), "counters are in the file: {text}");
         summary.outcome = RunOutcome::InsufficientCoverage;
-        assert_eq!(sentence(&summary), "TOO LITTLE  never took effect: pause");
+        assert!(text.ends_with("\nFAIL  1 seed, 1 failing: 2"), "{text}");
+        assert!(sentence(&summary).ends_with("never took effect: pause"));
     }
 }

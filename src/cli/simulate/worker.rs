@@ -15,12 +15,12 @@ use crate::cli::interrupt;
 /// Flags of `tribunal __seeds`.
 #[derive(Clone, Debug, Args)]
 pub struct WorkerArgs {
-    /// Folder for the run directory of each seed; without it, none is written
+    /// Directory for the run directory of each seed; without it, none is written
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
     #[command(flatten)]
     passed: Passed,
-    /// Replace the data folders of nodes by older copies
+    /// Replace the data directories with older copies
     #[arg(long)]
     old_copies: bool,
 }

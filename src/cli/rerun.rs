@@ -1,0 +1,293 @@
+//! `tribunal rerun`: repeats any run directory.
+//!
+//! It works out the command that repeats the run, prints it, and replaces this process with it. The directory may come
+//! from another person, so a command that could start a program or write a file needs `--trust`.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, anyhow, bail};
+use clap::Args;
+use itertools::Itertools as _;
+use tribunal_history::{Manifest, Record as _, Report};
+use tribunal_reports::campaign::SUMMARY_FILE;
+use tribunal_runner::plan::shell_word;
+use tribunal_runner::program::{self, program};
+use tribunal_runner::record::PLAN_FILE;
+use tribunal_world_process::System;
+
+use super::exit::{Exit, usage};
+use super::output;
+
+/// Flags of `tribunal rerun`.
+#[derive(Clone, Debug, Args)]
+pub struct RerunArgs {
+    /// Run directory, such as runs/run/latest
+    dir: PathBuf,
+    /// Repeat the run this many times; only runs on real processes vary
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
+    repeat: Option<u32>,
+    /// Allow starting the programs that the run directory names, such as those of a system file
+    #[arg(long)]
+    trust: bool,
+    /// Test this system instead, for example a version with a fix
+    #[arg(long, value_name = "SYSTEM")]
+    system: Option<String>,
+    /// Directory for the new run [default: the one that holds DIR, or runs]
+    #[arg(long, value_name = "DIR")]
+    runs_dir: Option<PathBuf>,
+    /// Print the command that repeats the run, but do not run it
+    #[arg(long)]
+    dry_run: bool,
+    /// More flags for that command, such as --fail-fast
+    #[arg(last = true, value_name = "FLAGS")]
+    flags: Vec<String>,
+}
+
+/// The kinds of runs, by the way in which they are repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// `tribunal replay`.
+    Simulation,
+    /// `tribunal run --from`.
+    Processes,
+    /// The recorded `tribunal maelstrom test`.
+    Maelstrom,
+    /// The recorded `tribunal check`, `explore` or `quorum`.
+    Recorded,
+}
+
+/// What a run directory says about repeating it.
+struct Recipe {
+    kind: Kind,
+    /// The arguments of `tribunal`.
+    words: Vec<String>,
+    /// The arguments that could start a program or write a file, with their flags.
+    untrusted: Vec<String>,
+}
+
+/// The commands that are repeated as they were recorded.
+const RECORDED: [&str; 3] = ["check", "explore", "quorum"];
+
+/// Their flags that neither start a program nor write a file.
+const HARMLESS: &str = "spec initial consistency layer nodes terms entries no-pre-vote defect steps seed seeds recall \
+    system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
+    election-timeout";
+
+impl Recipe {
+    /// Reads the recipe of the run in `dir`. An interrupted run may have no report.
+    fn load(dir: &Path, report: Option<&Report>) -> anyhow::Result<Self> {
+        let path = dir.to_str().context("its path is not valid UTF-8")?;
+        let recipe = |kind, words, untrusted| Ok(Self { kind, words, untrusted });
+        if dir.join(PLAN_FILE).exists() {
+            return recipe(Kind::Simulation, vec!["replay".to_owned(), path.to_owned()], Vec::new());
+        }
+        let recorded = report.and_then(|report| report.commands.first());
+        if let Some(command) = recorded.filter(|command| command.contains(" cargo test")) {
+            bail!("a Rust test made this run; repeat it with: {command}");
+        }
+        if dir.join("run.json").exists() {
+            let manifest = Manifest::load_within(dir, "run.json")?;
+            if !manifest.config.contains_key("seed")
+                && let Some(words) = starting_at(&manifest.argv, &["maelstrom"])
+            {
+                let words = without_flags(words, &["--runs-dir", "--test-count"]);
+                return recipe(Kind::Maelstrom, words, vec![format!("--bin={}", manifest.system)]);
+            }
+            let programs = [("system", ""), ("upgrade-to", "etcd:")]
+                .into_iter()
+                .filter_map(|(flag, prefix)| {
+                    let value = manifest.config.get(flag)?;
+                    let system = format!("{prefix}{}", value.trim_start_matches(prefix));
+                    System::names_program(&system).then(|| format!("--{flag}={value}"))
+                });
+            let untrusted: Vec<String> = programs.collect();
+            let words = ["run", "--from", path].map(str::to_owned).into_iter();
+            return recipe(Kind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
+        }
+        let Some(command) = recorded else {
+            match dir.join(SUMMARY_FILE).exists() {
+                true => bail!("it holds a campaign; pass one of the directories in {path}/runs"),
+                false => bail!("it is not a run directory; `{} list runs` shows yours", program()),
+            }
+        };
+        let words = shlex::split(command).unwrap_or_default();
+        let words = starting_at(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
+        recipe(Kind::Recorded, words.to_vec(), untrusted_flags(words))
+    }
+
+    /// Applies the flags of `tribunal rerun`. The new run goes into `runs_dir`.
+    fn apply(&mut self, args: &RerunArgs, runs_dir: &Path) -> anyhow::Result<()> {
+        let mut flags = Vec::new();
+        if let Some(system) = &args.system {
+            if self.kind != Kind::Processes && self.words[0] != "quorum" {
+                bail!("--system does not apply to `{} {}`", program(), self.words[0]);
+            }
+            self.words = without_flags(&self.words, &["--system"]);
+            self.untrusted.retain(|flag| !flag.starts_with("--system="));
+            flags.push(format!("--system={system}"));
+        }
+        if !args.trust && !args.dry_run && !self.untrusted.is_empty() {
+            let flags = self.untrusted.iter().map(|flag| shell_word(flag)).join(" ");
+            bail!("it would use {flags}, which can start a program; if you trust this directory, add --trust");
+        }
+        match (self.kind, args.repeat) {
+            (_, None) => {}
+            (Kind::Processes, Some(count)) => flags.push(format!("--repeat={count}")),
+            (Kind::Maelstrom, Some(count)) => flags.push(format!("--test-count={count}")),
+            (_, Some(_)) => status!("ignoring --repeat: it applies only to workloads on real processes"),
+        }
+        if self.kind != Kind::Simulation && runs_dir != Path::new("runs") {
+            flags.push(format!("--runs-dir={}", runs_dir.display()));
+        }
+        flags.extend(output::flags().into_iter().chain(args.flags.iter().cloned()));
+        let end = self
+            .words
+            .iter()
+            .position(|word| word == "--")
+            .unwrap_or(self.words.len());
+        self.words.splice(end..end, flags);
+        Ok(())
+    }
+
+    /// Returns the directory in which the run was started, if its relative paths do not exist in the current one. Runs
+    /// are written below that directory by default, so it is searched among the ancestors of `dir`.
+    fn working_directory<'a>(&self, dir: &'a Path) -> Option<&'a Path> {
+        let history = self.words.last().filter(|_| self.words[0] == "check");
+        let values = self.untrusted.iter().filter_map(|flag| Some(flag.split_once('=')?.1));
+        let values = values
+            .flat_map(|value| value.split(':'))
+            .chain(history.map(String::as_str));
+        let paths: Vec<&Path> = values.map(Path::new).filter(|path| path.is_relative()).collect();
+        let has_paths = |base: &Path| paths.iter().any(|path| base.join(path).is_file());
+        let ancestor = dir.ancestors().skip(1).find(|base| has_paths(base));
+        ancestor.filter(|_| !has_paths(Path::new(".")))
+    }
+}
+
+/// Runs `tribunal rerun`.
+pub fn run(args: &RerunArgs) -> Exit {
+    let prepared = prepare(args).with_context(|| format!("cannot repeat {}", args.dir.display()));
+    let (words, working_directory) = prepared.map_err(usage)?;
+    let mut line = format!("{} {}", program(), words.iter().map(|word| shell_word(word)).join(" "));
+    let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
+    if let Some(directory) = working_directory {
+        line = format!("cd {} && {line}", shell_word(&directory.to_string_lossy()));
+        command.current_dir(directory);
+    }
+    if args.dry_run {
+        answer!("{line}");
+        return Ok(0);
+    }
+    status!("running: {line}");
+    let error = command.args(words).env(program::VARIABLE, program()).exec();
+    Err(anyhow!(error).context("cannot start the run").into())
+}
+
+/// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.
+fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
+    let absolute = args.dir.canonicalize()?;
+    let report = Report::load_within(&absolute, "report.json").ok();
+    let elsewhere = Recipe::load(&args.dir, report.as_ref())?;
+    let elsewhere = elsewhere.working_directory(&absolute).filter(|_| args.system.is_none());
+    let start = elsewhere.map_or_else(std::env::current_dir, |directory| Ok(directory.to_owned()))?;
+    let relative = |path: &Path| match path.strip_prefix(&start) {
+        Ok(rest) => Path::new(".")
+            .join(rest)
+            .components()
+            .skip(usize::from(path != start))
+            .collect(),
+        Err(_) => path.to_owned(),
+    };
+    let own_runs_dir = absolute
+        .ancestors()
+        .nth(2)
+        .filter(|runs| tribunal_reports::index::exists(runs));
+    let runs_dir = match (&args.runs_dir, own_runs_dir) {
+        (Some(given), _) => relative(&std::path::absolute(given)?),
+        (None, Some(own)) => relative(own),
+        (None, None) => PathBuf::from("runs"),
+    };
+    let mut recipe = Recipe::load(&relative(&absolute), report.as_ref())?;
+    recipe.apply(args, &runs_dir)?;
+    Ok((recipe.words, elsewhere.map(Path::to_owned)))
+}
+
+/// Returns the command that repeats the run in `dir`, for the closing lines.
+pub fn command(dir: &Path, report: &Report) -> String {
+    let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
+    match (Recipe::load(dir, Some(report)), report.commands.first()) {
+        (Ok(recipe), _) if !recipe.untrusted.is_empty() => command + " --trust",
+        (Err(_), Some(recorded)) => recorded.clone(),
+        _ => command,
+    }
+}
+
+/// Returns the words from the first of these commands on. What comes before is the program and its global flags.
+fn starting_at<'a>(words: &'a [String], commands: &[&str]) -> Option<&'a [String]> {
+    let start = words.iter().position(|word| commands.contains(&word.as_str()))?;
+    Some(&words[start..])
+}
+
+/// Removes flags together with their values. Words after `--` belong to another program, and are kept.
+fn without_flags(words: &[String], flags: &[&str]) -> Vec<String> {
+    let (mut kept, mut words) = (Vec::new(), words.iter().cloned());
+    while let Some(word) = words.next() {
+        match word.split_once('=') {
+            None if word == "--" => kept.extend([word].into_iter().chain(words.by_ref())),
+            None if flags.contains(&word.as_str()) => drop(words.next()),
+            Some((flag, _)) if flags.contains(&flag) => {}
+            _ => kept.push(word),
+        }
+    }
+    kept
+}
+
+/// Returns the flags of a recorded command that are not known to be harmless, each as `--flag=value`.
+fn untrusted_flags(words: &[String]) -> Vec<String> {
+    let flags = words.iter().enumerate().filter_map(|(index, word)| {
+        let next = words.get(index + 1).map_or("", String::as_str);
+        let (flag, value) = word.split_once('=').unwrap_or((word.as_str(), next));
+        let is_harmless = match flag.strip_prefix("--") {
+            Some("system") => !System::names_program(value),
+            Some(name) => HARMLESS.split(' ').any(|harmless| harmless == name),
+            None => !flag.starts_with('-') || flag == "-" || flag.parse::<i64>().is_ok(),
+        };
+        (!is_harmless).then(|| format!("{flag}={value}"))
+    });
+    flags.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        shlex::split(line).expect("valid quoting")
+    }
+
+    #[test]
+    fn only_harmless_flags_need_no_trust() {
+        for (line, expected) in [
+            ("check --spec register --initial -1 h.jsonl", ""),
+            ("explore validate --seeds 1..3 --time-limit=5s", ""),
+            ("quorum --nodes 1..3 --system etcd:3.6.17", ""),
+            ("quorum --system etcd:./etcd", "--system=etcd:./etcd"),
+            ("quorum --system=a.toml", "--system=a.toml"),
+            ("check --model ./m.py h.jsonl", "--model=./m.py"),
+            ("check h.jsonl --export edn --out=x", "--export=edn --out=x"),
+        ] {
+            assert_eq!(untrusted_flags(&words(line)).join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn flags_of_the_tested_program_are_kept() {
+        let kept = without_flags(
+            &words("test --runs-dir a --rate 5 --runs-dir=b -- --runs-dir c"),
+            &["--runs-dir"],
+        );
+        assert_eq!(kept.join(" "), "test --rate 5 -- --runs-dir c");
+    }
+}

@@ -1,0 +1,242 @@
+//! The conventions of the command line: help, verbosity, color, and finding and repeating runs.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A write, and a later read that does not return it.
+const STALE: &str = include_str!("data/histories/excerpt-with-a-stale-read.txt");
+const VALID: &str = include_str!("data/histories/excerpt-that-holds.txt");
+
+/// A working directory with two histories and a browser that records its URL.
+struct Project(tempfile::TempDir);
+
+struct Ended {
+    code: i32,
+    out: String,
+    err: String,
+}
+
+impl Ended {
+    fn last_line(&self) -> &str {
+        self.out.lines().last().unwrap_or_default()
+    }
+}
+
+impl Project {
+    fn new() -> Self {
+        let project = Self(tempfile::tempdir().expect("a directory"));
+        for (name, text) in [("stale", STALE), ("valid", VALID)] {
+            fs::write(project.path(name), text).expect("writes");
+        }
+        project
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().canonicalize().expect("it exists").join(name)
+    }
+
+    fn run(&self, line: &str) -> Ended {
+        self.run_in(self.0.path(), line)
+    }
+
+    fn run_in(&self, directory: &Path, line: &str) -> Ended {
+        let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
+            .args(line.split_whitespace())
+            .current_dir(directory)
+            .env("TRIBUNAL_COMMAND", "tribunal")
+            .env("BROWSER", "no-such-browser:sh -c 'echo \"$0\" >opened' %s")
+            .env_remove("CLICOLOR_FORCE")
+            .output()
+            .expect("the binary runs");
+        let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
+        let code = output.status.code().expect("it exited");
+        Ended { code, out, err }
+    }
+
+    /// Returns the URL that the browser was given. The command does not wait for a slow browser, so this does.
+    #[expect(clippy::disallowed_methods, reason = "it waits for a real process")]
+    fn opened(&self) -> String {
+        for _ in 0..3_000 {
+            if let Some(url) = fs::read_to_string(self.path("opened"))
+                .unwrap_or_default()
+                .strip_suffix('\n')
+            {
+                fs::remove_file(self.path("opened")).expect("removes");
+                return url.to_owned();
+            }
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        panic!("no browser was started");
+    }
+
+    fn url(&self, name: &str) -> String {
+        format!("file://{}", self.path(name).canonicalize().expect("a page").display())
+    }
+}
+
+#[test]
+fn help_is_grouped_and_has_examples() {
+    let project = Project::new();
+    for (line, expected) in [
+        ("", "Get started:\n  demo"),
+        ("help", "Exit codes:"),
+        ("help run", "Examples:"),
+        ("help explore check", "--layer"),
+        ("run -h", "--faults"),
+        ("completions bash", "--duration"),
+        ("completions zsh", "#compdef tribunal"),
+        ("completions fish", "rerun"),
+        ("man", ".SS \"tribunal explore check\""),
+    ] {
+        let ended = project.run(line);
+        assert!(
+            ended.code == 0 && ended.out.contains(expected),
+            "{line}: {}{}",
+            ended.out,
+            ended.err
+        );
+        assert!(!ended.out.contains("__child"), "{line}");
+    }
+}
+
+#[test]
+fn the_verdict_is_the_last_line() {
+    let project = Project::new();
+    for (line, verdict) in [
+        ("check valid", "PASS  "),
+        ("check valid -v", "PASS  "),
+        ("check stale", "FAIL  "),
+        ("check stale valid", "FAIL  "),
+        ("check --follow stale", "FAIL  "),
+        ("simulate --seed 1 --duration 1 --faults none", "PASS  "),
+        ("explore check --layer basic --nodes 1", ""),
+    ] {
+        let ended = project.run(line);
+        let word = ended.last_line().split("  ").next().unwrap_or_default();
+        assert!(
+            !word.is_empty() && word == word.to_uppercase(),
+            "{line}: {}{}",
+            ended.out,
+            ended.err
+        );
+        assert!(ended.last_line().starts_with(verdict), "{line}: {}", ended.out);
+    }
+}
+
+#[test]
+fn verbosity_and_color_are_chosen_anywhere_on_the_line() {
+    let project = Project::new();
+    let quiet = project.run("-q check stale");
+    assert_eq!((quiet.code, quiet.out.lines().count(), quiet.err.as_str()), (1, 2, ""));
+    assert!(!project.run("check valid").out.contains("  holds "));
+    assert!(project.run("check valid -v").out.contains("  holds "));
+    assert!(!project.run("check stale").out.contains('\u{1b}'));
+    assert!(
+        project
+            .run("check stale --color always")
+            .last_line()
+            .starts_with("\u{1b}[31m")
+    );
+    for line in ["--color=always check missing", "--color always --unknown"] {
+        assert!(project.run(line).err.starts_with("\u{1b}[31m"), "{line}");
+    }
+}
+
+#[test]
+fn runs_are_listed_and_opened() {
+    let project = Project::new();
+    assert_eq!(project.run("report --open").code, 64);
+    project.run("check stale");
+    project.run("run --world simulation --seed 1 --duration 1 --faults none --open");
+    assert_eq!(project.opened(), project.url("runs/run/latest/report.html"));
+    let index = fs::read_to_string(project.path("runs/index.html")).expect("the list of runs");
+    assert!(
+        index.contains("<b>FAIL</b>") && index.contains("<b>PASS</b>"),
+        "{index}"
+    );
+    assert_eq!(project.run("list runs").out.lines().count(), 2);
+    for (line, page) in [
+        ("report --open", "runs/run/latest/report.html"),
+        ("report runs/check/latest --open", "runs/check/latest/report.html"),
+        ("report --all --open", "runs/index.html"),
+    ] {
+        assert_eq!(project.run(line).code, 0, "{line}");
+        assert_eq!(project.opened(), project.url(page), "{line}");
+    }
+}
+
+#[test]
+fn rerun_gives_the_same_verdict_from_any_directory() {
+    let project = Project::new();
+    for (line, name) in [
+        ("check stale", "check"),
+        ("run --world simulation --seed 1 --duration 1 --faults none", "run"),
+        ("explore check --layer basic --nodes 1", "explore"),
+    ] {
+        let first = project.run(line);
+        let dir = project
+            .path(&format!("runs/{name}/latest"))
+            .canonicalize()
+            .expect("a run");
+        for again in [
+            project.run(&format!("rerun runs/{name}/latest")),
+            project.run_in(&dir, "rerun ."),
+        ] {
+            let verdict = |ended: &Ended| (ended.code, ended.last_line().split("  ").next().map(str::to_owned));
+            assert_eq!(verdict(&again), verdict(&first), "{line}: {}", again.err);
+        }
+        assert!(!dir.join("runs").exists(), "{line}: new runs go beside the old one");
+    }
+    assert_eq!(project.run("rerun runs").code, 64);
+}
+
+#[test]
+fn rerun_starts_a_recorded_program_only_with_trust() {
+    let project = Project::new();
+    project.run("check stale");
+    let file = project.path("runs/check/latest/report.json");
+    let report = fs::read_to_string(&file).expect("a report");
+    let (before, after) = report.split_once("tribunal check --spec ").expect("its command");
+    let after = after.split_once(' ').expect("a specification").1;
+    fs::write(&file, format!("{before}tribunal check --model 'touch started' {after}")).expect("writes");
+    let rejected = project.run("rerun runs/check/latest");
+    assert!(
+        rejected.code == 64 && rejected.err.contains("--trust"),
+        "{}",
+        rejected.err
+    );
+    assert!(project.run("report").out.contains(" --trust\n"));
+    assert!(
+        project
+            .run("rerun runs/check/latest --dry-run")
+            .out
+            .contains("touch started")
+    );
+    assert!(!project.path("started").exists());
+    project.run("rerun runs/check/latest --trust");
+    assert!(project.path("started").exists());
+}
+
+#[test]
+fn checking_a_history_does_not_contradict_the_failure_of_its_run() {
+    let project = Project::new();
+    let run = project.run("run --world simulation --seed 1 --defect ack-before-quorum --duration 5");
+    assert_eq!(run.code, 1, "{}", run.out);
+    let check = project.run("check runs/run/latest");
+    let verdict = check.last_line();
+    assert!(
+        verdict.starts_with("PASS  ") && verdict.contains("the run itself failed"),
+        "{}",
+        check.out
+    );
+}
+
+#[test]
+fn a_busy_port_is_reported_before_any_address() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let ended = Project::new().run(&format!("explore serve --port {port}"));
+    assert_eq!((ended.code, ended.out.as_str()), (4, ""), "{}", ended.err);
+}
