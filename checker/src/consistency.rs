@@ -130,7 +130,7 @@ impl Consistency {
             Self::MonotonicWrites => "Monotonic writes, per key",
             Self::ReadYourWrites => "Read your writes, per key",
             Self::WritesFollowReads => "Writes follow reads, per key",
-            Self::SerializableReads => "Linearizable but for serializable reads",
+            Self::SerializableReads => "Linearizable, except for serializable reads",
             Self::Invariant => "The workload's invariant",
             Self::ReadUncommitted => "Read uncommitted",
             Self::ReadCommitted => "Read committed",
@@ -151,8 +151,8 @@ impl Consistency {
                 self.name().replace('-', " ")
             }
             Self::SerializableLinearizablePerKey => "serializable, linearizable per key,".to_owned(),
-            Self::Invariant => "within the invariant of their workload".to_owned(),
-            _ => format!("within {}", self.name().replace('-', " ")),
+            Self::Invariant => "consistent with the workload's invariant".to_owned(),
+            _ => format!("consistent with {}", self.name().replace('-', " ")),
         }
     }
 
@@ -170,29 +170,36 @@ impl Consistency {
     /// Returns a one-line summary.
     pub fn summary(self) -> &'static str {
         match self {
-            Self::Linearizable => "each operation at one moment between its beginning and its end, key by key",
-            Self::Sequential => "one order of all operations on all keys, in which each client's come in their order",
-            Self::MonotonicReads => "what a client reads of a key is not older than what it had read",
-            Self::MonotonicWrites => "what a client writes to a key is newer than what it had written",
-            Self::ReadYourWrites => "what a client reads of a key is not older than what it had written",
-            Self::WritesFollowReads => "what a client writes to a key is newer than what it had read",
+            Self::Linearizable => {
+                "each operation takes effect at one instant between its invocation and its response, checked per \
+                 key"
+            }
+            Self::Sequential => "one total order of all operations on all keys that preserves each client's order",
+            Self::MonotonicReads => "a client never reads an older value of a key than it has already read",
+            Self::MonotonicWrites => "a client's writes to a key take effect in the order in which it sent them",
+            Self::ReadYourWrites => "a client never reads an older value of a key than it has written",
+            Self::WritesFollowReads => "a client's write to a key is ordered after the values that it has read",
             Self::SerializableReads => {
-                "linearizable, but reads marked serializable may show any state of the store before they end"
+                "linearizable, except that reads marked serializable may return any earlier state"
             }
-            Self::Invariant => "what must hold of a workload as a whole, such as a total that is kept",
-            Self::ReadUncommitted => "transactions: writes are applied in one order, nothing else",
-            Self::ReadCommitted => "transactions: and nobody sees what was aborted, or half of a transaction",
+            Self::Invariant => "an invariant of the whole workload, such as a constant total",
+            Self::ReadUncommitted => "transactions: writes are applied in one order (no dirty writes)",
+            Self::ReadCommitted => "transactions: read uncommitted, and no aborted or intermediate writes are visible",
             Self::SnapshotIsolation => {
-                "transactions: each reads from one snapshot, and of two that meet on a key only one commits"
+                "transactions: each reads from one snapshot, and only one of two conflicting writers commits"
             }
-            Self::StrongSessionSnapshotIsolation => "snapshot isolation, and snapshots hold what the same client did",
-            Self::StrongSnapshotIsolation => "snapshot isolation, and snapshots hold everything that had ended before",
-            Self::Serializable => "transactions: one order of all of them explains everything",
+            Self::StrongSessionSnapshotIsolation => {
+                "snapshot isolation, and each snapshot includes the client's earlier transactions"
+            }
+            Self::StrongSnapshotIsolation => {
+                "snapshot isolation, and each snapshot includes all transactions that had already completed"
+            }
+            Self::Serializable => "transactions: the results match some serial order",
             Self::SerializableLinearizablePerKey => {
-                "serializable, and what happens on each single key respects real time"
+                "serializable, and the operations on each key respect real-time order"
             }
-            Self::StrongSessionSerializable => "serializable, and each client's transactions come in their order",
-            Self::StrictSerializable => "serializable, and what had ended before another began comes before it",
+            Self::StrongSessionSerializable => "serializable, in an order that preserves each client's order",
+            Self::StrictSerializable => "serializable, in an order that respects real time",
         }
     }
 

@@ -81,7 +81,7 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
             return Ok(searched);
         }
     }
-    bounded.detail += "; linearizability itself was not decided: to search for longer, use --consistency linearizable";
+    bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
     Ok(bounded.under(ConsistencyModel::CounterBounds))
 }
 
@@ -128,7 +128,7 @@ fn within_bounds(
         0 if judgement.reads == 0 => judgement.conclude(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
         0 => judgement.conclude(
             Outcome::Pass,
-            "every read is within the bounds that the additions allow",
+            "every read is within the bounds that the increments allow",
         ),
         _ => judgement.conclude(Outcome::Fail, &format!("a read is out of bounds on {}", keys(count))),
     }
@@ -238,14 +238,14 @@ fn describe(
         Some(earlier) => {
             let (who, at) = (client(earlier), seconds(earlier.completed_ns.unwrap_or_default()));
             let why = format!(
-                "{who} had read {} at {at}, so it was at least {} by then",
+                "{who} had read {} at {at}, so the counter was at least {}",
                 earlier.output, floor.value
             );
             (AnomalyClass::StaleRead, why)
         }
         None if sum < floor.value => {
             let why = format!(
-                "it was at least {}, given the additions acknowledged before the read began",
+                "the increments acknowledged before the read add up to at least {}",
                 floor.value
             );
             // The additions are lost if no later read makes up for them.
@@ -264,7 +264,7 @@ fn describe(
             )
         }
         None => {
-            let why = format!("it was at most {most}, even if every increment that had begun took effect");
+            let why = format!("all increments sent by then add up to at most {most}");
             (AnomalyClass::PhantomValue, why)
         }
     };
@@ -273,7 +273,7 @@ fn describe(
     Anomaly::new(
         class,
         shown,
-        format!("{who} read the counter as {sum} at {at}, but {why}."),
+        format!("{who} read {sum} from the counter at {at}, but {why}."),
     )
     .proved(additions <= SHOWN_MAX)
 }

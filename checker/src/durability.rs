@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{
     AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
 };
@@ -50,11 +51,28 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     let Losses { due, lost, mut shown } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
         (0, _) => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
-        (_, None) => (Outcome::Pass, format!("the final reads agree with all {due} of them")),
-        (_, Some(first)) if first.class != AnomalyClass::LostWrite => {
-            (Outcome::Fail, format!("the final reads contradict the {due} writes"))
-        }
-        _ => (Outcome::Fail, format!("at least {lost} of {due} were lost")),
+        (_, None) => (
+            Outcome::Pass,
+            format!(
+                "the final reads reflect every acknowledged write ({due})",
+                due = grouped(due)
+            ),
+        ),
+        (_, Some(first)) if first.class != AnomalyClass::LostWrite => (
+            Outcome::Fail,
+            format!(
+                "the final reads are inconsistent with the {due}",
+                due = plural(due, "acknowledged write")
+            ),
+        ),
+        _ => (
+            Outcome::Fail,
+            format!(
+                "at least {lost} of {due} lost",
+                lost = grouped(lost),
+                due = plural(due, "acknowledged write")
+            ),
+        ),
     };
     shown.sort_by_key(|anomaly| anomaly.shown.first().copied());
     let findings = shown.into_iter().take(FINDINGS_MAX).map(|anomaly| {
@@ -172,7 +190,8 @@ fn elements(operations: &[Operation], phases: Phases) -> Option<Losses> {
                     key.to_string()
                 };
                 let sentence = format!(
-                    "{element} was added to {object} by {}, and no node returned it at the end: a lost write.",
+                    "The element {element} was added to {object} by {}, but no node returned it at the end of \
+                     the run. This is a lost write.",
                     acknowledged(write)
                 );
                 let anomaly = Anomaly::new(AnomalyClass::LostWrite, [index, *read], sentence);
@@ -243,7 +262,8 @@ fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
             value => format!("held the older value {value}"),
         };
         let sentence = format!(
-            "{} was written to {key} by {}, but at the end {key} {held}, and no node returned a newer one: a lost write.",
+            "The value {} was written to {key} by {}, but at the end of the run {key} {held}, and no node \
+             returned a newer one. This is a lost write.",
             operations[write].input.get("value").unwrap_or(&Value::Null),
             acknowledged(&operations[write])
         );
@@ -274,7 +294,8 @@ fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
     if let Ok(missing @ 1..) = u128::try_from(least - i128::from(sum)) {
         losses.lost = usize::try_from(missing.div_ceil(largest.into())).unwrap_or(usize::MAX);
         let sentence = format!(
-            "The acknowledged additions sum to {least}, but no node returned more than {sum} at the end: a lost write."
+            "The acknowledged increments add up to {least}, but no node returned more than {sum} at the end of \
+             the run. This is a lost write."
         );
         losses
             .shown
@@ -319,16 +340,16 @@ fn bank(operations: &[Operation], phases: Phases) -> Option<Losses> {
         let largest = transfers.iter().map(|transfer| transfer.amount).fold(1, i128::max);
         losses.lost = usize::try_from(excess.unsigned_abs().div_ceil(largest.unsigned_abs())).unwrap_or(usize::MAX);
         let (class, cause) = if excess.signum() == -inflow.due.signum() {
-            (AnomalyClass::LostWrite, "a lost write")
+            (AnomalyClass::LostWrite, "This is a lost write")
         } else {
             (
                 AnomalyClass::WrongAnswer,
-                "a transfer took effect twice, or although it failed",
+                "A transfer was applied twice, or was applied although it failed",
             )
         };
         let sentence = format!(
-            "The transfers change the balance of {} {} by between {} and {}, but {} read a change of {gain} at the end, \
-             and no other node was right either: {cause}.",
+            "The transfers should have changed the balance of {} {} by between {} and {}, but {} read a change \
+             of {gain} at the end of the run, and no other node returned a correct balance. {cause}.",
             if group.len() == 1 { "account" } else { "accounts" },
             group.iter().join(", "),
             inflow.least,

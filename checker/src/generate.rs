@@ -246,7 +246,7 @@ fn completion(seq: u64, process: ProcessId, ret: Option<&register::Ret>) -> Comp
     };
     Completion {
         output,
-        cause: ret.is_none().then(|| cause(CauseCode::Timeout, "no answer")),
+        cause: ret.is_none().then(|| cause(CauseCode::Timeout, "no response")),
         ..Completion::new(Seq(seq), seq * 1_000, process)
     }
 }

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
@@ -31,7 +32,7 @@ use crate::verdict::{JudgeError, Judgement, Options, only};
 pub const SPECIFICATION: &str = "lease";
 
 /// A one-line summary.
-pub const SUMMARY: &str = "a lease lives while it is renewed, and ends some time after that";
+pub const SUMMARY: &str = "a lease stays alive while it is renewed, and expires afterward";
 
 /// Maximum delay of a lease's end if nobody renews it, and no leader or node starts meanwhile.
 pub const ENDS_WITHIN_NS: u64 = 15_000_000_000;
@@ -81,17 +82,24 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let checked = count(&|_, one| one.ending == Ending::Ok && ["renew", "look"].contains(&one.function.as_str()));
     let tried = count(&|_, one| one.function == "renew");
     let seen = match ends {
-        0 => "no lease was seen to end".to_owned(),
-        _ => format!("{ends} responses showed a lease that had expired or was revoked, and none came back"),
+        0 => "no lease was seen to expire".to_owned(),
+        _ => format!(
+            "{ends} showed an expired or revoked lease, and no such lease came back",
+            ends = plural(ends, "response")
+        ),
     };
     let passed = format!(
-        "{} leases were renewed {renewals} times, and none ended before its time; {seen}",
-        leases.len()
+        "{} with {renewals}; none expired early; {seen}",
+        plural(leases.len(), "lease"),
+        renewals = plural(renewals, "renewal")
     );
     let untested = if leases.is_empty() {
         Some("no lease was granted".to_owned())
     } else if tried > 0 && count(&|_, one| one.function == "renew" && one.ending == Ending::Ok) == 0 {
-        Some(format!("none of {tried} renewals got a response"))
+        Some(format!(
+            "no renewal got a response ({tried} sent)",
+            tried = grouped(tried)
+        ))
     } else {
         (checked == 0).then(|| "no lease was renewed or read".to_owned())
     };
@@ -183,7 +191,9 @@ fn anomalies(
         }
     }
     let first = |(class, found): (AnomalyClass, Vec<Found>)| {
-        let more = if_any(found.len().saturating_sub(1), |n| format!(" So did {n} other leases."));
+        let more = if_any(found.len().saturating_sub(1), |n| {
+            format!(" The same happened to {n}.", n = plural(n, "other lease"))
+        });
         let (_, shown, sentence) = found.into_iter().min()?;
         Some(Anomaly::new(class, shown, format!("{sentence}{more}")))
     };
@@ -301,7 +311,7 @@ impl<'a> Lease<'a> {
     }
 
     fn name(&self) -> String {
-        format!("Lease {} of {} s", self.id, self.ttl_ns / 1_000_000_000)
+        format!("Lease {} (TTL {} s)", self.id, self.ttl_ns / 1_000_000_000)
     }
 
     /// Finds a second grant of this lease's id while the lease must still exist.
@@ -316,7 +326,7 @@ impl<'a> Lease<'a> {
             .next()
             .filter(|_| !may_be_revoked)?;
         let sentence = format!(
-            "{} had not expired when {} granted its id again at {}.",
+            "{} had not expired when {} granted another lease with the same ID at {}.",
             self.name(),
             grant.node,
             seconds(end)
@@ -334,7 +344,7 @@ impl<'a> Lease<'a> {
         {
             let end = grant.completed_ns.unwrap_or_default();
             let sentence = format!(
-                "Lease {} was requested for {requested} s, and {} granted only {granted} s at {}.",
+                "Lease {} was requested with a TTL of {requested} s, but {} granted only {granted} s at {}.",
                 self.id,
                 grant.node,
                 seconds(end)
@@ -344,7 +354,7 @@ impl<'a> Lease<'a> {
         let is_wrong = |one: &Operation| gives_time(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
         let (index, renewed) = self.those(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
         let sentence = format!(
-            "{} was renewed through {} at {}, and the answer says that it has {} s.",
+            "{} was renewed through {} at {}, but the response reported a TTL of {} s.",
             self.name(),
             renewed.node,
             seconds(renewed.invoked_ns),
@@ -371,7 +381,7 @@ impl<'a> Lease<'a> {
                 "renewed"
             };
             let sentence = format!(
-                "{} was {how} through {} at {}, and {} said at {} that it was gone: {:.1} s before its time.",
+                "{} was {how} through {} at {}, but {} reported it as expired at {}, which is {:.1} s too early.",
                 self.name(),
                 renewed.node,
                 seconds(renewed.invoked_ns),
@@ -393,7 +403,7 @@ impl<'a> Lease<'a> {
                 let end = there.completed_ns?;
                 let how = match (said.function.as_str(), said.ending) {
                     ("revoke", Ending::Ok) => "revoked",
-                    _ => "reported gone",
+                    _ => "reported as expired",
                 };
                 let then = if there.function == "renew" {
                     "renewed it"
@@ -401,7 +411,7 @@ impl<'a> Lease<'a> {
                     "still had it"
                 };
                 let sentence = format!(
-                    "{} was {how} through {} at {}, and {} {then} at {}.",
+                    "{} was {how} through {} at {}, but {} {then} at {}.",
                     self.name(),
                     said.node,
                     seconds(said.completed_ns.unwrap_or_default()),
@@ -424,7 +434,7 @@ impl<'a> Lease<'a> {
             let over = last.saturating_add(self.ttl_ns).saturating_add(ENDS_WITHIN_NS);
             (there.invoked_ns > over).then(|| {
                 let sentence = format!(
-                    "{} was not renewed after {}, and {} still had it at {}.",
+                    "{} was last renewed at {}, but {} still had it at {}, long after it should have expired.",
                     self.name(),
                     seconds(renewed),
                     there.node,
@@ -501,8 +511,8 @@ mod tests {
             (early.outcome, early.findings[0].class),
             (Outcome::Fail, AnomalyClass::LeaseEndedEarly)
         );
-        let sentence = "Lease 5 of 2 s was renewed through n2 at 1.500 s, and n2 said at 3.000 s that it was gone: 0.5 s before its \
-                        time.";
+        let sentence = "Lease 5 (TTL 2 s) was renewed through n2 at 1.500 s, but n2 reported it as expired at 3.000 s, which is \
+             0.5 s too early.";
         assert_eq!(early.findings[0].sentence, sentence);
         assert_eq!(early.findings[0].operations.len(), 3, "what gave it time, and its end");
         let gone = judged(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);

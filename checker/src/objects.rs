@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::budget::{Budget, Limit};
@@ -103,7 +104,7 @@ pub(crate) fn explained(
         judgement.steps += minimal.steps;
         if minimal.proved_again == Some(false) {
             errors.push(format!(
-                "{}: one search finds no order and another finds one for the same {} operations",
+                "{}: two search algorithms disagree about the same {} operations",
                 object.name(),
                 minimal.entries.len()
             ));
@@ -206,50 +207,61 @@ impl Object {
     ) -> String {
         let key = self.name();
         let Some(limit) = limit else {
-            return format!("{key} was not decided, since another key is violated already");
+            return format!("{key} was skipped because another key already has a violation");
         };
         let raise = limit.flag();
         if steps == 0 {
-            return format!("{key} was not looked at: raise {raise}");
+            return format!("{key} was not checked: raise {raise}");
         }
         let index = hard_spot.blocked.map(|entry| {
             let operation = &operations[self.entries[entry as usize].id];
             let time = explain::seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
             format!(
-                " at {time}, where {} ends with {} operations open and {} indeterminate",
+                " (stuck at {time} on {}, with {} and {} indeterminate)",
                 reader.label(operation),
-                hard_spot.open,
-                hard_spot.in_doubt
+                plural(hard_spot.open, "concurrent operation"),
+                grouped(hard_spot.in_doubt)
             )
         });
         format!(
-            "{key} is undecided after {steps} steps{}: raise {raise}",
-            index.unwrap_or_default()
+            "{key} is undecided after {steps}{}: raise {raise}",
+            index.unwrap_or_default(),
+            steps = plural(steps, "step")
         )
     }
 }
 
 /// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
 fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: &[String]) {
-    let (keys, verified) = (keys(judgement.partitions), judgement.certificates_verified);
+    let verified = judgement.certificates_verified;
+    let violated = match (illegal, judgement.partitions) {
+        (_, 1) => "the history is not linearizable".to_owned(),
+        (1, all) => format!("1 of {} is not linearizable", keys(all)),
+        (_, all) => format!("{} of {} are not linearizable", grouped(illegal), keys(all)),
+    };
     judgement.detail = judgement.counts();
     if !judgement.findings.is_empty() {
-        let name = |finding: &Finding| {
-            let key = finding.key.as_deref().unwrap_or("the object");
-            match finding.class {
-                AnomalyClass::NotLinearizable => key.to_owned(),
-                class => format!("{key} ({})", class.title()),
+        let key = |finding: &Finding| finding.key.clone();
+        let by_class = judgement.findings.iter().chunk_by(|finding| finding.class);
+        let named = by_class.into_iter().map(|(class, findings)| {
+            let keys = findings.filter_map(key).join(", ");
+            match class {
+                AnomalyClass::NotLinearizable => keys,
+                class if keys.is_empty() => class.title().to_owned(),
+                class => format!("{keys} ({})", class.title()),
             }
-        };
-        let named = judgement.findings.iter().map(name).join(", ");
-        let more = if_any(illegal - judgement.findings.len(), |n| format!(" and {n} more"));
-        let left = if_any(open.len(), |n| format!(", {n} not decided"));
-        let why = format!("no legal order for {named}{more}; {verified} of {keys} have one{left}");
-        judgement.conclude(Outcome::Fail, &why);
+        });
+        let named = named.filter(|named| !named.is_empty()).join(", ");
+        let named = if_any(named.len(), |_| format!(": {named}"));
+        let more = if_any(illegal - judgement.findings.len(), |n| {
+            format!(" and {} more", grouped(n))
+        });
+        let left = if_any(open.len(), |n| format!("; {} undecided", grouped(n)));
+        judgement.conclude(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
     } else if !errors.is_empty() {
         judgement.contradicted(&errors.join("; "));
     } else if illegal > 0 {
-        judgement.conclude(Outcome::Fail, &format!("no legal order for {illegal} of {keys}"));
+        judgement.conclude(Outcome::Fail, &violated);
     } else if !open.is_empty() {
         const SHOWN: usize = 3;
         let more = if_any(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
@@ -257,6 +269,9 @@ fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: 
     } else if judgement.reads == 0 {
         judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
     } else {
-        judgement.detail += &format!("; {verified} linearizations replayed");
+        judgement.detail += &format!(
+            "; {verified} verified by replay",
+            verified = plural(verified, "linearization")
+        );
     }
 }

@@ -145,7 +145,7 @@ static ALL: &[Specification] = &[
     },
     offline(
         transactions::LONG_FORK,
-        "transactions that write one register or read several, as of one snapshot each",
+        "transactions that write one register, or read several from one snapshot",
         Consistency::SnapshotIsolation,
         transactions::judge_long_fork,
     ),

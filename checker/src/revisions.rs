@@ -10,6 +10,7 @@
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::{Budget, Limit};
@@ -91,8 +92,11 @@ fn judgement(entries: &[&Entry<EtcdKv>], counted: Judgement, outcome: Outcome, d
         steps: entries.len() as u64,
         engine: "revisions".to_owned(),
         detail: format!(
-            "{detail}; {} operations on one store, {reads} of them observed something, {} indeterminate, {} failed",
-            counted.operations, counted.indeterminate, counted.failed
+            "{detail}; {} on one store ({reads} observed a value, {} indeterminate, {} failed)",
+            plural(counted.operations, "operation"),
+            grouped(counted.indeterminate),
+            grouped(counted.failed),
+            reads = grouped(reads)
         ),
         ..counted
     }
@@ -145,10 +149,12 @@ impl Case<'_> {
             Verdict::Linearizable(_) => Ok(self.linearizable()),
             Verdict::Conflict(conflict) => self.conflict(&conflict),
             Verdict::Unexplained { revision } => self.open(&format!(
-                "revision {revision} was made by nobody in this history; it is a violation if nobody else used the store"
+                "no request in this history created revision {revision}; this is a violation unless another \
+                 client used the store"
             )),
             Verdict::TooHard { steps, revision } => self.open(&format!(
-                "after {steps} steps it is not known who made revision {revision}; raise --check-steps"
+                "could not determine within {steps} which request created revision {revision}; raise --check-steps",
+                steps = plural(steps, "step")
             )),
             Verdict::NotApplicable => self.without_order(),
         }
@@ -159,7 +165,7 @@ impl Case<'_> {
     }
 
     fn linearizable(&self) -> Judgement {
-        let mut judgement = self.judgement(Outcome::Pass, "the order of revisions was replayed");
+        let mut judgement = self.judgement(Outcome::Pass, "the revision order was verified by replay");
         if judgement.reads == 0 {
             judgement.outcome = Outcome::Vacuous;
         }
@@ -185,9 +191,9 @@ impl Case<'_> {
         let about_values = match &values {
             Some(values) if values.outcome == Outcome::Fail => return Ok(values.clone()),
             Some(values) if matches!(values.outcome, Outcome::Pass | Outcome::Vacuous) => {
-                "values linearizable; revision contract violated"
+                "the values are linearizable, but the revisions are inconsistent"
             }
-            _ => "revision contract violated; whether the values alone are linearizable is not known",
+            _ => "the revisions are inconsistent; it is unknown whether the values alone are linearizable",
         };
         let mut judgement = self.judgement(Outcome::Fail, about_values);
         if let Some(values) = values {
@@ -231,7 +237,7 @@ impl Case<'_> {
         let operation = self.operation(entry);
         let (begin, label) = (seconds(operation.invoked_ns), EtcdKv::label(operation));
         let end = operation.completed_ns.map_or_else(|| "open".to_owned(), seconds);
-        format!("{} ({begin} to {end}): {label}", client(operation))
+        format!("{label} by {} ({begin} to {end})", client(operation))
     }
 
     fn revision(&self, entry: u32) -> u64 {
@@ -244,7 +250,8 @@ impl Case<'_> {
             Conflict::SameRevision { one, other } => (
                 vec![one, other],
                 format!(
-                    "Two changes were acknowledged with revision {}: {}; and {}. Each change makes a revision of its own.",
+                    "Two writes were acknowledged with the same revision, {}: {}, and {}. Each write must create \
+                     its own revision.",
                     self.revision(one),
                     self.describe(one),
                     self.describe(other)
@@ -253,13 +260,14 @@ impl Case<'_> {
             Conflict::Backwards { first, second } => (
                 vec![first, second],
                 format!(
-                    "The revision went back: {} ended with revision {}, and later {} began and was answered with revision {}{}.",
+                    "The revision went backward: {} returned revision {}, but the later request {} returned \
+                     revision {}{}.",
                     self.describe(first),
                     self.revision(first),
                     self.describe(second),
                     self.revision(second),
                     match self.revision(first) == self.revision(second) {
-                        true => ", which it made itself",
+                        true => ", although it is a write and must create a new one",
                         false => "",
                     }
                 ),
@@ -267,8 +275,7 @@ impl Case<'_> {
             Conflict::Unmade { revision, shown_by } => (
                 vec![shown_by],
                 format!(
-                    "No request can have made revision {revision}, and {} was answered with \
-                     revision {}.",
+                    "No request can have created revision {revision}, but {} returned revision {}.",
                     self.describe(shown_by),
                     self.revision(shown_by)
                 ),
@@ -277,7 +284,8 @@ impl Case<'_> {
             Conflict::Contents { entry } => (
                 self.with_maker(entry),
                 format!(
-                    "{} was answered with revision {}, and that is not what the changes up to that revision left.",
+                    "The request {} returned revision {}, but its result does not match the writes up to that \
+                     revision.",
                     self.describe(entry),
                     self.revision(entry)
                 ),

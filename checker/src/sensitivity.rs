@@ -57,8 +57,8 @@ impl Mutation {
     pub fn title(self) -> &'static str {
         match self {
             Self::StaleRead => "stale reads",
-            Self::LostAcknowledgement => "lost acknowledgements",
-            Self::DuplicatedEffect => "duplicated effects",
+            Self::LostAcknowledgement => "lost writes",
+            Self::DuplicatedEffect => "duplicated writes",
             Self::FalseFailure => "false failures",
         }
     }

@@ -28,7 +28,7 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
         return Ok(judgement);
     };
     let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
-    let sentence = format!("{who} read the set at {at} with {element} in it more than once.");
+    let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
     let key = operation.input.get("key").and_then(Value::as_text);
     let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)
         .on(key)
@@ -44,6 +44,6 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
     judgement.findings.insert(0, finding);
     judgement.findings.truncate(options.findings_max);
     judgement.detail = judgement.counts();
-    judgement.conclude(Outcome::Fail, "a read has an element more than once");
+    judgement.conclude(Outcome::Fail, "a read returned an element more than once");
     Ok(judgement)
 }

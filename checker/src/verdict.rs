@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use tribunal_history::operation::PairError;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 
 use crate::consistency::{Consistency, ConsistencyModel};
@@ -123,8 +124,11 @@ impl Judgement {
     pub(crate) fn counts(&self) -> String {
         let keys = keys(self.partitions);
         format!(
-            "{} operations on {keys}, {} of them observed a value, {} indeterminate, {} failed",
-            self.operations, self.reads, self.indeterminate, self.failed
+            "{} on {keys} ({} observed a value, {} indeterminate, {} failed)",
+            plural(self.operations, "operation"),
+            grouped(self.reads),
+            grouped(self.indeterminate),
+            grouped(self.failed)
         )
     }
 
@@ -137,7 +141,7 @@ impl Judgement {
     /// Records that two parts of the checker disagree.
     pub(crate) fn contradicted(&mut self, error: &str) {
         self.outcome = Outcome::Error;
-        self.detail = format!("the checker contradicts itself, please report it: {error}");
+        self.detail = format!("internal error in the checker, please report it: {error}");
     }
 
     /// Concludes from the findings of an engine that checked `reads` results. The detail is the sentence of the first
@@ -163,7 +167,7 @@ impl Judgement {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum JudgeError {
     /// No specification has this name.
-    #[error("no specification is called {name:?}; there are: {known}")]
+    #[error("{}", tribunal_history::names::UnknownName::new("specification", .name, .known.split(", ")).listed_as("specifications"))]
     NoSuchSpecification {
         /// The name.
         name: String,
@@ -171,7 +175,7 @@ pub enum JudgeError {
         known: String,
     },
     /// The specification cannot be judged by this model.
-    #[error("{specification} cannot be judged by the model {consistency}; it can be by: {known}")]
+    #[error("{specification} cannot be checked against {consistency}; it supports: {known}")]
     NoSuchConsistency {
         /// The specification.
         specification: String,
@@ -212,9 +216,9 @@ pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options
 }
 
 /// The reason why a history of objects proves nothing.
-pub(crate) const NOTHING_OBSERVED: &str = "no operation observed a value, so nothing could have been wrong";
+pub(crate) const NOTHING_OBSERVED: &str = "no operation observed a value, so there was nothing to check";
 
 /// Returns "1 key" or "N keys".
 pub(crate) fn keys(count: usize) -> String {
-    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+    plural(count, "key")
 }

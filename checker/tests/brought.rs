@@ -73,7 +73,7 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
     }
     let unclear = error(&table(&["write,k,a,ok", "read,k,,hiccup", "read,k,a,ok"]));
     assert!(
-        unclear.starts_with("x:3:1:") && unclear.contains("call it \"status\""),
+        unclear.starts_with("x:3:1:") && unclear.contains("rename it to \"status\""),
         "{unclear}"
     );
 }
@@ -81,10 +81,7 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
 #[test]
 fn an_unknown_outcome_is_named() {
     let unknown = error(&table(&["write,k,1,gut", "write,k,2,gut", "read,k,1,ok"]));
-    assert!(
-        unknown.starts_with("x:2:1: the outcome \"gut\" is not known"),
-        "{unknown}"
-    );
+    assert!(unknown.starts_with("x:2:1: unknown outcome \"gut\""), "{unknown}");
     let stream = open(&table(&["write,k,1,ok", "write,k,2,hiccup", "read,k,1,ok"])).unwrap();
     assert!(
         stream.notes()[0].ends_with("indeterminate (\"hiccup\")"),
@@ -184,7 +181,7 @@ fn a_duplicate_in_a_set_is_a_violation() {
         (Outcome::Fail, AnomalyClass::DuplicateElements)
     );
     assert!(
-        finding.sentence.contains("with 4 in it more than once"),
+        finding.sentence.contains("found 4 in it more than once"),
         "{}",
         finding.sentence
     );

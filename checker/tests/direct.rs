@@ -212,7 +212,7 @@ fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
         (Outcome::Pass, ConsistencyModel::CounterBounds)
     );
     assert!(
-        passed.detail.contains("linearizability itself was not decided"),
+        passed.detail.contains("linearizability was not decided"),
         "{}",
         passed.detail
     );

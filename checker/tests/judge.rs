@@ -32,7 +32,7 @@ fn a_good_history_holds_and_says_what_was_counted() {
     assert_eq!(judgement.outcome, Outcome::Pass);
     assert_eq!(
         judgement.detail,
-        "5 operations on 2 keys, 4 of them observed a value, 0 indeterminate, 0 failed; 2 linearizations replayed"
+        "5 operations on 2 keys (4 observed a value, 0 indeterminate, 0 failed); 2 linearizations verified by replay"
     );
 }
 
@@ -142,7 +142,7 @@ fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
         .collect();
     assert_eq!(states, [&Value::Int(1844), &Value::Int(1131)]);
     assert_eq!(finding.blocked.len(), 1);
-    assert_eq!(finding.blocked[0].why, "k2 is 1131, not 1844");
+    assert_eq!(finding.blocked[0].why, "the value of k2 was 1131, not 1844");
     assert_eq!(finding.time_ns, 5_000_000);
 }
 
@@ -200,7 +200,7 @@ fn what_a_value_was_made_from_is_named() {
     history.invoke(1, "read", Value::Null).ok(1, "10".into());
     let judgement = judge("cas-register", &history.events, &Options::default()).expect("operations of a register");
     let sentence = &judgement.findings[0].sentence;
-    let said = "which can only have been made from \"1\", but nobody ever tried to write \"1\"";
+    let said = "which can only derive from \"1\", but no client ever tried to write \"1\"";
     assert!(sentence.contains(said), "{sentence}");
 }
 
@@ -313,10 +313,10 @@ fn what_is_no_operation_of_a_register_is_named_with_what_was_expected() {
 }
 
 #[test]
-fn an_unknown_specification_is_refused_with_those_that_there_are() {
+fn an_unknown_specification_is_rejected() {
     let error = judge("stack", &[], &Options::default()).expect_err("no such specification");
     assert_eq!(
         error.to_string(),
-        "no specification is called \"stack\"; there are: bank, broadcast, cas-register, causal-reverse, counter, echo, etcd-kv, etcd-requests, fifo-queue, g-counter, g-set, kafka, kv, lease, list-append, lock, long-fork, multi-register, mutex, named-mutex, pn-counter, reentrant-mutex, register, rw-register, set, total-queue, unique-ids, unordered-queue, watch"
+        "unknown specification \"stack\"; see `tribunal list specifications`"
     );
 }

@@ -108,14 +108,14 @@ fn last_is_wrong(
 fn what_came_long_before_is_reported_by_the_state_that_it_left() {
     let value = |value: i64| Value::map([("value", value.into())]);
     let lock = |round| (["acquire", "release"][(round % 2) as usize], Value::Null, Value::Null);
-    let why = "does not fit, since";
+    let why = "No order of the";
     last_is_wrong("mutex", lock, ("release", Value::Null), why);
     last_is_wrong("counter", |_| ("add", value(1), Value::Null), ("read", 300.into()), why);
     last_is_wrong(
         "set",
         |round| ("add", value(round), Value::Null),
         ("read", Value::List(vec![7.into()])),
-        "without 399 of the 400 elements that had been added before",
+        "399 of 400 acknowledged elements were missing",
     );
     last_is_wrong(
         "fifo-queue",

@@ -319,7 +319,7 @@ fn two_values_seen_each_after_the_other_are_a_stale_read() {
     assert!(
         finding
             .sentence
-            .ends_with("a cannot have held 1 and 2 each before the other: a stale read."),
+            .starts_with("Clients saw the values 1 and 2 of a in opposite orders."),
         "{}",
         finding.sentence
     );
@@ -335,7 +335,7 @@ fn a_compare_that_failed_against_its_own_value_was_executed_twice() {
     let finding = &judgement.findings[0];
     assert_eq!(finding.class, AnomalyClass::ExecutedTwice, "{}", finding.sentence);
     assert!(
-        finding.sentence.contains("failed against its own value"),
+        finding.sentence.contains("the operation ran twice"),
         "{}",
         finding.sentence
     );

@@ -55,12 +55,12 @@ fn a_revision_that_goes_back_is_named_where_the_values_are_right() {
     assert!(
         judgement
             .detail
-            .starts_with("values linearizable; revision contract violated"),
+            .starts_with("the values are linearizable, but the revisions are inconsistent"),
         "{}",
         judgement.detail
     );
     let sentence = &judgement.findings[0].sentence;
-    assert!(sentence.contains("The revision went back"), "{sentence}");
+    assert!(sentence.contains("The revision went backward"), "{sentence}");
     assert_eq!(judgement.findings[0].operations.len(), 2);
 }
 

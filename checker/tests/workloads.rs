@@ -69,7 +69,7 @@ fn money_is_neither_made_nor_lost() {
     assert_eq!(judgement.outcome, Outcome::Fail);
     let sentence = &judgement.findings[0].sentence;
     assert!(
-        sentence.contains("hold 15 together") && sentence.contains("hold 20"),
+        sentence.contains("add up to 15") && sentence.contains("hold 20"),
         "{sentence}"
     );
 }

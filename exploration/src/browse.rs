@@ -31,8 +31,8 @@ pub fn browse(settings: &Settings, port: u16) -> io::Error {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     // The server would panic if the port were taken.
     if let Err(error) = TcpListener::bind(address) {
-        return io::Error::new(error.kind(), format!("{address} cannot be listened on: {error}"));
+        return io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
     }
     let _ended = shown(settings).checker().serve(address);
-    io::Error::other("the server has ended")
+    io::Error::other("the server stopped")
 }

@@ -13,21 +13,21 @@ named_enum! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Defect: &'static str {
         /// A restarted node remembers its term, but not its vote.
-        VoteNotPersisted = "vote-not-persisted" => "a node that restarts has forgotten its vote",
+        VoteNotPersisted = "vote-not-persisted" => "a node forgets its vote when it restarts",
         /// A leader commits an entry of an earlier term once a majority has it (Raft paper, figure 8).
-        OlderTermByCount = "older-term-by-count" => "an entry of an earlier term is committed by counting who has it",
+        OlderTermByCount = "older-term-by-count" => "a leader commits an entry of an earlier term by counting replicas",
         /// A leader answers reads without checking that it still leads.
-        ReadWithoutQuorum = "read-without-quorum" => "a leader answers reads without asking whether it still leads",
+        ReadWithoutQuorum = "read-without-quorum" => "a leader serves reads without confirming that it is still the leader",
         /// Entries are reported as durable before they are.
         AckBeforeSync = "ack-before-sync" => "entries are acknowledged before they are durable",
         /// A leader changes the members before an entry of its own term is committed (Ongaro, "bug in single-server
         /// membership changes", raft-dev 2015).
         ChangeBeforeCommit = "change-before-commit"
-            => "members change before the leader has committed an entry of its own term",
+            => "membership changes before the leader has committed an entry of its own term",
         /// A leader counts its own copy twice.
         ProgressMiscounted = "progress-miscounted" => "a leader counts its own copy of an entry twice",
         /// A late snapshot replaces a log that continues after it.
-        SnapshotOverNewerLog = "snapshot-over-newer-log" => "a snapshot that comes late takes the place of a newer log",
+        SnapshotOverNewerLog = "snapshot-over-newer-log" => "a late snapshot replaces a newer log",
     }
 }
 
@@ -76,8 +76,8 @@ impl FromStr for Defect {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let names = Self::ALL.map(Self::name).join(", ");
+        let names = Self::ALL.map(Self::name);
         let found = Self::ALL.into_iter().find(|defect| defect.name() == text);
-        found.ok_or_else(|| format!("{text:?} is none of {names}"))
+        found.ok_or_else(|| tribunal_history::names::UnknownName::new("defect", text, names).to_string())
     }
 }

@@ -13,9 +13,9 @@ const BOX: usize = 30;
 
 /// Meaning of the colours in a log.
 const LEGEND: [(&str, &str); 4] = [
-    ("#2b5672", "committed, as far as this node knows"),
+    ("#2b5672", "known by this node to be committed"),
     ("#9fc3d8", "on its disk"),
-    ("#ffffff", "written, and lost with the power"),
+    ("#ffffff", "written, but not synced"),
     ("#bbbbbb", "in its snapshot"),
 ];
 
@@ -28,17 +28,17 @@ pub(crate) fn draw(settings: &Settings, state: &State) -> String {
         "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{height}' viewBox='0 0 {WIDTH} {height}' \
          font-family='sans-serif' font-size='13'><rect width='{WIDTH}' height='{height}' fill='#f7f9fa'/>"
     );
-    text(&mut svg, LOG, 20, "log: the number is the term of an entry");
+    text(&mut svg, LOG, 20, "log: each number is the term of an entry");
     for node in 0..settings.nodes {
         draw_node(&mut svg, state, node, 30 + ROW * usize::from(node));
     }
     let known = match state.committed.last() {
         0 => "Nothing is committed yet.".to_owned(),
-        last => format!("Committed so far: the entries up to {last}."),
+        last => format!("Entries up to {last} are committed."),
     };
     let read = state.read.map_or_else(String::new, |read| {
         format!(
-            " A read through n{} waits for a quorum to confirm that it leads.",
+            " A read on n{} is waiting for a quorum to confirm its leadership.",
             read.leader + 1
         )
     });
@@ -58,11 +58,11 @@ fn draw_node(svg: &mut String, state: &State, index: NodeIndex, y: usize) {
     let node = state.node(index);
     let term = node.vote.term;
     let does = match node.role {
-        Role::Leader => format!("leads term {term}"),
-        Role::Candidate => format!("stands in term {term}, votes of {}", names_of(node.granted)),
+        Role::Leader => format!("leader of term {term}"),
+        Role::Candidate => format!("candidate in term {term}, votes from {}", names_of(node.granted)),
         Role::Follower => match node.vote.candidate() {
             Some(candidate) => format!("voted for n{} in term {term}", candidate + 1),
-            None => format!("follows in term {term}"),
+            None => format!("follower in term {term}"),
         },
     };
     let name = format!("n{}", index + 1);
@@ -93,7 +93,7 @@ fn draw_node(svg: &mut String, state: &State, index: NodeIndex, y: usize) {
             entry.term(),
             entry
                 .voters()
-                .map_or_else(String::new, |voters| format!("; from it on {} vote", names_of(voters))),
+                .map_or_else(String::new, |voters| format!("; new voters: {}", names_of(voters))),
             y + 4
         );
         let ink = if fill == LEGEND[0].0 { "#ffffff" } else { "#142b46" };
@@ -130,13 +130,13 @@ mod tests {
         let trace = follow(&settings, [Step::Stand { node: 0 }, vote]);
         let svg = draw(&settings, &trace.last().expect("two steps").state);
         assert!(
-            svg.contains("n1  leads term 1") && svg.contains("n2  voted for n1 in term 1"),
+            svg.contains("n1  leader of term 1") && svg.contains("n2  voted for n1 in term 1"),
             "{svg}"
         );
         assert!(
             svg.contains("<title>entry 1 of term 1") && svg.contains(LEGEND[1].1),
             "{svg}"
         );
-        assert_eq!(vote.words(), "n2 votes for n1, if it may");
+        assert_eq!(vote.words(), "n2 votes for n1, if allowed");
     }
 }

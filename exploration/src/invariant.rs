@@ -11,27 +11,27 @@ named_enum! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Invariant: &'static str {
         /// An acknowledged write is durable on a quorum.
-        AcknowledgedOnQuorum = "acknowledged-on-quorum" => "an acknowledged write is durable on a quorum",
+        AcknowledgedOnQuorum = "acknowledged-on-quorum" => "acknowledged writes are durable on a quorum",
         /// A committed entry is durable on a quorum.
-        CommittedOnQuorum = "committed-on-quorum" => "a committed entry is durable on a quorum",
+        CommittedOnQuorum = "committed-on-quorum" => "committed entries are durable on a quorum",
         /// A leader commits by counting only in its own term.
-        CommitsOwnTerm = "commits-own-term" => "a leader commits by counting only in its own term",
+        CommitsOwnTerm = "commits-own-term" => "leaders only commit entries of their own term by counting replicas",
         /// A term has one leader.
-        OneLeader = "one-leader" => "one leader in a term, elected by a majority",
+        OneLeader = "one-leader" => "each term has at most one leader, elected by a majority",
         /// A member votes once in a term, and its votes never go back.
-        VotesKept = "votes-kept" => "a member votes once in a term and never goes back",
+        VotesKept = "votes-kept" => "members vote once per term and never forget a vote",
         /// Two logs with the same index and term are equal up to there.
-        LogsMatch = "logs-match" => "equal index and term mean equal logs",
+        LogsMatch = "logs-match" => "logs that share an entry are identical up to that entry",
         /// A leader has everything that was committed before.
-        LeaderHasAll = "leader-completeness" => "a leader holds all that was committed before",
+        LeaderHasAll = "leader-completeness" => "every leader has all previously committed entries",
         /// No committed entry is truncated.
-        CommittedKept = "committed-kept" => "no committed entry is cut off",
+        CommittedKept = "committed-kept" => "committed entries are never truncated",
         /// A node recovers everything that it reported as durable.
-        BootIsFold = "boot-is-fold" => "a node recovers all that it said was durable",
+        BootIsFold = "boot-is-fold" => "nodes recover everything that they reported as durable",
         /// Nodes agree on the committed entries.
-        AppliedAgree = "applied-agree" => "all nodes take the same entries as committed",
+        AppliedAgree = "applied-agree" => "all nodes commit the same entries",
         /// A linearizable read waits for all acknowledged writes.
-        ReadIndexFresh = "read-index-fresh" => "a linearizable read waits for all that was acknowledged",
+        ReadIndexFresh = "read-index-fresh" => "linearizable reads include all acknowledged writes",
         /// A quorum confirms the leader before a linearizable read.
         ReadsConfirmed = "reads-confirmed" => "a quorum confirms the leader before a linearizable read",
     }
@@ -46,6 +46,25 @@ impl Invariant {
     /// Returns the statement of the invariant, for display.
     pub fn title(self) -> &'static str {
         self.details()
+    }
+
+    /// Describes a violation by `node`, which is a name or "a node".
+    pub fn violation(self, node: &str) -> String {
+        let what = match self {
+            Self::AcknowledgedOnQuorum => "acknowledged a write that was not durable on a quorum",
+            Self::CommittedOnQuorum => "committed an entry that was not durable on a quorum",
+            Self::CommitsOwnTerm => "committed an entry of an earlier term by counting replicas",
+            Self::OneLeader => "became leader without a majority, or in a term that had a leader",
+            Self::VotesKept => "forgot or changed its vote",
+            Self::LogsMatch => "shares an entry with another node, but not the entries before it",
+            Self::LeaderHasAll => "became leader without a committed entry",
+            Self::CommittedKept => "truncated a committed entry",
+            Self::BootIsFold => "lost data that it had reported as durable",
+            Self::AppliedAgree => "committed a different entry than another node",
+            Self::ReadIndexFresh => "served a linearizable read without an acknowledged write",
+            Self::ReadsConfirmed => "served a read without confirming that it was still the leader",
+        };
+        format!("{node} {what}")
     }
 
     /// Returns the bit in [`State::violated`](crate::State::violated).

@@ -81,8 +81,14 @@ impl Model for Protocol {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        // In the browser, properties have the same titles as in the report.
+        let name = if self.keeps_names {
+            Invariant::title
+        } else {
+            Invariant::id
+        };
         let invariants = Invariant::ALL.into_iter().zip(HOLDS);
-        let invariants = invariants.map(|(invariant, holds)| Property::always(invariant.id(), holds));
+        let invariants = invariants.map(|(invariant, holds)| Property::always(name(invariant), holds));
         let events = REACHABLE_EVENTS
             .iter()
             .filter(|event| (event.is_possible)(&self.settings));

@@ -18,19 +18,19 @@ pub struct ReachableEvent {
 /// Every reachable event.
 pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
     ReachableEvent {
-        name: "a node leads",
+        name: "a leader is elected",
         is_possible: |_| true,
         happens: |_, state| state.nodes.iter().any(Node::leads),
     },
     ReachableEvent {
-        name: "two nodes lead, each its term",
+        name: "two nodes are leaders in different terms",
         // Bounds without a second leader put no invariant at risk, so they must miss this event. Two nodes can only
         // lead one after the other.
         is_possible: |settings| settings.founders != 2 || settings.terms == 1,
         happens: |_, state| state.nodes.iter().filter(|node| node.leads()).count() > 1,
     },
     ReachableEvent {
-        name: "a leader contradicts a log, which is cut",
+        name: "a conflicting log is truncated",
         is_possible: |settings| settings.founders > 2 && settings.terms > 1,
         happens: |_, state| {
             state
@@ -40,7 +40,7 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
         },
     },
     ReachableEvent {
-        name: "a later leader commits what an earlier one began",
+        name: "a leader commits an entry of an earlier leader",
         is_possible: |settings| settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
         happens: |_, state| {
             let terms = state.committed.entries().iter().map(|entry| entry.term());
@@ -48,12 +48,12 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
         },
     },
     ReachableEvent {
-        name: "a candidate starts again and follows",
+        name: "a candidate restarts as a follower",
         is_possible: |_| true,
         happens: |_, state| (0..).zip(&state.nodes).any(|(index, node)| has_restarted(index, node)),
     },
     ReachableEvent {
-        name: "entries wait for their sync",
+        name: "entries are waiting to be synced",
         is_possible: |settings| settings.is_slow,
         happens: |_, state| state.nodes.iter().any(|node| node.durable < node.log.last()),
     },
@@ -63,29 +63,29 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
         happens: |_, state| state.read.is_some_and(|read| state.committed.last() > read.floor),
     },
     ReachableEvent {
-        name: "nodes differ in who votes",
+        name: "nodes disagree about the voters",
         is_possible: |settings| settings.has_changes,
         happens: |protocol, state| (1..protocol.settings.nodes).any(|node| state.voters(node) != state.voters(0)),
     },
     ReachableEvent {
-        name: "a node has made a snapshot",
+        name: "a node takes a snapshot",
         is_possible: |settings| settings.has_snapshots,
         happens: |_, state| state.nodes.iter().any(|node| node.leads() && node.snapshot > 0),
     },
     ReachableEvent {
-        name: "a leader's snapshot waits for its sync",
+        name: "a leader's snapshot is waiting to be synced",
         is_possible: |settings| settings.has_snapshots && settings.founders > 2,
         happens: |_, state| state.nodes.iter().any(|node| node.on_disk.is_some()),
     },
     ReachableEvent {
-        name: "a snapshot takes the place of a log that contradicts it",
+        name: "a snapshot replaces a conflicting log",
         is_possible: |settings| {
             settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1
         },
         happens: |_, state| state.nodes.iter().any(replaces_another),
     },
     ReachableEvent {
-        name: "a node starts again from a snapshot",
+        name: "a node restarts from a snapshot",
         is_possible: |settings| settings.has_snapshots,
         happens: |_, state| {
             (0..)

@@ -17,13 +17,13 @@ named_enum! {
         /// of its steps can be replayed on the store.
         Basic = "basic" => "elections with pre-vote, replication, commits and crashes",
         /// With writes of clients, slow disks and answers, and messages that carry a part of the entries.
-        Core = "core" => "the same with writes, un-synced entries, lost answers and messages that carry a part",
+        Core = "core" => "the same with writes, unsynced entries, lost responses and partial replication",
         /// With linearizable reads and leadership transfers.
-        Reads = "reads" => "linearizable reads and transfers of leadership",
+        Reads = "reads" => "linearizable reads and leadership transfers",
         /// With membership changes.
-        Members = "members" => "members that get a vote or lose it, one at a time",
+        Members = "members" => "membership changes that add or remove one voter at a time",
         /// With snapshots that replace the beginning of the log.
-        Snapshots = "snapshots" => "snapshots that are made, sent and installed in place of a log",
+        Snapshots = "snapshots" => "snapshots that are taken, sent and installed in place of a log",
     }
 }
 
@@ -86,9 +86,9 @@ impl FromStr for Layer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let names = Self::ALL.map(Self::name).join(", ");
+        let names = Self::ALL.map(Self::name);
         let found = Self::ALL.into_iter().find(|layer| layer.name() == text);
-        found.ok_or_else(|| format!("{text:?} is none of {names}"))
+        found.ok_or_else(|| tribunal_history::names::UnknownName::new("layer", text, names).to_string())
     }
 }
 
@@ -123,7 +123,7 @@ pub struct Settings {
 
 /// Error for settings that cannot be explored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} must be from {least} to {most}, not {given}")]
+#[error("{what} must be between {least} and {most}, not {given}")]
 pub struct OutOfRange {
     /// The setting that is out of range.
     pub what: &'static str,
@@ -143,7 +143,7 @@ impl Settings {
     pub fn check(&self) -> Result<(), OutOfRange> {
         let ranges = [
             ("the number of nodes", 1, NODES_MAX as u8, self.nodes),
-            ("the number of founders", 1, self.nodes, self.founders),
+            ("the number of initial voters", 1, self.nodes, self.founders),
             ("the number of terms", 1, TERMS_MAX, self.terms),
             ("the number of entries", 1, ENTRIES_MAX as u8, self.entries),
         ];
@@ -172,7 +172,7 @@ impl fmt::Display for Settings {
             plural(self.entries, "entry", "entries")
         )?;
         if self.founders != self.nodes {
-            write!(f, ", {} at first", plural(self.founders, "voter", "voters"))?;
+            write!(f, ", {} initially voting", plural(self.founders, "voter", "voters"))?;
         }
         if !self.pre_vote {
             f.write_str(", without pre-vote")?;

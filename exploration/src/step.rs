@@ -177,23 +177,23 @@ impl Step {
         let one = format!("n{}", one + 1);
         let other = other.map_or_else(String::new, |other| format!("n{}", other + 1));
         match self {
-            Self::Stand { .. } => format!("{one} stands for election"),
-            Self::Learn { .. } => format!("{one} hears of a later term from {other}"),
-            Self::Vote { heard: true, .. } => format!("{other} votes for {one}, if it may"),
+            Self::Stand { .. } => format!("{one} starts an election"),
+            Self::Learn { .. } => format!("{one} learns of a later term from {other}"),
+            Self::Vote { heard: true, .. } => format!("{other} votes for {one}, if allowed"),
             Self::Vote { heard: false, .. } => {
-                format!("{other} votes for {one}, if it may, and {one} never hears of it")
+                format!("{other} votes for {one}, if allowed, but the response is lost")
             }
             Self::Append { upto: 0, .. } => format!("{one} sends {other} a heartbeat"),
             Self::Append { upto, .. } => format!("{one} sends {other} its entries up to {upto}"),
-            Self::Probe { at, .. } => format!("{one} finds that {other} has another entry {at}, which is cut off"),
+            Self::Probe { at, .. } => format!("{one} finds a conflicting entry {at} on {other}, which truncates it"),
             Self::Write { .. } => format!("a client writes through {one}"),
-            Self::Change { .. } => format!("{one} proposes that {other} gets a vote, or loses it"),
+            Self::Change { .. } => format!("{one} proposes to add or remove {other} as a voter"),
             Self::Sync { .. } => format!("{one} syncs its disk"),
-            Self::Crash { kept, .. } => format!("{one} loses power, and its disk has the entries up to {kept}"),
-            Self::Snapshot { .. } => format!("{one} makes a snapshot"),
+            Self::Crash { kept, .. } => format!("{one} loses power and keeps the entries up to {kept}"),
+            Self::Snapshot { .. } => format!("{one} takes a snapshot"),
             Self::Install { .. } => format!("{one} sends {other} its snapshot"),
             Self::Read { .. } => format!("a client reads through {one}"),
-            Self::Transfer { .. } => format!("{one} hands the lead over to {other}"),
+            Self::Transfer { .. } => format!("{one} transfers leadership to {other}"),
         }
     }
 
@@ -203,9 +203,9 @@ impl Step {
         let was = |index: NodeIndex| before.node(index);
         let is = |index: NodeIndex| after.node(index);
         let mut sentence = match self {
-            Self::Stand { node } => format!("{} stands for election in term {}", name(node), is(node).vote.term),
+            Self::Stand { node } => format!("{} starts an election in term {}", name(node), is(node).vote.term),
             Self::Learn { node, from } => format!(
-                "{} asks {} whether it would be voted for, and hears of term {}",
+                "{} asks {} for a pre-vote and learns of term {}",
                 name(node),
                 name(from),
                 is(node).vote.term
@@ -220,7 +220,7 @@ impl Step {
                 match (voted, heard) {
                     (true, true) => format!("{} votes for {asks} in term {term}", name(voter)),
                     (true, false) => format!(
-                        "{} votes for {asks} in term {term}, which {asks} never hears",
+                        "{} votes for {asks} in term {term}, but the response is lost",
                         name(voter)
                     ),
                     (false, _) => format!("{} does not vote for {asks} in term {term}", name(voter)),
@@ -231,20 +231,20 @@ impl Step {
                 let term = was(leader).vote.term;
                 if !is(leader).leads() {
                     format!(
-                        "{from}, which leads term {term}, hears from {to} of term {}",
+                        "{from}, the leader of term {term}, contacts {to} and learns of term {}",
                         is(leader).vote.term
                     )
                 } else if was(follower).log == is(follower).log {
-                    format!("{to} hears from {from}, which leads term {term}")
+                    format!("{to} receives a heartbeat from {from}, the leader of term {term}")
                 } else {
                     let cut = was(follower).log.common(&is(follower).log) < was(follower).log.last();
-                    let cut = if cut { " in place of its own" } else { "" };
-                    format!("{to} gets the entries up to {upto} from {from}, which leads term {term}{cut}")
+                    let cut = if cut { ", replacing its own" } else { "" };
+                    format!("{to} receives the entries up to {upto} from {from}, the leader of term {term}{cut}")
                 }
             }
             Self::Probe { leader, follower, .. } | Self::Install { leader, follower } if !is(leader).leads() => {
                 format!(
-                    "{}, which leads term {}, hears from {} of term {}",
+                    "{}, the leader of term {}, contacts {} and learns of term {}",
                     name(leader),
                     was(leader).vote.term,
                     name(follower),
@@ -252,7 +252,7 @@ impl Step {
                 )
             }
             Self::Probe { leader, follower, at } => format!(
-                "{} hears from {} that its entry {at} is another one, and cuts it off",
+                "{} learns from {} that its entry {at} conflicts, and truncates it",
                 name(follower),
                 name(leader)
             ),
@@ -262,7 +262,7 @@ impl Step {
                 is(leader).log.last()
             ),
             Self::Change { leader, member } => format!(
-                "{} appends entry {}, from which on {} vote: {} {}",
+                "{} appends entry {}, which makes {} the voters: {} {}",
                 name(leader),
                 is(leader).log.last(),
                 names_of(after.voters(leader)),
@@ -274,31 +274,27 @@ impl Step {
                 }
             ),
             Self::Sync { node } if was(node).on_disk.is_some() => format!(
-                "{} has synced its snapshot, and its log up to entry {}",
+                "{} syncs its snapshot, and its log up to entry {}",
                 name(node),
                 is(node).durable
             ),
-            Self::Sync { node } => format!("{} has synced its log up to entry {}", name(node), is(node).durable),
+            Self::Sync { node } => format!("{} syncs its log up to entry {}", name(node), is(node).durable),
             Self::Crash { node, kept } if kept < was(node).snapshot => format!(
-                "{} loses power before its snapshot is durable, and starts again with its log up to entry {}",
+                "{} loses power before its snapshot is durable, and restarts with its log up to entry {}",
                 name(node),
                 is(node).log.last()
             ),
             Self::Crash { node, .. } if was(node).log == is(node).log => {
-                format!("{} loses power and starts again", name(node))
+                format!("{} loses power and restarts", name(node))
             }
             Self::Crash { node, kept } => {
                 format!(
-                    "{} loses power and starts again with its log up to entry {kept}",
+                    "{} loses power and restarts with its log up to entry {kept}",
                     name(node)
                 )
             }
             Self::Snapshot { node } => {
-                format!(
-                    "{} makes a snapshot of the entries up to {}",
-                    name(node),
-                    is(node).snapshot
-                )
+                format!("{} takes a snapshot up to entry {}", name(node), is(node).snapshot)
             }
             Self::Install { leader, follower } => {
                 let (from, to) = (name(leader), name(follower));
@@ -306,19 +302,19 @@ impl Step {
                 let term = was(leader).vote.term;
                 let (had, has) = (was(follower).log, is(follower).log);
                 let lost = if had.common(&has) < had.last() {
-                    format!(", in place of its log up to {}", had.last())
+                    format!(", replacing its log up to entry {}", had.last())
                 } else {
                     String::new()
                 };
-                format!("{to} gets a snapshot of the entries up to {upto} from {from}, which leads term {term}{lost}")
+                format!("{to} receives a snapshot up to entry {upto} from {from}, the leader of term {term}{lost}")
             }
             Self::Read { leader } => format!(
-                "a client reads through {}, which leads term {}",
+                "a client reads through {}, the leader of term {}",
                 name(leader),
                 was(leader).vote.term
             ),
             Self::Transfer { leader, to } => format!(
-                "{} hands over to {}, which stands in term {}",
+                "{} transfers leadership to {}, which starts an election in term {}",
                 name(leader),
                 name(to),
                 is(to).vote.term
@@ -326,18 +322,18 @@ impl Step {
         };
         for (index, (old, new)) in (0..).zip(before.nodes.iter().zip(&after.nodes)) {
             if new.leads() && !old.leads() {
-                sentence.push_str(&format!("; {} leads term {}", name(index), new.vote.term));
+                sentence.push_str(&format!(
+                    "; {} becomes the leader of term {}",
+                    name(index),
+                    new.vote.term
+                ));
             }
             if new.leads() && new.commit > old.commit {
-                sentence.push_str(&format!(
-                    "; {} takes the entries up to {} as committed",
-                    name(index),
-                    new.commit
-                ));
+                sentence.push_str(&format!("; {} commits the entries up to {}", name(index), new.commit));
             }
         }
         if before.read.is_some() && after.read.is_none() {
-            sentence.push_str("; the read is answered or given up");
+            sentence.push_str("; the read completes or is abandoned");
         }
         sentence
     }

@@ -401,14 +401,14 @@ fn each_mistake_in_the_protocol_is_named_where_it_is_made() {
         [
             "vote-not-persisted: n2: it starts with a vote for member 0 in term 1 and a log up to entry 0; its vote for n1 in \
              term 1 was durable",
-            "older-term-by-count: n1: entry 1 of term 1 is committed; a leader of term 3 commits by counting only what is of \
-             that term",
-            "read-without-quorum: n2: it names index 0 for a linearizable read, as the leader of term 2; a read waits for the \
-             first entry of term 2 at least",
-            "ack-before-sync: n1: entry 1 of term 1 is committed; no voter had it durably by then",
-            "change-before-commit: n1: entry 2 changes the members; it has committed nothing in term 1 yet",
-            "progress-miscounted: n1: entry 1 of term 1 is committed; of the voters only n1 had it durably by then",
-            "snapshot-over-newer-log: n2: it cuts its log after entry 1; the leader of term 1 has the same entry 2 as it",
+            "older-term-by-count: n1: entry 1 of term 1 is committed; the leader of term 3 may only commit entries of \
+             that term by counting replicas",
+            "read-without-quorum: n2: it chose read index 0 for a linearizable read as the leader of term 2; a read must \
+             wait for at least the first entry of term 2",
+            "ack-before-sync: n1: entry 1 of term 1 is committed; no voter had it on disk by then",
+            "change-before-commit: n1: entry 2 changes the membership; it has not committed an entry in term 1 yet",
+            "progress-miscounted: n1: entry 1 of term 1 is committed; of the voters, only n1 had it on disk by then",
+            "snapshot-over-newer-log: n2: it truncated its log after entry 1; its entry 2 matches that of the leader of term 1",
         ]
     );
 }

@@ -132,18 +132,18 @@ fn bounds_that_the_model_has_no_room_for_are_refused() {
             nodes: 6,
             ..basic.clone()
         }),
-        "the number of nodes must be from 1 to 5, not 6"
+        "the number of nodes must be between 1 and 5, not 6"
     );
     assert_eq!(
         refused(Settings {
             founders: 4,
             ..basic.clone()
         }),
-        "the number of founders must be from 1 to 3, not 4"
+        "the number of initial voters must be between 1 and 3, not 4"
     );
     assert_eq!(
         refused(Settings { entries: 0, ..basic }),
-        "the number of entries must be from 1 to 7, not 0"
+        "the number of entries must be between 1 and 7, not 0"
     );
 }
 

@@ -289,10 +289,10 @@ pub enum DecodeError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The file is not evidence, or has another version.
-    #[error("not a file of evidence that this program reads: it begins with {0:02x?}")]
+    #[error("not a supported evidence file: it starts with {0:02x?}")]
     Magic([u8; 8]),
     /// A frame is damaged.
-    #[error("frame {frame} is damaged: {what}")]
+    #[error("frame {frame} is corrupt: {what}")]
     Damaged {
         /// Index of the frame.
         frame: usize,
@@ -343,9 +343,9 @@ pub fn decode_to_end(mut from: impl Read) -> Result<Decoded, DecodeError> {
             break;
         };
         if crc32c::crc32c(body) != checksum {
-            return Err(damaged("its checksum is wrong"));
+            return Err(damaged("its checksum does not match"));
         }
-        events.push(postcard::from_bytes(body).map_err(|_| damaged("its content has another form"))?);
+        events.push(postcard::from_bytes(body).map_err(|_| damaged("its content has an unknown format"))?);
         rest = after;
     }
     let is_cut = !rest.is_empty();

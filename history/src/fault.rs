@@ -290,8 +290,8 @@ impl Fault {
                 })
             }
             Self::DirectedLink { to, effect, .. } => Some(match effect.parameters() {
-                Some(parameters) => format!("towards {to}, {parameters}"),
-                None => format!("towards {to}"),
+                Some(parameters) => format!("toward {to}, {parameters}"),
+                None => format!("toward {to}"),
             }),
             Self::CutClients { direction, .. } => Some(String::from(match direction {
                 Direction::Both => "both ways",

@@ -45,7 +45,7 @@ pub fn append(dir: &Path, name: &str) -> io::Result<File> {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let path = within(dir, name)?.ok_or_else(|| io::Error::other("it is a link to nothing"))?;
+    let path = within(dir, name)?.ok_or_else(|| io::Error::other("it is a broken symbolic link"))?;
     OpenOptions::new().read(true).append(true).open(path)
 }
 
@@ -110,11 +110,12 @@ pub fn within(dir: &Path, name: impl AsRef<Path>) -> io::Result<Option<PathBuf>>
     if !found.starts_with(dir.canonicalize()?) {
         let to = found.display();
         return Err(io::Error::other(format!(
-            "it is a link to {to}, outside of the folder; put a copy in its place if you trust it"
+            "it is a symbolic link to {to}, outside the directory; if you trust that file, replace the link with \
+             a copy"
         )));
     }
     if !found.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     Ok(Some(path))
 }

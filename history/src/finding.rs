@@ -70,6 +70,27 @@ impl Finding {
         }
     }
 
+    /// Returns the indexes of the operations that are at fault: the blocked ones if there are any, all that conflict if
+    /// it is unknown which one is wrong, and otherwise the one whose response completed the violation.
+    pub fn culprits(&self) -> Vec<usize> {
+        use AnomalyClass as Class;
+        let all = 0..self.operations.len();
+        let blocked = self.blocked.iter().map(|blocked| blocked.operation);
+        let blocked: Vec<usize> = blocked.filter(|index| all.contains(index)).collect();
+        match self.class {
+            _ if !blocked.is_empty() => blocked,
+            // The request that made the replicas diverge is followed by the reads that show it.
+            Class::MembersDiffer => all.take(1).collect(),
+            Class::LostUpdate | Class::IncompatibleOrder | Class::SessionGuarantee | Class::NotSequential => {
+                all.collect()
+            }
+            class if class == Class::BrokenPromise || (Class::G0..=Class::G2ItemRealtime).contains(&class) => {
+                all.collect()
+            }
+            _ => Vec::from_iter(all.max_by_key(|index| self.operations[*index].completed)),
+        }
+    }
+
     /// Returns property, class and shape: equal for findings that look like the same defect, so that scripts can tell
     /// new from known ones.
     pub fn fingerprint(&self) -> String {
@@ -100,7 +121,7 @@ pub struct DrawnOperation {
     pub label: String,
     /// The outcome.
     pub ending: Ending,
-    /// Reason why it did not end ok.
+    /// Reason why it did not succeed.
     pub cause: Option<Cause>,
     /// Sequence number of the invocation.
     pub invoked: Seq,
@@ -164,14 +185,14 @@ named_enum! {
         /// Two updates started from the same state, and one of them is lost.
         LostUpdate = "lost-update" => "lost update",
         /// A read returned a value that was never written.
-        PhantomValue = "phantom-value" => "value that nobody wrote",
+        PhantomValue = "phantom-value" => "value that was never written",
         /// An operation that definitely failed took effect.
         FailedTookEffect = "failed-took-effect" => "failed operation took effect",
         /// An operation took effect, was executed again, and its response reflects its own first effect.
         ExecutedTwice = "executed-twice" => "operation executed twice",
         /// The values have a valid order, but the revisions returned with them do not: one stands for two changes, goes
         /// back, belongs to no change, or does not show what it should.
-        RevisionContract = "revision-contract" => "revision contract violated",
+        RevisionContract = "revision-contract" => "inconsistent revisions",
         /// An invariant of the protocol was violated, whether or not clients noticed.
         BrokenPromise = "broken-promise" => "invariant violated",
         /// A cycle of transactions that overwrote each other's writes.
@@ -189,60 +210,60 @@ named_enum! {
         /// A cycle with adjacent anti-dependencies.
         G2Item = "g2-item" => "write skew (G2-item)",
         /// Like [`Self::G0`], with an edge from the order of a client's transactions.
-        G0Process = "g0-process" => "write cycle against a client's own order (G0-process)",
+        G0Process = "g0-process" => "write cycle in session order (G0-process)",
         /// Like [`Self::G1c`], with an edge from the order of a client's transactions.
-        G1cProcess = "g1c-process" => "circular information flow against a client's own order (G1c-process)",
+        G1cProcess = "g1c-process" => "circular information flow in session order (G1c-process)",
         /// Like [`Self::GSingle`], with an edge from the order of a client's transactions.
-        GSingleProcess = "g-single-process" => "read skew against a client's own order (G-single-process)",
+        GSingleProcess = "g-single-process" => "read skew in session order (G-single-process)",
         /// Like [`Self::GNonadjacent`], with an edge from the order of a client's transactions.
         GNonadjacentProcess = "g-nonadjacent-process"
-            => "long fork against a client's own order (G-nonadjacent-process)",
+            => "long fork in session order (G-nonadjacent-process)",
         /// Like [`Self::G2Item`], with an edge from the order of a client's transactions.
-        G2ItemProcess = "g2-item-process" => "write skew against a client's own order (G2-item-process)",
+        G2ItemProcess = "g2-item-process" => "write skew in session order (G2-item-process)",
         /// Like [`Self::G0`], with a real-time edge: one transaction ended before the other began.
-        G0Realtime = "g0-realtime" => "write cycle against real time (G0-realtime)",
+        G0Realtime = "g0-realtime" => "write cycle in real-time order (G0-realtime)",
         /// Like [`Self::G1c`], with a real-time edge: one transaction ended before the other began.
-        G1cRealtime = "g1c-realtime" => "circular information flow against real time (G1c-realtime)",
+        G1cRealtime = "g1c-realtime" => "circular information flow in real-time order (G1c-realtime)",
         /// Like [`Self::GSingle`], with a real-time edge: one transaction ended before the other began.
-        GSingleRealtime = "g-single-realtime" => "read skew against real time (G-single-realtime)",
+        GSingleRealtime = "g-single-realtime" => "read skew in real-time order (G-single-realtime)",
         /// Like [`Self::GNonadjacent`], with a real-time edge: one transaction ended before the other began.
-        GNonadjacentRealtime = "g-nonadjacent-realtime" => "long fork against real time (G-nonadjacent-realtime)",
+        GNonadjacentRealtime = "g-nonadjacent-realtime" => "long fork in real-time order (G-nonadjacent-realtime)",
         /// Like [`Self::G2Item`], with a real-time edge: one transaction ended before the other began.
-        G2ItemRealtime = "g2-item-realtime" => "write skew against real time (G2-item-realtime)",
+        G2ItemRealtime = "g2-item-realtime" => "write skew in real-time order (G2-item-realtime)",
         /// A transaction contradicts itself: it does not read what it read or wrote before.
-        Internal = "internal" => "internal inconsistency",
+        Internal = "internal" => "transaction contradicts itself",
         /// A transaction builds on a write of a failed one.
         DirtyUpdate = "dirty-update" => "dirty update",
         /// A list has an element twice that was appended once.
         DuplicateElements = "duplicate-elements" => "duplicate elements",
         /// Two reads of a list, neither of which is a prefix of the other.
-        IncompatibleOrder = "incompatible-order" => "incompatible orders",
+        IncompatibleOrder = "incompatible-order" => "reads disagree on the order of a list",
         /// A client saw versions of a key in an order that violates a session guarantee.
         SessionGuarantee = "session-guarantee" => "session guarantee violated",
         /// A response or an error that the API does not allow.
-        WrongAnswer = "wrong-answer" => "answer that the API does not allow",
+        WrongAnswer = "wrong-answer" => "invalid response",
         /// Members of a cluster have different data at the same revision.
-        MembersDiffer = "members-differ" => "members differ",
+        MembersDiffer = "members-differ" => "replicas diverged",
         /// A lease ended although it was renewed in time.
-        LeaseEndedEarly = "lease-ended-early" => "lease ended while it was renewed",
-        /// A lease did not end although nobody renewed it.
-        LeaseNeverEnded = "lease-never-ended" => "lease never ended",
+        LeaseEndedEarly = "lease-ended-early" => "lease expired early",
+        /// A lease did not end although it was not renewed.
+        LeaseNeverEnded = "lease-never-ended" => "lease never expired",
         /// A watch received an event from before its start revision.
-        WatchBeforeStart = "watch-before-start" => "event from before the start of its watch",
+        WatchBeforeStart = "watch-before-start" => "watch received an event before its start revision",
         /// A watch received an event twice.
-        WatchRepeatedEvent = "watch-repeated-event" => "event came twice",
+        WatchRepeatedEvent = "watch-repeated-event" => "watch received an event twice",
         /// A watch received events out of the order of their revisions.
-        WatchOutOfOrder = "watch-out-of-order" => "events out of order",
+        WatchOutOfOrder = "watch-out-of-order" => "watch received events out of order",
         /// A watch received the events of one revision separately, or only some of them.
-        WatchSplitRevision = "watch-split-revision" => "revision torn apart",
+        WatchSplitRevision = "watch-split-revision" => "revision split across watch responses",
         /// A watch missed events from its start revision on.
-        WatchNotResumed = "watch-not-resumed" => "watch did not begin where it was to",
+        WatchNotResumed = "watch-not-resumed" => "watch skipped its first events",
         /// A watch missed an event between others.
         WatchMissedEvent = "watch-missed-event" => "watch missed an event",
         /// A watch received a progress notification before all events up to its revision.
-        WatchProgressAhead = "watch-progress-ahead" => "progress ahead of events",
+        WatchProgressAhead = "watch-progress-ahead" => "watch reported progress too early",
         /// The previous value in a watch event is not the one that the key had.
-        WatchWrongPrevious = "watch-wrong-previous" => "wrong previous value",
+        WatchWrongPrevious = "watch-wrong-previous" => "wrong previous value in a watch event",
         /// No order that respects the order of each client explains the operations.
         NotSequential = "not-sequential" => "not sequentially consistent",
         /// No order explains the operations, and no narrower class fits.

@@ -72,7 +72,7 @@ impl fmt::Display for NodeId {
 
 /// Error for a node name that is not of the form `n1`.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{0:?} is not a node's name: expected n1, n2, …")]
+#[error("{0:?} is not a node name: expected n1, n2, …")]
 pub struct ParseNodeId(String);
 
 impl FromStr for NodeId {
@@ -120,7 +120,7 @@ impl<'de> Deserialize<'de> for MemberId {
         let text = String::deserialize(deserializer)?;
         u64::from_str_radix(&text, 16)
             .map(MemberId)
-            .map_err(|_| de::Error::custom(format!("{text:?} is not a hexadecimal member id")))
+            .map_err(|_| de::Error::custom(format!("{text:?} is not a hexadecimal member ID")))
     }
 }
 

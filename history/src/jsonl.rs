@@ -72,7 +72,7 @@ impl<W: Write> Writer<W> {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file cannot be opened or read.
-    #[error("{path} cannot be read: {source}", path = path.display())]
+    #[error("cannot read {path}: {source}", path = path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -100,7 +100,7 @@ pub enum ReadError {
         what: String,
     },
     /// A line is longer than [`LINE_BYTES_MAX`].
-    #[error("{path}:{line}: a line of more than {LINE_BYTES_MAX} bytes", path = path.display())]
+    #[error("{path}:{line}: the line is longer than {LINE_BYTES_MAX} bytes", path = path.display())]
     TooLong {
         /// The file.
         path: PathBuf,
@@ -286,7 +286,7 @@ pub(crate) fn not_utf8(bytes: &[u8]) -> String {
         Ok(_) => String::new(),
     };
     format!(
-        "a byte that is not UTF-8{byte}: the file may be in Latin-1 or another legacy code page; save it as UTF-8, for \
+        "invalid UTF-8{byte}: the file may be in Latin-1 or another legacy encoding; convert it to UTF-8, for \
          example with `iconv -f latin1 -t utf-8`"
     )
 }

@@ -44,7 +44,8 @@ pub struct Operation {
 pub enum PairError {
     /// A process invoked an operation while another one was open.
     #[error(
-        "event {seq}: process {process} invokes while its operation of event {open} is open; a process has one at a time"
+        "event {seq}: process {process} invokes an operation while its operation at event {open} is still in \
+         progress; a process can run only one at a time"
     )]
     StillOpen {
         /// Sequence number of the invocation.
@@ -63,7 +64,7 @@ pub enum PairError {
         process: ProcessId,
     },
     /// Events out of order.
-    #[error("event {seq} stands after event {previous}; events are ordered by seq, without repeats")]
+    #[error("event {seq} follows event {previous}; seq must be strictly increasing")]
     OutOfOrder {
         /// Sequence number of the event.
         seq: Seq,

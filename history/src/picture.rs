@@ -78,8 +78,8 @@ impl Standing {
             Self::Voter => "voter",
             Self::LeavingVoter => "voter, leaving",
             Self::Learner => "learner",
-            Self::Stranger => "no member",
-            Self::Unknown => "not known",
+            Self::Stranger => "not a member",
+            Self::Unknown => "unknown",
         }
     }
 }
@@ -107,9 +107,9 @@ impl Holding {
         match self {
             Self::Log => "yes, in the log",
             Self::Snapshot => "yes, in a snapshot",
-            Self::Other => "another entry in its place",
+            Self::Other => "no, a different entry",
             Self::No => "no",
-            Self::Unknown => "not known",
+            Self::Unknown => "unknown",
         }
     }
 }

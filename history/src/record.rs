@@ -61,12 +61,15 @@ pub trait Record: Serialize + DeserializeOwned {
         })?;
         let object = value.as_object_mut().ok_or(RecordError::NotThis {
             expected: Self::FORMAT,
-            found: "no object".to_owned(),
+            found: "something that is not a JSON object".to_owned(),
         })?;
         match object.remove("format") {
             Some(serde_json::Value::String(found)) if found == Self::FORMAT => {}
             found => {
-                let found = found.map_or_else(|| "an object without a format".to_owned(), |value| value.to_string());
+                let found = found.map_or_else(
+                    || "an object without a \"format\" field".to_owned(),
+                    |value| value.to_string(),
+                );
                 return Err(RecordError::NotThis {
                     expected: Self::FORMAT,
                     found,
@@ -125,7 +128,7 @@ pub trait Record: Serialize + DeserializeOwned {
 fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     if File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
-        return Err(io::Error::other(format!("it has more than {} MB", BYTES_MAX >> 20)));
+        return Err(io::Error::other(format!("it is larger than {} MB", BYTES_MAX >> 20)));
     }
     Ok(text)
 }
@@ -134,7 +137,7 @@ fn read(path: &Path) -> io::Result<String> {
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// The file cannot be read.
-    #[error("{path} cannot be read", path = path.display())]
+    #[error("cannot read {path}", path = path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -142,7 +145,7 @@ pub enum RecordError {
         source: io::Error,
     },
     /// The content of the file is invalid.
-    #[error("{path} is not usable", path = path.display())]
+    #[error("{path} is invalid", path = path.display())]
     InFile {
         /// The file.
         path: PathBuf,

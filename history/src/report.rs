@@ -75,7 +75,7 @@ pub struct RunSummary {
 fn node_count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
     let nodes = usize::deserialize(deserializer)?;
     if nodes > 1 << 16 {
-        return Err(D::Error::custom(format!("no run has {nodes} nodes")));
+        return Err(D::Error::custom(format!("{nodes} is not a valid number of nodes")));
     }
     Ok(nodes)
 }

@@ -244,7 +244,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("null, a truth value, a whole number of 64 bits, a text, a list or a map")
+        f.write_str("null, a boolean, a 64-bit integer, a string, a list or a map")
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
@@ -293,9 +293,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         }
         pairs.sort_by(|(before, _), (after, _)| before.cmp(after));
         if let Some([(name, _), _]) = pairs.array_windows().find(|[before, after]| before.0 == after.0) {
-            return Err(serde::de::Error::custom(format!(
-                "the name {name:?} stands twice in one map"
-            )));
+            return Err(serde::de::Error::custom(format!("duplicate key {name:?} in a map")));
         }
         Ok(Value::Map(pairs.into_iter().collect()))
     }

@@ -36,9 +36,9 @@ fn what_is_left_out_is_said() {
     assert_eq!(
         stream.notes(),
         [
-            "2 rows are no operations and are left out, the first in line 1",
-            "the operation in line 3 does not say whether it ended ok, fail or info: it counts as indeterminate (\"HTTP 503\")",
-            "members that are not known and not read: \"region\"",
+            "ignored 2 rows that are not operations, the first on line 1",
+            "the operation on line 3 has no outcome (ok, fail or info), so it is treated as indeterminate (\"HTTP 503\")",
+            "ignored unknown fields: \"region\"",
         ]
     );
     assert_eq!(described(text), ["write {value 1} Info", "read nil → 1"]);
@@ -171,10 +171,10 @@ fn what_was_there_before_an_excerpt_is_written_first() {
 fn what_cannot_be_understood_is_refused_with_the_way_out() {
     let whole = |rest: &str| format!("{{\"client\":1,\"op\":\"write\",\"value\":1{rest}}}");
     for (text, expected) in [
-        (whole(r#","start":2,"end":1"#), "x:1:1: an operation that ends before it begins"),
+        (whole(r#","start":2,"end":1"#), "x:1:1: the operation ends before it starts"),
         (
             whole(r#","start":2,"status":"ok""#),
-            "x:1:1: an operation that ended ok, without the time of its end: add it as \"end\"",
+            "x:1:1: the operation succeeded, but has no end time: add an \"end\"",
         ),
         (
             whole(r#","start":"yesterday at 10","end":1"#),
@@ -183,11 +183,11 @@ fn what_cannot_be_understood_is_refused_with_the_way_out() {
         (whole(r#","start":"1st of May","end":1"#), "x:1:1: expected nanoseconds or a date"),
         (
             format!("{}\n{}", whole(r#","start":1,"end":2"#), r#"{"client":1,"op":"read","type":"invoke"}"#),
-            "x:2:1: either this row or that of line 1 is a whole operation",
+            "x:2:1: only one of this row and line 1 is a complete operation",
         ),
         (
             r#"{"client":1,"op":"get","args":"x","start":1,"end":2}"#.to_owned(),
-            "x:1:1: a read that asks for \"x\": if that names the object, call it \"key\"",
+            "x:1:1: the read has the argument \"x\": if that names the object, put it in a \"key\" field",
         ),
         (
             r#"{"client":1,"op":"write","value":["x",1],"start":1,"end":2}
@@ -197,13 +197,13 @@ fn what_cannot_be_understood_is_refused_with_the_way_out() {
         ),
         (
             "client,op,value,start,end\n1,write,1,2\n".to_owned(),
-            "x:2:1: expected 5 cells, as the header has, found 4",
+            "x:2:1: expected 5 cells, as in the header, found 4",
         ),
-        (r#"{"name":"x","private":true}"#.to_owned(), "x:1:1: no row of this file is an operation"),
+        (r#"{"name":"x","private":true}"#.to_owned(), "x:1:1: no row in this file is an operation"),
         (
             "{:process 0, :type :ok, :f :add, :value 1}\n{:process 1, :type :invoke, :f :read}\n{:process 1, :type :ok, :f :read, :value 5}"
                 .to_owned(),
-            "x:1:1: the history begins in the middle, and what its counters or texts held",
+            "x:1:1: the history starts in the middle of a run, and later reads depend",
         ),
     ] {
         let error = open(&text).map(|_| ()).expect_err(&text).to_string();

@@ -149,7 +149,7 @@ fn holds(bytes: &[u8], what: &str) -> bool {
         }
         Err(error) => {
             assert!(
-                error.starts_with("x:") || error.starts_with("x cannot be read"),
+                error.starts_with("x:") || error.starts_with("cannot read x"),
                 "{what}: {error}"
             );
             false

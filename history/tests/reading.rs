@@ -348,7 +348,9 @@ fn an_index_and_a_time_that_tell_different_histories_are_named() {
 {:process 1, :type :ok, :f :read, :value nil, :index 3, :time 30}";
     let error = read(text).expect_err("a contradiction").to_string();
     assert!(
-        error.starts_with("x:3:1: by :time this began before the operation of line 2 ended"),
+        error.starts_with(
+            "x:3:1: :time and :index disagree about whether this operation started before the one on line 2"
+        ),
         "{error}"
     );
 }
@@ -397,7 +399,7 @@ fn a_row_without_a_key_is_left_out_or_named() {
         let text = bare(f, value, kind);
         assert_eq!(described(&text), ["read {key 1} Ok nil after "], "{text}");
         assert!(
-            notes(&text)[0].starts_with("1 of the operations name no key"),
+            notes(&text)[0].starts_with("ignored 1 operation that had no key"),
             "{:?}",
             notes(&text)
         );
@@ -580,7 +582,7 @@ fn an_object_around_all_rows_is_named() {
     let text = r#"{"f": "run", "history": [{"process":0,"type":"invoke","f":"read","value":null}]}"#;
     let error = read(text).expect_err("no row").to_string();
     assert!(
-        error.starts_with("x:1:1: an object with the operations under history"),
+        error.starts_with("x:1:1: the operations are nested under history"),
         "{error}"
     );
 }

@@ -88,7 +88,7 @@ fn a_legacy_code_page_is_named_with_its_line() {
         let latin: Vec<u8> = text.chars().map(|char| char as u8).collect();
         let error = read(latin).expect_err("nobody knows which letter that is");
         assert!(error.starts_with("x:"), "{name}: {error}");
-        assert!(error.contains("a byte that is not UTF-8 (0xe4)"), "{name}: {error}");
+        assert!(error.contains("invalid UTF-8 (0xe4)"), "{name}: {error}");
         assert!(error.contains("iconv"), "{name}: {error}");
     }
 }

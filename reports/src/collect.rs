@@ -212,7 +212,7 @@ fn begun(event: &NemesisEvent) -> FaultSummary {
         start_ns: event.time_ns,
         stop_ns: None,
         effective: false,
-        detail: "no proof of an effect was recorded".to_owned(),
+        detail: "no evidence of an effect was recorded".to_owned(),
         ok_meanwhile: 0,
     }
 }

@@ -9,13 +9,13 @@ pub const MEMBERS_MAX: usize = 15;
 /// Column headings.
 pub const HEADS: [&str; 8] = [
     "node",
-    "is",
+    "role",
     "state",
     "last vote",
-    "on its disk",
-    "had the entry",
+    "log on disk",
+    "has the entry",
     "committed · applied",
-    "seen by",
+    "source",
 ];
 
 /// Returns the row of a member, in the order of [`HEADS`].
@@ -26,25 +26,25 @@ pub fn row(member: &MemberPicture) -> [String; 8] {
     };
     let state = match (member.is_up, member.leads) {
         (Some(false), _) => "down".to_owned(),
-        (_, Some(term)) => format!("leads term {term}"),
+        (_, Some(term)) => format!("leader of term {term}"),
         (Some(true), None) => "up".to_owned(),
-        (None, None) => "not known".to_owned(),
+        (None, None) => "unknown".to_owned(),
     };
     let mut disk = match (member.durable_last, &member.durable_chain) {
-        (Some(last), Some(chain)) => format!("up to entry {last}, chain {chain}"),
+        (Some(last), Some(chain)) => format!("up to entry {last}, hash {chain}"),
         (Some(last), None) => format!("up to entry {last}"),
-        (None, _) => "no entry".to_owned(),
+        (None, _) => "empty".to_owned(),
     };
     if let Some(snapshot) = member.snapshot {
         disk.push_str(&format!(", snapshot up to {snapshot}"));
     }
     let entry = match (member.holds, member.at_entry) {
-        (Holding::Other, Some(term)) => format!("another one, of term {term}"),
+        (Holding::Other, Some(term)) => format!("no, a different one from term {term}"),
         (holds, _) => holds.title().to_owned(),
     };
     let mut basis = match member.basis {
-        Basis::DurableImage => "the disk itself".to_owned(),
-        Basis::Evidence => "its word".to_owned(),
+        Basis::DurableImage => "read from disk".to_owned(),
+        Basis::Evidence => "reported by the node".to_owned(),
     };
     if !member.note.is_empty() {
         basis.push_str(": ");
@@ -67,7 +67,7 @@ pub fn row(member: &MemberPicture) -> [String; 8] {
 /// Returns the caption, with the entry in question.
 pub fn caption(picture: &Picture) -> String {
     let Some(entry) = picture.entry else {
-        return "Cluster state at that instant".to_owned();
+        return "Cluster state at the violation".to_owned();
     };
     let of_term = picture
         .term
@@ -76,9 +76,9 @@ pub fn caption(picture: &Picture) -> String {
     let chain = picture
         .chain
         .as_ref()
-        .map(|chain| format!(", chain {chain}"))
+        .map(|chain| format!(" (hash {chain})"))
         .unwrap_or_default();
-    format!("Cluster state for entry {entry}{of_term}{chain} at that instant")
+    format!("Cluster state at the violation, for entry {entry}{of_term}{chain}")
 }
 
 /// Returns the CSS class for whether a member had the entry.

@@ -116,7 +116,7 @@ pub fn rebuild_annotated(dir: &Path, annotate: Annotate) -> Result<Vec<String>, 
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
     /// `report.json` is missing or cannot be read.
-    #[error("the run directory has no usable report.json; judge its history with `tribunal check`: {}", causes(.0))]
+    #[error("the run directory has no usable report.json; check its history with `tribunal check`: {}", causes(.0))]
     Report(#[from] RecordError),
     /// The history is missing or cannot be read.
     #[error(transparent)]
@@ -163,7 +163,7 @@ fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
-    result.map_err(|error| io::Error::new(error.kind(), format!("{} cannot be written: {error}", path.display())))
+    result.map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
 }
 
 /// The files in the folder of a finding.

@@ -92,7 +92,7 @@ fn write_report(
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let mut judged = judged.into_iter();
-    let judgement = judged.next().context("nothing was judged")?;
+    let judgement = judged.next().context("nothing was checked")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
     let partitions = judgement.partitions;
@@ -169,7 +169,7 @@ fn write_report(
     });
     let mut report = draft.finish(policy, headline);
     super::write_report(&mut report, &dir, events, &[])
-        .with_context(|| format!("the report of {} operations cannot be written", grouped(operations)))?;
+        .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))
 }
 

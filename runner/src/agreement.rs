@@ -21,7 +21,7 @@ use tribunal_proto::mvccpb::KeyValue;
 use tribunal_reports::plural;
 use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
 
-use super::judge::{grouped, safety};
+use super::judge::safety;
 use super::nanos;
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
@@ -241,7 +241,7 @@ impl<C: Client> Members<C> {
                             continue;
                         }
                         None => {
-                            agreement.trouble = Some("fewer than two members said what they hold".to_owned());
+                            agreement.trouble = Some("fewer than two members returned their data".to_owned());
                             return;
                         }
                         Some(Compared::Differ(held) | Compared::CompactedDifferently(held)) => Some(held),
@@ -262,9 +262,9 @@ impl<C: Client> Members<C> {
             if is_over() {
                 agreement.trouble = Some(match before.len() {
                     answer if answer < self.clients.len() => {
-                        format!("only {answer} of {} members said what they hold", self.clients.len())
+                        format!("only {answer} of {} members returned their data", self.clients.len())
                     }
-                    _ => format!("the members had not applied the same log within {} s", bound.as_secs()),
+                    _ => format!("the members did not apply the same log within {} s", bound.as_secs()),
                 });
                 return;
             }
@@ -306,24 +306,21 @@ impl Agreement {
     pub fn property(&self, nodes: usize) -> Property {
         let (verdict, detail) = match (&self.difference, &self.trouble) {
             (Some(difference), _) => (Outcome::Fail, difference.sentence()),
-            (None, _) if nodes < 2 => (Outcome::Vacuous, "there is one member only".to_owned()),
+            (None, _) if nodes < 2 => (Outcome::Vacuous, "there is only one member".to_owned()),
             (None, Some(trouble)) => (Outcome::Unknown, trouble.clone()),
             (None, None) if self.compared == 0 => (Outcome::Vacuous, "no two members could be compared".to_owned()),
             (None, None) => {
                 let when = if self.at_rest {
-                    ", the last time when nobody wrote any more"
+                    ", the last after all writes had stopped"
                 } else {
                     ""
                 };
-                let times = plural(self.compared, "time");
-                let revision = grouped(u64::try_from(self.revision).unwrap_or(0));
-                (
-                    Outcome::Pass,
-                    format!("compared {times} up to revision {revision}{when}"),
-                )
+                let times = plural(self.compared, "comparison");
+                let revision = self.revision;
+                (Outcome::Pass, format!("{times}{when} (revision {revision})"))
             }
         };
-        safety("members-agree", "All members hold the same", verdict, detail)
+        safety("members-agree", "All replicas have the same data", verdict, detail)
     }
 }
 
@@ -348,9 +345,9 @@ impl Difference {
     pub fn finding(&self) -> Finding {
         let when = format!("{:.3} s", self.seen.as_secs_f64());
         let sentence = format!(
-            "At revision {}, compared at {when}, {}.",
-            self.revision,
-            self.sentence()
+            "The replicas diverged: {} (compared at revision {} at {when}).",
+            self.sentence(),
+            self.revision
         );
         Finding {
             key: self.key().map(|(key, _)| key),
@@ -367,11 +364,11 @@ impl Difference {
                 true => format!("{node} has compacted up to revision {}", held.compacted),
                 false => format!("{node} is at revision {}", held.newest),
             });
-            return format!("the members have applied the same log, and {}", each.join(", "));
+            return format!("the members have applied the same log, but {}", each.join(", "));
         };
         let shown = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
-            Some(kv) if is_same_value(&held) => format!("of revision {}", kv.mod_revision),
+            Some(kv) if is_same_value(&held) => format!("at revision {}", kv.mod_revision),
             Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
         };
         format!(
@@ -385,7 +382,7 @@ fn is_same_value(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> bool {
     entries.values().map(|kv| kv.map(|kv| &kv.value)).all_equal()
 }
 
-/// Lists the nodes by what they hold, such as `17 through n1 and 4 through n2 and n3`.
+/// Lists the nodes by what they hold, such as `17 on n1, but 4 on n2 and n3`.
 pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
     let mut groups: Vec<(String, Vec<String>)> = Vec::new();
     for (node, what) in each {
@@ -396,8 +393,10 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
     }
     let parts = groups
         .iter()
-        .map(|(what, nodes)| format!("{what} through {}", nodes.join(" and ")));
-    parts.collect::<Vec<_>>().join(", and ")
+        .map(|(what, nodes)| format!("{what} on {}", nodes.join(" and ")));
+    parts
+        .collect::<Vec<_>>()
+        .join(if groups.len() == 2 { ", but " } else { ", " })
 }
 
 #[cfg(test)]
@@ -435,14 +434,14 @@ mod tests {
         assert_eq!(found.sentence(), "k1 is absent through n1, and new through n2 and n3");
         let found = difference([held(6, &[]), held(7, &[]), held(7, &[])]);
         let expected =
-            "the members have applied the same log, and n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
+            "the members have applied the same log, but n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
         assert_eq!(found.sentence(), expected);
         let compacted = |compacted| MemberContents {
             compacted,
             ..held(7, &[("k0", "1")])
         };
         let found = difference([compacted(4), compacted(6), compacted(6)]);
-        let expected = "the members have applied the same log, and n1 has compacted up to revision 4, n2 has compacted up to \
+        let expected = "the members have applied the same log, but n1 has compacted up to revision 4, n2 has compacted up to \
                         revision 6, n3 has compacted up to revision 6";
         assert_eq!(found.sentence(), expected);
     }

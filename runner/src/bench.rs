@@ -175,7 +175,7 @@ impl Benchmark {
                 ..ClusterConfig::new(system.clone(), self.nodes, dir.path())
             };
             let cluster = Cluster::start(config, Arc::new(NoRecorder)).await;
-            clusters.push(cluster.with_context(|| format!("{title} does not start"))?);
+            clusters.push(cluster.with_context(|| format!("{title} failed to start"))?);
             empty.push((title, Vec::new()));
         }
         for cluster in &clusters {

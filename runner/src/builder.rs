@@ -166,7 +166,7 @@ impl Test {
 
 /// A finished run.
 #[derive(Clone, Debug)]
-#[must_use = "a violation is not an error: call `assert_passed`, or look at the outcome"]
+#[must_use = "a violation is not an error: call `assert_passed`, or inspect the outcome"]
 pub struct TestResult {
     report: Report,
     dir: PathBuf,

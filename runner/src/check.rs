@@ -117,7 +117,7 @@ impl CheckResult {
             .blocked
             .extend(finding.operations.len().checked_sub(1).map(|operation| Blocked {
                 operation,
-                why: "it completes the violation".to_owned(),
+                why: "the violation became certain with this operation".to_owned(),
             }));
         let result = Self::new(Outcome::Fail, finding.sentence.clone());
         Self {

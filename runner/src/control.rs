@@ -39,7 +39,7 @@ pub fn send(dir: &Path, command: &str, nodes: &[String]) -> anyhow::Result<Strin
     let stream = connect(dir).or_else(|error| connect_to_newest(dir).ok_or(error));
     let mut stream = stream.with_context(|| {
         format!(
-            "no cluster runs in {}; start one with `tribunal cluster`",
+            "no cluster is running in {}; start one with `tribunal cluster`",
             dir.display()
         )
     })?;
@@ -103,7 +103,7 @@ impl ControlSocket {
                     Ok(result) => format!("ok {result}\n"),
                     Err(reason) => format!("error {reason:#}\n"),
                 },
-                Err(error) => format!("error the request cannot be read: {error}\n"),
+                Err(error) => format!("error cannot read the request: {error}\n"),
             };
             // The client may be gone.
             let _ = writer.write_all(response.as_bytes()).await;
@@ -132,7 +132,7 @@ async fn execute(target: &mut ClusterTarget, request: &str) -> anyhow::Result<St
         "restart" => Fault::Restart { select },
         "heal" => {
             target.heal().await?;
-            return Ok("everything is undone".to_owned());
+            return Ok("all faults are healed".to_owned());
         }
         "status" => return Ok(status(target).await),
         other => bail!("unknown command {other:?}"),
@@ -144,7 +144,7 @@ async fn execute(target: &mut ClusterTarget, request: &str) -> anyhow::Result<St
 
 async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> {
     if name == "leader" {
-        return target.leader().await.context("there is no leader at present");
+        return target.leader().await.context("there is currently no leader");
     }
     let nodes = target.nodes();
     let found = nodes.iter().copied().find(|node| node.to_string() == name);
@@ -158,7 +158,7 @@ async fn status(target: &mut ClusterTarget) -> String {
         let state = match target.status(node).await {
             Ok(_) if leader == Some(node) => "leads",
             Ok(_) => "answers",
-            Err(_) => "does not answer",
+            Err(_) => "not responding",
         };
         parts.push(format!("{node} ({}) {state}", target.endpoint(node)));
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
+use tribunal_history::text::plural;
 use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property};
 
 use super::judge::{coverage, grouped, safety};
@@ -39,26 +40,19 @@ fn summary(proof: &Proof) -> (Outcome, String) {
     if *acknowledged == 0 {
         return (Outcome::Vacuous, "no write was acknowledged".to_owned());
     }
-    // A failure states how many are missing.
-    let mut detail = match acknowledged - proved {
-        0 => format!("all {} acknowledged writes are proved", grouped(*acknowledged)),
-        missing => format!(
-            "{} of {} acknowledged writes are not proved",
-            grouped(missing),
-            grouped(*acknowledged)
-        ),
-    };
+    // What a node did wrong comes first, then how many writes are affected.
+    let mut parts = against.clone();
+    let all = plural(*acknowledged, "acknowledged write");
+    parts.push(match acknowledged - proved {
+        0 => format!("{all}, each durable on a majority when it was acknowledged"),
+        missing => format!("{} of {all} could not be shown to be durable", grouped(missing)),
+    });
     match on_disks.map(|held| proved - held) {
-        None => {}
-        Some(0) => detail.push_str("; the proved ones are on a majority of the disks at the end"),
-        Some(missing) => detail.push_str(&format!(
-            "; {} of the proved ones are not on a majority of the disks at the end",
-            grouped(missing)
-        )),
+        Some(0) if proved == acknowledged => parts.push("all are still on a majority of the disks".to_owned()),
+        None | Some(0) => {}
+        Some(missing) => parts.push(format!("{} no longer on a majority of the disks", grouped(missing))),
     }
-    for what in against {
-        detail.push_str(&format!("; {what}"));
-    }
+    let detail = parts.join("; ");
     let is_proved = against.is_empty() && proved == acknowledged && on_disks.is_none_or(|held| held == *acknowledged);
     (if is_proved { Outcome::Pass } else { Outcome::Fail }, detail)
 }
@@ -87,7 +81,7 @@ pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
 /// # Errors
 /// If a file is missing, damaged or of another run; the message is for people.
 pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
-    let unreadable = |error| format!("{} cannot be read: {error}", folder.display());
+    let unreadable = |error| format!("cannot read {}: {error}", folder.display());
     let mut by_node: BTreeMap<(NodeId, Incarnation), IncarnationEvents> = BTreeMap::new();
     let mut cut = Vec::new();
     for file in fs::read_dir(folder).map_err(unreadable)? {
@@ -97,14 +91,14 @@ pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
             let (node, incarnation) = name.rsplit_once('-')?;
             Some((node.parse().ok()?, Incarnation(incarnation.parse().ok()?)))
         });
-        let (node, incarnation) = named.ok_or_else(|| format!("{name} is no file of evidence"))?;
+        let (node, incarnation) = named.ok_or_else(|| format!("{name} is not an evidence file"))?;
         let events = File::open(&path)
             .map_err(evidence::DecodeError::from)
             .and_then(evidence::decode_to_end);
         let Decoded { events, is_cut } = events.map_err(|error| format!("{name}: {error}"))?;
         let is_other = |event: &Evidence| matches!(event, Evidence::Boot { node: other, .. } if *other != node);
         if events.iter().any(|stamped| is_other(&stamped.evidence)) {
-            return Err(format!("{name} is of another node"));
+            return Err(format!("{name} belongs to another node"));
         }
         if is_cut {
             cut.push(name);
@@ -132,14 +126,14 @@ pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
         // The clock continues between incarnations, to within 20 ms.
         if begun.saturating_add(20_000_000) < ended {
             return Err(format!(
-                "{}-{}.bin begins before the previous incarnation ended: it is of another run",
+                "{}-{}.bin starts before the previous incarnation ended, so it belongs to another run",
                 log.node, log.incarnation
             ));
         }
         before = Some(log);
     }
     if by_node.is_empty() {
-        return Err("no node left any evidence".to_owned());
+        return Err("no node recorded any evidence".to_owned());
     }
     cut.sort();
     Ok(RunEvidence {
@@ -250,7 +244,12 @@ impl Snapshots {
             "snapshots",
             "Snapshots brought members up to date",
             if received > 0 { Outcome::Pass } else { Outcome::Vacuous },
-            format!("{received} received, {made} made, {purges} purges of a log, by the nodes' evidence"),
+            format!(
+                "{received} received, {made} taken, {purges}",
+                received = plural(received, "snapshot"),
+                made = grouped(made),
+                purges = plural(purges, "log purge")
+            ),
         )
     }
 }
@@ -296,19 +295,16 @@ mod tests {
         let (verdict, detail) = summary(&proof(633, 633));
         assert_eq!(verdict, Outcome::Fail);
         assert!(
-            detail.starts_with("1,223 of 1,856 acknowledged writes are not proved; "),
+            detail.starts_with("1,223 of 1,856 acknowledged writes could not be shown"),
             "{detail}"
         );
         let (verdict, detail) = summary(&proof(1_856, 1_855));
         assert_eq!(verdict, Outcome::Fail);
-        assert!(
-            detail.contains("; 1 of the proved ones are not on a majority"),
-            "{detail}"
-        );
+        assert!(detail.contains("; 1 no longer on a majority"), "{detail}");
         let (verdict, detail) = summary(&proof(1_856, 1_856));
         assert_eq!(verdict, Outcome::Pass);
         assert!(
-            detail.starts_with("all 1,856 acknowledged writes are proved; "),
+            detail.starts_with("1,856 acknowledged writes, each durable"),
             "{detail}"
         );
     }
@@ -326,11 +322,11 @@ mod tests {
         );
         assert_eq!(
             detail(&[("n1-0.bin", 2, 1)]),
-            "not checked: n1-0.bin is of another node"
+            "not checked: n1-0.bin belongs to another node"
         );
-        assert!(detail(&[("n1-0.bin", 1, 1 << 40), ("n1-1.bin", 1, 1)]).contains("of another run"));
-        assert!(detail(&[("notes.txt", 1, 1)]).contains("notes.txt is no file of evidence"));
-        assert!(detail(&[]).contains("no node left any evidence"));
+        assert!(detail(&[("n1-0.bin", 1, 1 << 40), ("n1-1.bin", 1, 1)]).contains("to another run"));
+        assert!(detail(&[("notes.txt", 1, 1)]).contains("notes.txt is not an evidence file"));
+        assert!(detail(&[]).contains("no node recorded any evidence"));
         let healthy = run(&[("n1-0.bin", 1, 1), ("n1-1.bin", 1, 2)]);
         assert_eq!(acknowledged(healthy.path()).verdict, Outcome::Vacuous);
         let killed_at_once = healthy.path().join("evidence/n1-2.bin");
@@ -343,7 +339,7 @@ mod tests {
         assert!(
             acknowledged(healthy.path())
                 .detail
-                .contains("n1-1.bin: not a file of evidence")
+                .contains("n1-1.bin: not a supported evidence file")
         );
     }
 

@@ -37,7 +37,7 @@ impl Holdings {
             for (node, lines) in cluster.holdings().await? {
                 match lines {
                     Ok(lines) => drop(found.held.insert(node, lines.into_iter().collect())),
-                    Err(why) => found.trouble = Some(format!("{node} did not say what it holds: {why}")),
+                    Err(why) => found.trouble = Some(format!("{node} did not return its data: {why}")),
                 }
             }
             if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
@@ -59,15 +59,15 @@ impl Holdings {
         let disputed = self.disputed();
         let first = disputed.first()?;
         let of_first = self.held.iter().map(|(node, held)| {
-            let what = if held.contains(*first) { "there" } else { "absent" };
+            let what = if held.contains(*first) { "present" } else { "absent" };
             (*node, what.to_owned())
         });
         let each = self
             .held
             .iter()
-            .map(|(node, held)| format!("{node} holds {}", grouped(held.len() as u64)));
+            .map(|(node, held)| format!("{node} has {}", counted(held.len(), "entry")));
         Some(format!(
-            "{}, and {} not held by all: {:?} is {}",
+            "{}; {} missing from some nodes, for example {:?}, which is {}",
             each.collect::<Vec<_>>().join(", "),
             match disputed.len() {
                 1 => "1 is".to_owned(),
@@ -83,19 +83,19 @@ impl Holdings {
         let (verdict, detail) = match (&self.trouble, self.difference()) {
             (Some(trouble), _) => (Outcome::Unknown, trouble.clone()),
             (None, Some(difference)) => (Outcome::Fail, difference),
-            (None, None) if self.held.len() < 2 => (Outcome::Vacuous, "there is one node only".to_owned()),
+            (None, None) if self.held.len() < 2 => (Outcome::Vacuous, "there is only one node".to_owned()),
             (None, None) => {
                 let lines = self.held.values().next().map_or(0, BTreeSet::len);
-                (Outcome::Pass, format!("{} on each node", counted(lines, "line")))
+                (Outcome::Pass, format!("{} on each node", counted(lines, "entry")))
             }
         };
-        safety("members-agree", "All members hold the same", verdict, detail)
+        safety("members-agree", "All replicas have the same data", verdict, detail)
     }
 
     /// Returns the finding that the nodes differ at the end of the run.
     pub fn finding(&self, time_ns: u64) -> Option<Finding> {
         let difference = self.difference().filter(|_| self.trouble.is_none())?;
-        let sentence = format!("When nobody wrote any more, {difference}.");
+        let sentence = format!("The replicas diverged. At the end of the run, {difference}.");
         Some(Finding {
             time_ns,
             ..Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence)
@@ -113,11 +113,11 @@ impl Holdings {
             .collect();
         let lacks = self.held.iter().map(|(node, held)| {
             let lacking = added.difference(held).count();
-            format!("{node} {}", grouped(lacking as u64))
+            format!("{} on {node}", grouped(lacking as u64))
         });
         (!self.held.is_empty()).then(|| {
             format!(
-                "; of {} acknowledged elements the nodes lack: {}",
+                "; missing from the {} acknowledged elements: {}",
                 grouped(added.len() as u64),
                 lacks.collect::<Vec<_>>().join(", ")
             )
@@ -152,7 +152,7 @@ mod tests {
             )
         );
         let silent = Holdings {
-            trouble: Some("n2 did not say what it holds: no".to_owned()),
+            trouble: Some("n2 did not return its data: no".to_owned()),
             ..differ
         };
         assert_eq!((silent.property().verdict, silent.finding(0)), (Outcome::Unknown, None));
@@ -172,7 +172,7 @@ mod tests {
         let said = holdings([&["1", "2"], &["1"], &[]]).lacking(&events);
         assert_eq!(
             said.as_deref(),
-            Some("; of 2 acknowledged elements the nodes lack: n1 0, n2 1, n3 2")
+            Some("; missing from the 2 acknowledged elements: 0 on n1, 1 on n2, 2 on n3")
         );
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_checker::raft::Judged;
-use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, durability, leases, locks, watches};
+use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
@@ -20,6 +20,7 @@ use tribunal_workload::{NodeProgress, NodeReads, progress_property};
 
 use super::agreement::{Agreement, Difference};
 use super::evidence::Snapshots;
+use super::headline::{cause_first, of_finding};
 use super::holdings::Holdings;
 use super::narrow::Small;
 use super::outcome::{ExitPolicy, outcome};
@@ -44,7 +45,7 @@ pub struct Observed {
     pub final_reads: Option<Vec<NodeReads>>,
     /// Longest time in which the test machine did not let this process run.
     pub stall_max: Duration,
-    /// Nodes that exited by themselves, for people.
+    /// Descriptions of the nodes that exited unexpectedly.
     pub unexpected_exits: Vec<String>,
     /// Errors that the simulator found in the code that ran in it; none in other worlds.
     pub faulty_code: Option<Vec<FaultyCode>>,
@@ -160,22 +161,13 @@ impl Test {
         let not_exercised = exercised::property(&properties, &counts, self.backend.functions(self.workload.name()));
         if let Some(audited) = &seen.audited {
             properties.extend(audited.judged.iter().map(invariant));
-            // The earliest finding comes first. The checker's findings stay in their order, the clearest first.
-            let first = |findings: &[Finding]| findings.iter().map(|finding| finding.time_ns).min();
-            let is_later = !findings.is_empty() && first(&audited.findings) > first(&findings);
-            let index = if is_later { findings.len() } else { 0 };
-            findings.splice(index..index, audited.findings.iter().cloned());
+            findings.extend(audited.findings.iter().cloned());
         }
         if let Some(agreement) = &seen.agreement {
             properties.push(agreement.property(usize::from(plan.nodes)));
             let small = seen.narrowed.as_ref().map(|small| small.finding.clone());
             let found = small.or_else(|| agreement.difference.as_ref().map(Difference::finding));
-            // If the nodes were seen to violate an invariant, members that differ at the end are a consequence.
-            let cause = findings
-                .iter()
-                .rposition(|finding| finding.class == AnomalyClass::BrokenPromise);
-            let index = cause.map_or(0, |cause| cause + 1);
-            found.into_iter().for_each(|finding| findings.insert(index, finding));
+            findings.splice(..0, found);
         }
         if let Some(holdings) = &seen.holdings {
             properties.push(holdings.property());
@@ -227,8 +219,7 @@ impl Test {
         if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
             properties.iter_mut().for_each(not_exercised_if_cut_short);
         }
-        // Findings of one run are symptoms of one failure. Those that can be drawn are the clearest.
-        findings.sort_by_key(|finding| finding.operations.is_empty());
+        cause_first(&mut findings);
         properties.sort_by_key(|property| severity(property.verdict));
         let total: u64 = counts.iter().map(|count| count.total()).sum();
         let effective = draft.faults.iter().filter(|fault| fault.effective).count();
@@ -237,7 +228,9 @@ impl Test {
         let headline = draft.headline(|| {
             format!(
                 "{}{} operations {}, under {}{}{}",
-                planted.map_or_else(String::new, |names| format!("the planted bug {names} did not show · ")),
+                planted.map_or_else(String::new, |names| format!(
+                    "the planted bug {names} was not detected · "
+                )),
                 grouped(total),
                 summary.unwrap_or_default(),
                 counted(effective, "fault"),
@@ -264,7 +257,7 @@ fn inconclusive_for_stalls(property: &mut Property) {
         property.verdict = Outcome::Unknown;
         property
             .detail
-            .push_str(" But Tribunal itself was stalled, so this proves nothing.");
+            .push_str(" Tribunal itself was stalled, so this result is inconclusive.");
     }
 }
 
@@ -284,7 +277,7 @@ fn not_caught(names: &str) -> Property {
             None => simulated,
         }
     });
-    let detail = format!("it did not show in this run; try {}", commands.join(", and "));
+    let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
     coverage(
         "planted-bug-caught",
         "The planted bug was caught",
@@ -297,7 +290,7 @@ fn not_caught(names: &str) -> Property {
 fn not_exercised_if_cut_short(property: &mut Property) {
     if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
         property.verdict = Outcome::Vacuous;
-        property.detail = format!("the run was cut short; until then: {}", property.detail);
+        property.detail = format!("the run ended early; until then, {}", property.detail);
     }
 }
 
@@ -310,7 +303,7 @@ fn naming(test: &Test, dir: &Path) -> (String, Vec<String>) {
         Some(simulated) if simulated.is_drawn => (format!("seed {}", plan.seed), vec![test.command()]),
         Some(_) => {
             let commands = ["replay", "check"].map(|verb| format!("{} {verb} {word}", program()));
-            (format!("seed {}, in part", plan.seed), commands.into())
+            (format!("seed {}, modified", plan.seed), commands.into())
         }
         None => {
             let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
@@ -348,7 +341,10 @@ pub fn strongest(specification: &str) -> Consistency {
 /// Specifications of services, which are judged by their own guarantees
 /// instead of a consistency model, with the titles of their properties.
 const SERVICES: [(&str, &str); 3] = [
-    (leases::SPECIFICATION, "Leases live while they are renewed, and end"),
+    (
+        leases::SPECIFICATION,
+        "Leases stay alive while renewed, and expire afterward",
+    ),
     (locks::SPECIFICATION, locks::TITLE),
     (watches::SPECIFICATION, watches::TITLE),
 ];
@@ -376,7 +372,7 @@ pub fn consistent(
         Err(error) => (
             model.into(),
             Outcome::Error,
-            format!("the history could not be judged: {error}"),
+            format!("the history could not be checked: {error}"),
         ),
     };
     safety(model.name(), model.title(), verdict, detail)
@@ -384,11 +380,11 @@ pub fn consistent(
 
 /// Returns the property for an invariant of the protocol.
 fn invariant(judged: &Judged) -> Property {
-    let times = plural(judged.judged, "time");
+    let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
-        Outcome::Vacuous => "no event occurred that it applies to".to_owned(),
-        Outcome::Fail => format!("violated {} of {times}; the first is a finding", grouped(judged.broken)),
-        _ => format!("judged {times}, against the durable bytes of the disks at each step"),
+        Outcome::Vacuous => "no relevant event occurred".to_owned(),
+        Outcome::Fail => format!("violated in {} of {times}", grouped(judged.broken)),
+        _ => format!("{times} against the synced contents of the disks"),
     };
     let title = format!("Protocol: {}", judged.title);
     safety(judged.id, &title, judged.outcome, detail)
@@ -416,7 +412,7 @@ fn final_reads(seen: &Observed) -> Property {
     let unread: Vec<String> = reads
         .iter()
         .filter(|node| !node.unread.is_empty())
-        .map(|node| format!("{} of {}", counted(node.unread.len(), "key"), node.node))
+        .map(|node| format!("{} on {}", counted(node.unread.len(), "key"), node.node))
         .collect();
     let (verdict, detail) = if reads.is_empty() {
         (Outcome::Vacuous, "the run ended before its final reads".to_owned())
@@ -425,17 +421,14 @@ fn final_reads(seen: &Observed) -> Property {
     } else if unread.is_empty() {
         (
             Outcome::Pass,
-            format!("{} through {}", counted(read, "read"), counted(reads.len(), "node")),
+            format!("{} on {}", counted(read, "read"), counted(reads.len(), "node")),
         )
     } else {
-        (
-            Outcome::Fail,
-            format!("not read within the bound: {}", unread.join(", ")),
-        )
+        (Outcome::Fail, format!("not read in time: {}", unread.join(", ")))
     };
     coverage(
         "final-reads",
-        "Each key was read through each node at the end",
+        "Every key was read on every node at the end",
         verdict,
         detail,
     )
@@ -452,33 +445,33 @@ fn set_sizes(events: &[Event]) -> Option<String> {
             set_sizes.insert(operation.node, grouped(elements.len() as u64));
         }
     }
-    let mut each = set_sizes.iter().map(|(node, size)| format!("{size} through {node}"));
+    let mut each = set_sizes.iter().map(|(node, size)| format!("{size} on {node}"));
     (!set_sizes.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
 }
 
 fn no_crash(seen: &Observed) -> Property {
     let exits = seen.unexpected_exits.join("; ");
     let (verdict, detail) = if !seen.started {
-        (Outcome::Vacuous, "the cluster was never up".to_owned())
+        (Outcome::Vacuous, "the cluster never started".to_owned())
     } else if exits.is_empty() {
         (Outcome::Pass, "no unexpected crashes".to_owned())
     } else if !seen.harness_errors.is_empty() {
         // A full disk of this machine, for instance, affects Tribunal and the nodes alike.
         (
             Outcome::Unknown,
-            format!("{exits}; but the tool was in trouble too, so this proves nothing"),
+            format!("{exits}; this is inconclusive, because Tribunal also had errors"),
         )
     } else {
         (Outcome::Fail, exits)
     };
-    safety("no-crash", "No node stops by itself", verdict, detail)
+    safety("no-crash", "No node crashes unexpectedly", verdict, detail)
 }
 
 /// Returns the property that no task panicked. A panic is a finding about the store, whatever became of its node; so is
 /// a task that outlives its node, which no real process has.
 fn no_panic(found: &[FaultyCode]) -> Property {
     let (verdict, detail) = match found {
-        [] => (Outcome::Pass, "none did".to_owned()),
+        [] => (Outcome::Pass, "no panics".to_owned()),
         [first, rest @ ..] => {
             let more = match rest.len() {
                 0 => String::new(),
@@ -486,7 +479,7 @@ fn no_panic(found: &[FaultyCode]) -> Property {
             };
             (
                 Outcome::Fail,
-                format!("{}{more}; the stacks are in panics.txt", first.title),
+                format!("{}{more}; see panics.txt for backtraces", first.title),
             )
         }
     };
@@ -509,16 +502,13 @@ fn leader_change(test: &Test, schedule: &Schedule, leaders: usize) -> Property {
     };
     let (verdict, detail) = match (changes, test.backend.file()) {
         // The system decides when another leader takes over, so a change is not required.
-        (0, Some(file)) if file.leader.is_none() => (
-            Outcome::Vacuous,
-            "the system's file does not say how to find the leader",
-        ),
-        (0, Some(_)) => (Outcome::Vacuous, "no leader changed"),
+        (0, Some(file)) if file.leader.is_none() => (Outcome::Vacuous, "the system file has no `leader` command"),
+        (0, Some(_)) => (Outcome::Vacuous, "the leader never changed"),
         (0, None) if schedule.steps.iter().any(deposing) => {
-            (Outcome::Fail, "no leader ever changed, so elections were not tested")
+            (Outcome::Fail, "the leader never changed, so elections were not tested")
         }
-        (0, None) => (Outcome::Vacuous, "no fault was long enough and aimed at the leader"),
-        _ => (Outcome::Pass, &*format!("{} seen", counted(changes, "change"))),
+        (0, None) => (Outcome::Vacuous, "no fault affected the leader for long enough"),
+        _ => (Outcome::Pass, &*format!("{} observed", counted(changes, "change"))),
     };
     coverage("leader-change", "Leadership changed", verdict, detail.to_owned())
 }
@@ -537,21 +527,21 @@ fn untried(kinds: &[FaultKind]) -> String {
 /// Returns what the headline adds for a valid history in which no operation observed anything.
 pub fn unseen(judgement: Option<&Judgement>) -> &'static str {
     match judgement.map(|judgement| judgement.outcome) {
-        Some(Outcome::Vacuous) => ", none of which observed anything",
+        Some(Outcome::Vacuous) => ", none of which observed a value",
         _ => "",
     }
 }
 
-/// Returns the property that enough operations ended ok for the run to count as a test.
+/// Returns the property that enough operations succeeded for the run to count as a test.
 pub fn tested(ok: u64, ok_min: u64) -> Property {
     let verdict = match ok >= ok_min {
         true => Outcome::Pass,
         false => Outcome::Fail,
     };
     let detail = match ok {
-        0 => "no operation ended ok, so nothing was tested".to_owned(),
+        0 => "no operation succeeded, so nothing was tested".to_owned(),
         _ => format!(
-            "{}{} ended ok; at least {} make a test of this length",
+            "{}{} succeeded (minimum {})",
             if ok < ok_min { "only " } else { "" },
             plural(ok, "operation"),
             grouped(ok_min)
@@ -563,12 +553,12 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
 fn clients(seen: &Observed) -> Property {
     let (verdict, detail) = match seen.troubles.first_key_value() {
-        None => (Outcome::Pass, "every answer was well formed".to_owned()),
+        None => (Outcome::Pass, "every response was well formed".to_owned()),
         Some(_) => (Outcome::Unknown, troubles(&seen.troubles)),
     };
     property(
         "client",
-        "Clients keep to the protocol",
+        "Clients follow the protocol",
         PropertyClass::Harness,
         verdict,
         detail,
@@ -630,27 +620,11 @@ pub fn headline(
     match outcome {
         RunOutcome::Pass => shown(),
         RunOutcome::Violation => match findings.first() {
-            // What the nodes did says more than the name of the property.
-            Some(finding) if finding.class == AnomalyClass::BrokenPromise => finding.sentence.clone(),
-            Some(finding) => {
-                let model = ConsistencyModel::named(&finding.property);
-                let what = match model {
-                    Some(model) => model.violated(),
-                    None if finding.property == durability::ID => finding.class.title().to_owned(),
-                    None => finding.property.clone(),
-                };
-                let key = finding.key.as_ref().map(|key| format!("key {key}"));
-                let class = Some(finding.class.title().to_owned()).filter(|class| *class != what);
-                let which: Vec<String> = key.into_iter().chain(class).collect();
-                match which.as_slice() {
-                    [] => what,
-                    which => format!("{what} · {}", which.join(": ")),
-                }
-            }
+            Some(finding) => of_finding(finding),
             None => first(&|property| property.verdict == Outcome::Fail).map_or_else(String::new, failure),
         },
         RunOutcome::Inconclusive => first(&|property| property.verdict == Outcome::Unknown)
-            .map_or_else(String::new, |property| format!("inconclusive · {}", property.detail)),
+            .map_or_else(String::new, |property| property.detail.clone()),
         RunOutcome::InsufficientCoverage => {
             first(&|property| property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage)
                 .map_or_else(String::new, |property| {
@@ -660,7 +634,7 @@ pub fn headline(
         }
         RunOutcome::HarnessError => first(&|property| property.verdict == Outcome::Error)
             .map_or_else(String::new, |property| property.detail.clone()),
-        RunOutcome::Interrupted => "interrupted; no violation in what was recorded".to_owned(),
+        RunOutcome::Interrupted => "interrupted; no violation found so far".to_owned(),
     }
 }
 
@@ -746,7 +720,7 @@ mod tests {
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
         let said = set_sizes(&events);
-        assert_eq!(said.as_deref(), Some("; elements: 2 through n1, 0 through n2"));
+        assert_eq!(said.as_deref(), Some("; elements: 2 on n1, 0 on n2"));
         assert_eq!(set_sizes(&[]), None);
     }
 

@@ -35,6 +35,7 @@ mod extensions;
 mod fail_fast;
 mod fault;
 mod files;
+mod headline;
 pub mod holdings;
 pub mod judge;
 mod maelstrom;
@@ -210,7 +211,7 @@ pub enum RunError {
     #[error(transparent)]
     RunDir(#[from] RunDirError),
     /// A file of the run could not be written.
-    #[error("{path} cannot be written: {source}; is the disk full?", path = path.display())]
+    #[error("cannot write {path}: {source}; is the disk full?", path = path.display())]
     Write {
         /// The file.
         path: PathBuf,

@@ -46,7 +46,7 @@ impl MaelstromSettings {
         let mut models = self.consistency_models.iter().copied().unique().collect_vec();
         if let Some(model) = models.iter().find(|model| !model.is_of_transactions()) {
             let hint = format!("see `{} list models`", program());
-            bail!("--consistency-models: {model} is no model of transactions; {hint}");
+            bail!("--consistency-models: {model} is not a transactional model; {hint}");
         }
         models.retain(|_| kind.is_transactional());
         let mut kinds = Faults::kinds();
@@ -279,7 +279,12 @@ impl Check for FunctionsSucceed {
             .into_group_map_by(|operation| operation.node)
             .into_iter();
         let silent = by_node.filter(|(_, operations)| operations.iter().all(timed_out));
-        let silent = silent.map(|(node, all)| format!("{node} responded to none of {}", all.len()));
+        let silent = silent.map(|(node, all)| {
+            format!(
+                "{node} responded to none of its {}",
+                plural(all.len() as u64, "request")
+            )
+        });
         let detail = functions.chain(silent.sorted()).join("; ");
         let (verdict, detail) = match counts.iter().all(|count| count.ok > 0) {
             _ if counts.is_empty() => (Outcome::Vacuous, "no operation was sent".to_owned()),
@@ -307,7 +312,7 @@ impl Check for Availability {
             _ => Outcome::Fail,
         };
         let (ok, total) = (grouped(ok as u64), plural(total as u64, "operation"));
-        let detail = format!("{ok} of {total} succeeded, and {}% were required", self.0 * 100.0);
+        let detail = format!("{ok} of {total} succeeded (minimum {}%)", self.0 * 100.0);
         property(
             self.name(),
             "Operations succeed",

@@ -375,7 +375,7 @@ impl FreshCluster {
         let last = difference.held.values().map(|held| held.newest).max();
         let (applied, left): (Vec<_>, Vec<_>) = difference.held.iter().partition(|(_, held)| Some(held.newest) == last);
         let and_yet = if applied.iter().any(|(node, _)| **node == requested.0) {
-            "and yet"
+            "but"
         } else {
             "and"
         };
@@ -387,21 +387,21 @@ impl FreshCluster {
         let now = format!("{key} is {}", grouped_by(values));
         let sentence = match &request.cause {
             Some(cause) if request.ending == Ending::Fail && !left.is_empty() => format!(
-                "{} refused {} ({}), {and_yet} {} applied it: {now}.",
+                "{} rejected {} ({}), {and_yet} {} applied it. Afterward, {now}.",
                 requested.0,
                 request.label,
                 cause.text,
                 applied.join(" and ")
             ),
             _ => format!(
-                "After {} through {} the members differ: {now}.",
+                "The replicas diverged after the request {} on {}: {now}.",
                 request.label, requested.0
             ),
         };
         Some(Finding {
             key: Some(key),
             context: format!(
-                "Minimised on a fresh cluster without faults, by repeating up to {} one after the other.",
+                "Reduced from {} to one, and reproduced on a fresh cluster without faults.",
                 counted(from, "request")
             ),
             minimised: Minimised {

@@ -57,7 +57,7 @@ pub fn of(plan: &Plan, schedule: &Schedule) -> Option<SimulatedPlan> {
 pub fn apply(record: &SimulatedPlan, plan: &mut Plan) -> anyhow::Result<()> {
     if record.program != program() {
         bail!(
-            "it was made by {}, this is {}: another program makes another run of the same plan",
+            "it was recorded by {}, but this is {}; different versions produce different runs from the same plan",
             record.program,
             program()
         );
@@ -67,7 +67,7 @@ pub fn apply(record: &SimulatedPlan, plan: &mut Plan) -> anyhow::Result<()> {
     for (name, value, possible) in numbers(record) {
         if !possible.contains(&value) {
             let (first, last) = possible.into_inner();
-            bail!("its {name} is {value}; it can be from {first} to {last}");
+            bail!("its {name} is {value}, but must be between {first} and {last}");
         }
     }
     if !record.defects.is_empty() {
@@ -145,12 +145,13 @@ pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
     if let Err(RecordError::Read { source, .. }) = &saved
         && source.kind() == io::ErrorKind::NotFound
     {
-        let manifest =
-            Manifest::load_within(dir, "run.json").with_context(|| format!("{} is no run directory", dir.display()))?;
+        let manifest = Manifest::load_within(dir, "run.json")
+            .with_context(|| format!("{} is not a run directory", dir.display()))?;
         let name = dir.display();
         bail!(
-            "{name} is a run on processes ({}), which nothing replays exactly; repeat it with `{tribunal} run --from \
-             {name} --repeat 10`, judge it again with `{tribunal} check {name}`",
+            "{name} is a run on real processes ({}), which cannot be replayed exactly; repeat it with \
+             `{tribunal} run --from {name} --repeat 10`, or check its history again with `{tribunal} check \
+             {name}`",
             manifest.system_version,
             tribunal = super::program::program()
         );

@@ -70,9 +70,10 @@ pub fn members_differ<'a>(system: impl Into<Tested<'a>>, sentence: &str, request
     see.push_str("etcdctl --endpoints 127.0.0.1:2379,127.0.0.1:12379,127.0.0.1:22379 endpoint hashkv\n");
     see.push_str("kill ${pids[@]}; wait\n");
     format!(
-        "# Members differ after one request\n\n{}, three members on one machine, no fault.\n\n{}\n\n## Start\n\n\
-         {}\n## Compact\n\nSo that there are revisions which cannot be read any more:\n\n{}\n## Ask\n\nThrough \
-         {node}:\n\n{}\n## See\n\nEach member is asked for a linearizable read, and they do not say the same:\n\n{}",
+        "# Replicas diverge after one request\n\n{}, three members on one machine, no faults.\n\n{}\n\n## \
+         Start\n\n{}\n## Compact\n\nCreate revisions that can no longer be read:\n\n{}\n## Send the \
+         request\n\nSend it to {node}:\n\n{}\n## Compare\n\nA linearizable read returns different results on \
+         different members:\n\n{}",
         markdown(name),
         markdown(sentence),
         start(program),
@@ -92,8 +93,8 @@ fn past() -> String {
 pub fn lease_ended<'a>(system: impl Into<Tested<'a>>, sentence: &str) -> String {
     let Tested { name, program } = system.into();
     format!(
-        "# A lease ends although it was renewed, after the leader was paused\n\n{}, three members on one machine.\n\n\
-         {}\n\n## Start\n\n{}\n{PAUSE}",
+        "# A renewed lease expires after the leader was paused\n\n{}, three members on one machine.\n\n{}\n\n## \
+         Start\n\n{}\n{PAUSE}",
         markdown(name),
         markdown(sentence),
         start(program)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
 use tribunal_checker::{ConsistencyModel, Judgement, Options};
+use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome, Property};
 
 use super::judge::{counted, coverage, grouped};
@@ -47,7 +48,7 @@ pub(crate) fn measured(
     Some(of(&inject(each, &options)?))
 }
 
-/// If fewer than one in this many errors of a kind are detected, the history could hardly have shown one.
+/// If fewer than one in this many errors of a kind are detected, the history is unlikely to reveal one.
 const NOTICED_MIN: usize = 10;
 
 fn of(found: &Sensitivity) -> Property {
@@ -62,12 +63,12 @@ fn of(found: &Sensitivity) -> Property {
     };
     let what = match unseen.len() {
         0 => String::new(),
-        all if all == tried().count() => "this history could hardly have shown a violation: ".to_owned(),
-        _ => format!("this history could hardly have shown {}: ", unseen.join(" or ")),
+        all if all == tried().count() => "this history is unlikely to reveal a violation: ".to_owned(),
+        _ => format!("this history is unlikely to reveal {}: ", unseen.join(" or ")),
     };
     coverage(
         "sensitivity",
-        "Sensitivity: injected errors detected",
+        "Sensitivity of the check",
         verdict,
         what + &detail(found),
     )
@@ -78,21 +79,25 @@ fn detail(found: &Sensitivity) -> String {
     for caught in found.caught.iter().filter(|caught| caught.tried > 0) {
         let undecided = match caught.undecided {
             0 => String::new(),
-            undecided => format!(", {undecided} undecided"),
+            undecided => format!(" ({undecided} undecided)"),
         };
         parts.push(format!(
-            "{} of {} {} put in afterwards would have been caught{undecided}",
+            "{} of {} {}{undecided}",
             caught.caught,
             caught.tried,
             caught.mutation.title()
         ));
     }
-    if parts.is_empty() {
-        parts.push("no error could be injected".to_owned());
-    }
+    let mut parts = vec![match parts.as_slice() {
+        [] => "no error could be injected into a copy of the history".to_owned(),
+        caught => format!(
+            "of the errors injected into a copy of the history, the checker detected {}",
+            listed(caught)
+        ),
+    }];
     match found.unread_after_heal.as_deref() {
         None => {}
-        Some([]) => parts.push("every key was read after the heal".to_owned()),
+        Some([]) => parts.push("every key was read after the faults ended".to_owned()),
         Some(unread) => {
             let named: Vec<&str> = unread.iter().take(5).map(String::as_str).collect();
             let more = match unread.len() - named.len() {
@@ -100,7 +105,7 @@ fn detail(found: &Sensitivity) -> String {
                 more => format!(" and {} more", grouped(more as u64)),
             };
             parts.push(format!(
-                "{} never read after the heal: {}{more}",
+                "{} never read after the faults ended: {}{more}",
                 counted(unread.len(), "key"),
                 named.join(", ")
             ));
@@ -135,8 +140,8 @@ mod tests {
         };
         assert_eq!(property(20, 12).verdict, Outcome::Pass);
         for (stale, lost, expected) in [
-            (20, 0, "this history could hardly have shown lost acknowledgements: "),
-            (0, 0, "this history could hardly have shown a violation: "),
+            (20, 0, "this history is unlikely to reveal lost writes: "),
+            (0, 0, "this history is unlikely to reveal a violation: "),
         ] {
             let Property { verdict, detail, .. } = property(stale, lost);
             assert_eq!(verdict, Outcome::Vacuous, "{detail}");

@@ -243,7 +243,7 @@ fn simulate(
     } = watched;
     let plan = &test.plan;
     let Some(Simulated { defects, weather, .. }) = test.backend.simulated() else {
-        panic!("the plan is that of a run on processes");
+        panic!("the plan is for a run on real processes");
     };
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
@@ -307,9 +307,9 @@ fn simulate(
         let error = match stopped {
             Stopped::NotInTime { .. } if simulator.now() < limit => match recorder.flush() {
                 Ok(()) => continue,
-                Err(error) => format!("the history cannot be written: {error}; is the disk full?"),
+                Err(error) => format!("cannot write the history: {error}; is the disk full?"),
             },
-            Stopped::NotInTime { .. } => format!("the run had not ended after {} s of virtual time", limit.as_secs()),
+            Stopped::NotInTime { .. } => format!("the run did not finish within {} s of virtual time", limit.as_secs()),
             other => format!("the simulation stopped: {other}"),
         };
         break Observed {

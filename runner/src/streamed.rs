@@ -140,8 +140,8 @@ pub fn judge<E>(
     );
     let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     let detail = format!(
-        "{} on {}, {} of them observed a value, {} indeterminate, {} failed; judged while they were read, since a history \
-         of more than {} events is not held: no linearization was kept to be replayed",
+        "{} on {} ({} observed a value, {} indeterminate, {} failed); checked as a stream because the history \
+         has more than {} events, so no linearization was verified by replay",
         counted(whole(operations), "operation"),
         counted(followed.keys, "key"),
         grouped(followed.reads),

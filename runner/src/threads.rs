@@ -30,7 +30,7 @@ pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T
         .worker_threads(2)
         .enable_all()
         .build()
-        .context("the runtime does not start")?;
+        .context("cannot start the async runtime")?;
     let result = runtime.block_on(future);
     runtime.shutdown_timeout(Duration::from_secs(2));
     result.map_err(Into::into)

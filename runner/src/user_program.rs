@@ -44,8 +44,10 @@ impl UserProgram {
     /// Starts `command` in `directory`. `role` is what errors call it, such as "check".
     pub fn start(role: &str, command: &[OsString], directory: &Path) -> Result<Self, String> {
         let title = format!("the {role} `{}`", command.iter().map(|word| word.display()).join(" "));
-        let cannot_start = |error: &dyn Display| format!("{title} cannot be started: {error}");
-        let (program, arguments) = command.split_first().ok_or_else(|| cannot_start(&"it is empty"))?;
+        let cannot_start = |error: &dyn Display| format!("cannot start {title}: {error}");
+        let (program, arguments) = command
+            .split_first()
+            .ok_or_else(|| cannot_start(&"the command is empty"))?;
         let stderr = NamedTempFile::new().map_err(|error| cannot_start(&error))?;
         let launch = Launch {
             program: program.into(),

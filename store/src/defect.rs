@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use tribunal_history::named_enum;
+use tribunal_history::names::UnknownName;
 
 named_enum! {
     /// A planted defect.
@@ -300,7 +301,7 @@ impl Defect {
 
 /// The error for an unknown defect name.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("there is no defect {0:?}; known are: {known}", known = Defect::ALL.map(Defect::name).join(", "))]
+#[error("{}", UnknownName::new("defect", .0, Defect::ALL.map(Defect::name)).listed_as("defects"))]
 pub struct UnknownDefect(String);
 
 impl FromStr for Defect {
@@ -323,7 +324,7 @@ mod tests {
         for defect in Defect::ALL {
             assert_eq!(defect.name().parse(), Ok(defect));
         }
-        let error = "ack-never".parse::<Defect>().expect_err("unknown").to_string();
+        let error = "ack-before-snyc".parse::<Defect>().expect_err("unknown").to_string();
         assert!(error.contains("ack-before-sync"), "{error}");
     }
 

@@ -80,7 +80,7 @@ fn wait_for_leader(directory: &Path, former: &str) -> String {
         let status = control(directory, "status");
         let leader = status.trim_end().split(", ").find(|node| node.ends_with(" leads"));
         match leader.map(|node| &node[..2]) {
-            Some(leader) if leader != former && !status.contains("does not") => return leader.to_owned(),
+            Some(leader) if leader != former && !status.contains("not responding") => return leader.to_owned(),
             _ => assert!(Instant::now() < deadline, "{status}"),
         }
         std::thread::sleep(Duration::from_millis(50));

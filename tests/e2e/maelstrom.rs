@@ -216,7 +216,7 @@ fn the_habits_of_real_nodes_get_the_right_verdict() {
             0,
             "",
         ),
-        ("-w kafka", r#"r["msgs"] = {}"#, 1, "No poll returns it"),
+        ("-w kafka", r#"r["msgs"] = {}"#, 1, "No poll returned it"),
         (
             "-w txn-rw-register",
             r#"r["txn"] = [[f, k, v or 0] for f, k, v in b.get("txn", [])]"#,
@@ -227,7 +227,7 @@ fn the_habits_of_real_nodes_get_the_right_verdict() {
             "-w g-set",
             r#"r["value"] = None"#,
             1,
-            "the final read on n0 does not have it",
+            "the final read on n0 does not contain it",
         ),
         ("-w echo", "pass", 3, ""),
         ("-w echo --availability 0.5", "pass", 1, ""),
@@ -315,7 +315,7 @@ fn what_a_node_does_wrong_stays_with_it_and_is_named() {
     let (code, report) = misbehaving("tr '\\0' x </dev/zero");
     let (_, said) = detail(&report, "left-out");
     assert_eq!(code, 3, "{:#?}", report.properties);
-    assert!(said.contains("a line of more than"), "{said}");
+    assert!(said.contains("a line longer than"), "{said}");
     let (_, said) = detail(&report, "operations");
     assert!(said.contains("n1 responded to none of"), "{said}");
 
@@ -376,7 +376,7 @@ fn a_test_that_cannot_begin_says_why() {
         (&["--bin", "sh", "-w", "nosuch"], "txn-list-append"),
         (
             &["--bin", "sh", "--consistency-models", "linearizable"],
-            "no model of transactions",
+            "not a transactional model",
         ),
         (&["--bin", "sh", "--nodes", "a"], "n1, n2"),
         (&["-w", "echo"], "--bin"),

@@ -225,7 +225,7 @@ fn a_client_that_breaks_the_protocol_is_named() {
     let twice = format!("    print(json.dumps({{\"src\": \"n\", \"dest\": \"c\", \"body\": body}}))\n{print}");
     doctor_says(&[
         ("client.py", print, &binary, "not UTF-8"),
-        ("client.py", print, &long, "a line of more than 16777216 bytes"),
+        ("client.py", print, &long, "a line longer than 16777216 bytes"),
         ("client.py", print, &half, "ended in the middle of a line: {\"src\""),
         ("client.py", print, &twice, "answered a request twice"),
         (
@@ -288,7 +288,7 @@ fn a_report_shows_who_led_and_whether_the_nodes_hold_the_same() {
     let seen = report(folder.path());
     let (verdict, detail) = members(&seen);
     assert!(
-        verdict == Outcome::Fail && detail.contains("3 are not held by all"),
+        verdict == Outcome::Fail && detail.contains("3 are missing from some nodes"),
         "{detail}"
     );
 }

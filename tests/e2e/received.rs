@@ -268,7 +268,7 @@ fn numbers_that_nobody_counts_up_to_end_with_a_message() {
         "\"time_limit_ms\": 1000000000000000000",
     );
     for (verb, expected) in [
-        ("report", "no run has 1000000000000000000 nodes"),
+        ("report", "1000000000000000000 is not a valid number of nodes"),
         ("replay", "its time_limit_ms is"),
     ] {
         let refused = tribunal(place.path(), &[verb, "run"]);

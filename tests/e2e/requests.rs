@@ -95,7 +95,7 @@ fn members_that_come_to_differ_are_reported_with_the_request_that_did_it() {
         "{} operations are left",
         first.operations.len()
     );
-    let parts = ["refused txn(", " applied it: ", " through n"];
+    let parts = ["rejected txn(", " applied it. ", " on n"];
     assert!(
         parts.iter().all(|part| first.sentence.contains(part)),
         "{}",

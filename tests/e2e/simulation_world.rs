@@ -143,7 +143,7 @@ fn what_cannot_be_replayed_is_refused_by_name_and_version() {
         assert_eq!(output.status.code(), Some(64), "{}", text(&output));
         text(&output)
     };
-    assert!(refused("replay").contains("is no run directory"));
+    assert!(refused("replay").contains("is not a run directory"));
     let manifest = Manifest {
         argv: Vec::new(),
         config: BTreeMap::new(),
@@ -159,7 +159,7 @@ fn what_cannot_be_replayed_is_refused_by_name_and_version() {
     manifest.save(&folder.path().join("run.json")).expect("writes");
     let said = refused("replay");
     assert!(
-        said.contains("is a run on processes (etcd 3.5.1)") && said.contains("--repeat"),
+        said.contains("is a run on real processes (etcd 3.5.1)") && said.contains("--repeat"),
         "{said}"
     );
     fs::write(&path, "{\"format\":\"tribunal-simulation\",\"version\":99}").expect("writes");
@@ -247,13 +247,10 @@ fn a_run_is_explained_by_the_model_and_a_planted_bug_is_not() {
     };
     let (code, said) = validate(&[]);
     assert_eq!(code, Some(0), "{said}");
-    assert!(
-        said.contains("every event of 2 runs is explained by the model"),
-        "{said}"
-    );
+    assert!(said.contains("events of 2 runs"), "{said}");
     let (code, said) = validate(&["--defect=count-unsynced-follower"]);
     assert_eq!(code, Some(1), "{said}");
-    let named = "is committed; no step of the model explains it: of the voters only";
+    let named = "is committed, but of the voters, only";
     assert!(said.contains("in event") && said.contains(named), "{said}");
     let (code, said) = validate(&["--defect=count-unsynced-follower", "--expect-fail"]);
     assert_eq!(code, Some(0), "{said}");

@@ -21,6 +21,7 @@ use std::num::NonZeroU32;
 use bytes::Bytes;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use tribunal_history::text::plural;
 use tribunal_history::{Cause, CauseCode, Value};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
@@ -156,15 +157,15 @@ impl Append {
             Response::Txn(txn) => {
                 if txn.responses.len() != keys.len() {
                     return Err(BadReply(format!(
-                        "a txn of {} reads has {} answers",
-                        keys.len(),
-                        txn.responses.len()
+                        "a txn with {} returned {}",
+                        plural(keys.len(), "read"),
+                        plural(txn.responses.len(), "result")
                     )));
                 }
                 let parts = keys.iter().zip(&txn.responses);
                 let states = parts.map(|(key, part)| match &part.response {
                     Some(Part::ResponseRange(range)) => Ok((*key, self.state_of(key, &range.kvs)?)),
-                    _ => Err(BadReply(format!("the answer to the read of {key} is none"))),
+                    _ => Err(BadReply(format!("the response has no result for the read of {key}"))),
                 });
                 states.collect()
             }
@@ -215,7 +216,7 @@ impl Generator for Append {
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
         let keys = keys_of(&op.input);
         let Some((last, before)) = responses.split_last() else {
-            return Err(BadReply("there is no answer".to_owned()));
+            return Err(BadReply("no response".to_owned()));
         };
         let appends = steps_of(&op.input).any(|step| matches!(step, Step::Append(..)));
         // The previous response has the lists to which the transaction appended.
@@ -231,7 +232,7 @@ impl Generator for Append {
         if before.len() as u64 >= u64::from(self.settings.attempts_max.get()) {
             return Ok(Next::Failed(Cause {
                 code: CauseCode::Conflict,
-                text: format!("a key that was read had changed at each of {} attempts", before.len()),
+                text: format!("a key that was read changed during each of {} attempts", before.len()),
             }));
         }
         Ok(Next::Ask(self.guarded(&op.input, &keys, &states), Access::Write))

@@ -1,6 +1,7 @@
 //! The built-in workloads as implementations of [`definition::Workload`].
 
 use std::time::Duration;
+use tribunal_history::text::plural;
 
 use crate::contended::Contended;
 use crate::definition::{self, GeneratorContext, Profile, Protocol};
@@ -76,11 +77,11 @@ impl definition::Workload for Workload {
 
     fn summary(&self, model: &str, keys: u32) -> Option<String> {
         Some(match self {
-            Self::Lease => "on leases that lived as long as they should".to_owned(),
-            Self::Watch | Self::Kubernetes => "and watches that missed none of their changes".to_owned(),
-            Self::Lock => "on locks whose holders never changed the same".to_owned(),
+            Self::Lease => "with no lease expiring early or late".to_owned(),
+            Self::Watch | Self::Kubernetes => "with no watch missing an event".to_owned(),
+            Self::Lock => "with no lock held twice".to_owned(),
             // Its requests span several keys, so the checker sees one object.
-            Self::Requests => format!("{model} on {keys} keys"),
+            Self::Requests => format!("{model} on {keys}", keys = plural(keys, "key")),
             _ => return None,
         })
     }

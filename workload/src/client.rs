@@ -166,7 +166,7 @@ pub trait Client: Send + 'static {
     fn serve(&mut self, service: Service, within: Duration) -> impl Future<Output = Result<Served, Failure>> + Send {
         let _ = (service, within);
         future::ready(Err(Failure::NotSent(
-            "this client knows requests about keys only".to_owned(),
+            "this client only supports key-value requests".to_owned(),
         )))
     }
 }

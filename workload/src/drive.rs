@@ -203,11 +203,11 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
         .filter_map(|progress| {
             let missing = match (progress.write_after, progress.read_after) {
                 (Some(_), Some(_)) => return None,
-                (Some(_), None) => "no linearizable read",
-                (None, Some(_)) => "no write",
-                (None, None) => "neither a write nor a linearizable read",
+                (Some(_), None) => "a linearizable read",
+                (None, Some(_)) => "a write",
+                (None, None) => "a write or a linearizable read",
             };
-            Some(format!("{} answered {missing}", progress.node))
+            Some(format!("{} did not complete {missing}", progress.node))
         })
         .collect();
     let stall = nodes.iter().map(|progress| progress.stall).max().unwrap_or_default();
@@ -220,7 +220,7 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
         Some((after, node)) if late.is_empty() => (
             Outcome::Pass,
             format!(
-                "every node answered a write and a linearizable read within {:.2} s, {node} last",
+                "every node completed a write and a linearizable read within {:.2} s ({node} was the slowest)",
                 after.as_secs_f64()
             ),
         ),
@@ -228,7 +228,7 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
             let what = format!("{} within {:.0} s", late.join(", "), bound.as_secs_f64());
             if stall > bound / STALL_SHARE {
                 let stalled = format!(
-                    "{what}; but Tribunal itself was stalled for {:.1} s",
+                    "{what}, but Tribunal itself was stalled for {:.1} s",
                     stall.as_secs_f64()
                 );
                 (Outcome::Unknown, stalled)
@@ -239,7 +239,7 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
     };
     Property {
         id: "progress-after-heal".to_owned(),
-        title: "Every node answers again after the heal".to_owned(),
+        title: "Every node recovers after the faults end".to_owned(),
         class: PropertyClass::Liveness,
         verdict,
         detail,

@@ -65,10 +65,13 @@ pub(crate) fn single<'a>(prefix: &str, key: &str, kvs: &'a [KeyValue]) -> Result
         [] => Ok(None),
         [kv] if kv.key.strip_prefix(prefix.as_bytes()) == Some(key.as_bytes()) => Ok(Some(kv)),
         [kv] => Err(BadReply(format!(
-            "requested {key:?}, the answer has {:?}",
+            "requested {key:?}, but the response has {:?}",
             String::from_utf8_lossy(&kv.key)
         ))),
-        _ => Err(BadReply(format!("requested one key, the answer has {}", kvs.len()))),
+        _ => Err(BadReply(format!(
+            "requested one key, but the response has {}",
+            kvs.len()
+        ))),
     }
 }
 

@@ -112,7 +112,7 @@ pub trait Generator: Send + 'static {
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
         match responses {
             [.., last] => self.understand(op, last).map(Next::Done),
-            [] => Err(BadReply("there is no answer".to_owned())),
+            [] => Err(BadReply("no response".to_owned())),
         }
     }
 
@@ -123,7 +123,7 @@ pub trait Generator: Send + 'static {
 
     /// Returns the output of `op` that the response to its [`service`](Self::service) request contains.
     fn served(&self, op: &Op, _answer: &Served) -> Result<Value, BadReply> {
-        Err(BadReply(format!("{} is no service", op.function)))
+        Err(BadReply(format!("{} is not a service", op.function)))
     }
 
     /// Returns whether `key` needs no further read after one that succeeded. A queue is read until it is empty.
@@ -155,7 +155,7 @@ pub struct BadReply(pub String);
 
 impl BadReply {
     pub(crate) fn wrong_kind() -> Self {
-        Self("the answer is of another kind than the request".to_owned())
+        Self("the response type does not match the request".to_owned())
     }
 }
 
@@ -205,28 +205,29 @@ named_enum! {
         Append = "append" => "transactions that append to lists and read them, several keys at once",
         /// Arbitrary requests of the key-value API.
         Requests = "requests"
-            => "whatever the key-value API allows, odd requests too: every answer is compared with a model of the whole API",
+            => "random requests from the whole key-value API, including edge cases, checked against a model of \
+                 the API",
         /// Leases that are renewed, and leases that are left to expire.
-        Lease = "lease" => "leases that are renewed and leases that are left to end, while the leader is paused",
+        Lease = "lease" => "leases that are renewed or left to expire while the leader is paused",
         /// Changes of a few keys, and watches of them.
         Watch = "watch"
-            => "changes of a few keys, and watches from past, present, future and compacted revisions: does one miss an event?",
+            => "writes to a few keys, with watches from past, current, future and compacted revisions",
         /// Locks, and changes of the keys that they guard.
-        Lock = "lock" => "clients take a lock and change what it guards: do two holders ever both change it?",
+        Lock = "lock" => "clients acquire a lock and update the data that it guards",
         /// Lists, watches and guarded updates, like those of Kubernetes.
         Kubernetes = "kubernetes"
-            => "lists, watches from there, guarded updates and compactions, as Kubernetes makes them",
+            => "lists, watches, guarded updates and compactions, as Kubernetes uses them",
         /// A grow-only set.
-        Set = "set" => "adds unique elements to a set and reads it: is any lost? (with a system file)",
+        Set = "set" => "adds unique elements to a set and reads it to find lost ones (needs a system file)",
         /// A counter.
-        Counter = "counter" => "increments a counter and reads it (with a system file)",
+        Counter = "counter" => "increments a counter and reads it (needs a system file)",
         /// A queue that must not lose elements.
         Queue = "queue"
-            => "puts unique values in a queue, takes them out, and drains it at the end (with a system file)",
+            => "enqueues and dequeues unique values, and drains the queue at the end (needs a system file)",
         /// Unique id generation.
-        UniqueIds = "unique-ids" => "asks for ids, none of which may come twice (with a system file)",
+        UniqueIds = "unique-ids" => "generates IDs, which must be unique (needs a system file)",
         /// Bank accounts with a constant total.
-        Bank = "bank" => "moves money between accounts and reads them all: the total stays (with a system file)",
+        Bank = "bank" => "transfers money between accounts and checks that the total is constant (needs a system file)",
     }
 }
 
@@ -287,7 +288,7 @@ impl Workload {
 
 /// The error for an unknown workload name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no workload is called {name:?} (there are: {})", Workload::ALL.map(Workload::name).join(", "))]
+#[error("{}", tribunal_history::names::UnknownName::new("workload", .name, Workload::ALL.map(Workload::name)))]
 pub struct ParseWorkload {
     name: String,
 }
@@ -315,8 +316,7 @@ mod tests {
         let error = "registre".parse::<Workload>().expect_err("no such workload");
         assert_eq!(
             error.to_string(),
-            "no workload is called \"registre\" (there are: register, append, requests, lease, watch, \
-             lock, kubernetes, set, counter, queue, unique-ids, bank)"
+            "unknown workload \"registre\"; did you mean \"register\"?"
         );
     }
 }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::str::FromStr;
 use std::time::Duration;
 
+use tribunal_history::names::UnknownName;
 use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
@@ -36,7 +37,7 @@ impl FromStr for Lie {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = Self::ALL.into_iter().find(|lie| lie.name() == text);
-        known.ok_or_else(|| format!("expected one of: {}", Self::ALL.map(Self::name).join(", ")))
+        known.ok_or_else(|| UnknownName::new("lie", text, Self::ALL.map(Self::name)).to_string())
     }
 }
 

@@ -268,7 +268,9 @@ impl Messages {
     /// Returns the steps of a transaction with the results of its reads, and with the keys as in the history.
     fn lists(&self, op: &Op, answer: &Value) -> Result<Value, BadReply> {
         let (Value::List(steps), Value::List(answers)) = (&op.input, answer) else {
-            return Err(BadReply("a transaction is to be answered by its steps".to_owned()));
+            return Err(BadReply(
+                "the response to a transaction must contain its steps".to_owned(),
+            ));
         };
         let is_same = |step: &Value, answer: &Value| match (step, answer) {
             (Value::List(step), Value::List(answer)) => {
@@ -279,7 +281,9 @@ impl Messages {
         };
         let is_answer = steps.len() == answers.len() && steps.iter().zip(answers).all(|(step, one)| is_same(step, one));
         if !is_answer {
-            return Err(BadReply(format!("the steps of the transaction came back as {answer}")));
+            return Err(BadReply(format!(
+                "the steps of the transaction were returned as {answer}"
+            )));
         }
         let merged = steps.iter().zip(answers).map(|(step, answer)| match (step, answer) {
             (Value::List(step), Value::List(answer)) if step[0].as_text() == Some("r") => {
@@ -297,7 +301,7 @@ impl Messages {
             (Workload::Queue, "drain") => match field("value")? {
                 Value::Null => Ok(Value::List(Vec::new())),
                 // The element has left the queue, but a drain cannot record it, so the result is indeterminate.
-                value => Err(BadReply(format!("the queue was empty, and then had {value}"))),
+                value => Err(BadReply(format!("the queue was empty, and then returned {value}"))),
             },
             (_, "read" | "dequeue") => field("value"),
             (_, "generate") => field("id"),

@@ -272,14 +272,12 @@ impl Generator for Register {
             ("write", Response::Put(_)) => Ok(Value::Null),
             ("delete", Response::DeleteRange(response)) => match response.deleted {
                 0 | 1 => Ok(Value::map([("deleted", (response.deleted == 1).into())])),
-                several => Err(BadReply(format!(
-                    "one key was to be deleted, the answer says {several}"
-                ))),
+                several => Err(BadReply(format!("a delete of one key reported {several} deleted keys"))),
             },
             ("cas", Response::Txn(txn)) => {
                 let [pb::ResponseOp { response: Some(part) }] = txn.responses.as_slice() else {
                     return Err(BadReply(format!(
-                        "a txn of one operation has {} answers",
+                        "a txn with one operation returned {} results",
                         txn.responses.len()
                     )));
                 };
@@ -290,11 +288,13 @@ impl Generator for Register {
                         ("actual", self.value_of(op, &range.kvs)?),
                     ])),
                     (succeeded, _) => Err(BadReply(format!(
-                        "the answer in a txn with succeeded = {succeeded} is of the other branch"
+                        "a txn with succeeded = {succeeded} returned the result of the other branch"
                     ))),
                 }
             }
-            (function, _) => Err(BadReply(format!("the answer is of another kind than a {function}"))),
+            (function, _) => Err(BadReply(format!(
+                "the response type does not match the {function} request"
+            ))),
         }
     }
 
@@ -486,25 +486,28 @@ mod tests {
         };
         assert_eq!(
             bad(&read, Response::Range(range_response(vec![kv("/register/k1", "7")]))),
-            "requested \"k0\", the answer has \"/register/k1\""
+            "requested \"k0\", but the response has \"/register/k1\""
         );
         let two = vec![kv("/register/k0", "7"), kv("/register/k0", "8")];
         assert_eq!(
             bad(&read, Response::Range(range_response(two))),
-            "requested one key, the answer has 2"
+            "requested one key, but the response has 2"
         );
         assert_eq!(
             bad(&read, Response::Put(pb::PutResponse::default())),
-            "the answer is of another kind than a read"
+            "the response type does not match the read request"
         );
-        assert_eq!(bad(&swap, txn(true, vec![])), "a txn of one operation has 0 answers");
+        assert_eq!(
+            bad(&swap, txn(true, vec![])),
+            "a txn with one operation returned 0 results"
+        );
         assert_eq!(
             bad(&swap, txn(true, vec![put(), put()])),
-            "a txn of one operation has 2 answers"
+            "a txn with one operation returned 2 results"
         );
         assert_eq!(
             bad(&swap, txn(false, vec![put()])),
-            "the answer in a txn with succeeded = false is of the other branch"
+            "a txn with succeeded = false returned the result of the other branch"
         );
     }
 

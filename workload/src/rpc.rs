@@ -16,7 +16,7 @@ pub(crate) fn success<'a>(op: &Op, response: &'a Response) -> Result<&'a Body, B
     match kind.strip_suffix("_ok") == Some(request) {
         true => Ok(body),
         false => Err(BadReply(format!(
-            "{request} was answered by {kind:?}, not by {request}_ok"
+            "the response to {request} has the type {kind:?}, not {request}_ok"
         ))),
     }
 }
@@ -24,8 +24,8 @@ pub(crate) fn success<'a>(op: &Op, response: &'a Response) -> Result<&'a Body, B
 /// Returns a required field of the response to `op`.
 pub(crate) fn field(op: &Op, body: &Body, name: &str) -> Result<Value, BadReply> {
     let value = body.get(name).cloned();
-    let value = value.ok_or_else(|| BadReply(format!("the answer to {} has no `{name}`", op.function)))?;
-    from_value(value).map_err(|error| BadReply(format!("`{name}` of the answer to {}: {error}", op.function)))
+    let value = value.ok_or_else(|| BadReply(format!("the response to {} has no `{name}`", op.function)))?;
+    from_value(value).map_err(|error| BadReply(format!("`{name}` in the response to {}: {error}", op.function)))
 }
 
 /// Implements [`Generator::proceed`] for an operation of one request. An error in a response is definite, and fails the

@@ -413,7 +413,7 @@ fn nonsense_is_indeterminate_and_a_refusal_is_definite() {
     assert_eq!(report.counts.info, operations.len() as u64);
     let cause = operations[0].cause.as_ref().expect("a reason");
     assert_eq!(cause.code, CauseCode::BadReply);
-    assert!(cause.text.contains("of another kind"), "{}", cause.text);
+    assert!(cause.text.contains("does not match"), "{}", cause.text);
 
     let (report, _) = run_work(5, &[(0, Habit::Overloaded)], 5, None);
     assert_eq!((report.counts.ok, report.counts.info), (0, 0));
@@ -490,7 +490,7 @@ fn progress_is_one_write_and_one_read() {
     assert_eq!(property.verdict, Outcome::Pass);
     assert_eq!(
         property.detail,
-        "every node answered a write and a linearizable read within 0.02 s, n2 last"
+        "every node completed a write and a linearizable read within 0.02 s (n2 was the slowest)"
     );
 }
 
@@ -519,7 +519,7 @@ fn a_node_that_never_answers_violates_progress_and_is_named() {
     assert_eq!(property.verdict, Outcome::Fail);
     assert_eq!(
         property.detail,
-        "n2 answered neither a write nor a linearizable read within 5 s"
+        "n2 did not complete a write or a linearizable read within 5 s"
     );
 
     let stalled = NodeProgress {

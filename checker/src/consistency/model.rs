@@ -37,21 +37,21 @@ static MORE: [Details; 5] = [
         model: ConsistencyModel::ReadAtomic,
         names: &["read-atomic", "atomic-read"],
         title: "Read atomic",
-        summary: "transactions: read committed, and each sees all writes of another one or none",
+        summary: "transactions: read committed, and each sees all or none of another transaction's writes",
         nearest: Consistency::ReadCommitted,
     },
     Details {
         model: ConsistencyModel::StrongSessionReadAtomic,
         names: &["strong-session-read-atomic"],
         title: "Strong session read atomic",
-        summary: "read atomic, and each transaction sees the earlier ones of its client",
+        summary: "read atomic, and each transaction sees its client's earlier transactions",
         nearest: Consistency::ReadCommitted,
     },
     Details {
         model: ConsistencyModel::Causal,
         names: &["causal", "causal-cerone"],
         title: "Causally consistent",
-        summary: "transactions: each sees what its client did or saw before, and what those had seen",
+        summary: "transactions: each sees everything that causally precedes it",
         nearest: Consistency::ReadCommitted,
     },
     Details {
@@ -65,7 +65,7 @@ static MORE: [Details; 5] = [
         model: ConsistencyModel::CounterBounds,
         names: &["counter-bounds"],
         title: "Counter reads within their bounds",
-        summary: "a read of a counter includes what was acknowledged before it, and nothing that began after it",
+        summary: "a counter read includes every increment acknowledged before it, and none that started after it",
         nearest: Consistency::Invariant,
     },
 ];
@@ -126,7 +126,7 @@ impl ConsistencyModel {
         match self {
             Self::Basic(model) => model.adjective(),
             Self::Causal => "causally consistent".to_owned(),
-            _ => format!("within {}", self.name().replace('-', " ")),
+            _ => format!("consistent with {}", self.name().replace('-', " ")),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Anomalies that a few operations show without a search, and their findings.
 
 use itertools::Itertools;
-use tribunal_history::{AnomalyClass, DrawnOperation, Event, Finding, Minimised};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised};
 
 use super::circumstances;
 
@@ -13,6 +13,8 @@ pub struct Anomaly {
     pub sentence: String,
     /// Indexes of the operations that show it, sorted.
     pub shown: Vec<usize>,
+    /// The index of the operation that is at fault, with the reason.
+    pub blamed: Option<(usize, String)>,
     is_proved: bool,
 }
 
@@ -24,6 +26,7 @@ impl Anomaly {
             key: None,
             sentence,
             shown: shown.into_iter().sorted().dedup().collect(),
+            blamed: None,
             is_proved: false,
         }
     }
@@ -34,7 +37,13 @@ impl Anomaly {
         Self { key, ..self }
     }
 
-    /// Sets whether its operations were confirmed to be illegal by themselves.
+    /// Marks the operation with this index as the one that is at fault.
+    pub fn blaming(self, operation: usize, why: String) -> Self {
+        let blamed = Some((operation, why));
+        Self { blamed, ..self }
+    }
+
+    /// Sets whether its operations were confirmed to be illegal in isolation.
     pub fn proved(self, is_proved: bool) -> Self {
         Self { is_proved, ..self }
     }
@@ -47,6 +56,10 @@ impl Anomaly {
         from: usize,
         draw: impl Fn(usize) -> DrawnOperation,
     ) -> Finding {
+        let blocked = self.blamed.and_then(|(index, why)| {
+            let operation = self.shown.binary_search(&index).ok()?;
+            Some(Blocked { operation, why })
+        });
         let drawn = self.shown.into_iter().map(draw).collect_vec();
         let begins = drawn.iter().map(|operation| operation.invoked_ns);
         let (begun_ns, last_ns) = begins.minmax().into_option().unwrap_or_default();
@@ -61,6 +74,7 @@ impl Anomaly {
             },
             time_ns: ends.max().unwrap_or(last_ns),
             operations: drawn,
+            blocked: blocked.into_iter().collect(),
             ..Finding::new(property, self.class, self.sentence)
         }
     }

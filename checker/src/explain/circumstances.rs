@@ -1,7 +1,8 @@
 //! The faults and the leaders around a violation.
 
 use itertools::Itertools;
-use tribunal_history::{Event, Fault, FaultKind, NemesisAction, NemesisEvent};
+use tribunal_history::text::listed;
+use tribunal_history::{Event, Fault, FaultKind, LeaderEvent, NemesisAction, NemesisEvent};
 
 use super::seconds;
 
@@ -28,8 +29,6 @@ struct Span<'a> {
     stop_ns: Option<u64>,
     /// The affected nodes, as last resolved.
     nodes: String,
-    /// The evidence of its effect, once there is some.
-    detail: &'a str,
 }
 
 impl Span<'_> {
@@ -49,14 +48,9 @@ impl Span<'_> {
     fn describe(&self, moment_ns: u64) -> String {
         let name = self.name();
         let start = seconds(self.start.time_ns);
-        let when = match self.stop_ns.filter(|stop| *stop <= moment_ns) {
-            Some(stop) => format!("{name} was active from {start} to {}", seconds(stop)),
-            None => format!("{name} was active since {start}"),
-        };
-        if self.detail.is_empty() {
-            when
-        } else {
-            format!("{when} ({})", self.detail)
+        match self.stop_ns.filter(|stop| *stop <= moment_ns) {
+            Some(stop) => format!("{name} from {start} to {}", seconds(stop)),
+            None => format!("{name} since {start}"),
         }
     }
 }
@@ -70,7 +64,6 @@ fn spans(events: &[Event]) -> Vec<Span<'_>> {
                 start: event,
                 stop_ns: None,
                 nodes: nodes(event),
-                detail: "",
             });
             continue;
         }
@@ -82,10 +75,7 @@ fn spans(events: &[Event]) -> Vec<Span<'_>> {
         };
         match event.action {
             NemesisAction::Stop => spans[index].stop_ns = Some(event.time_ns),
-            NemesisAction::Effective => {
-                spans[index].detail = &event.detail;
-                spans[index].nodes = nodes(event);
-            }
+            NemesisAction::Effective => spans[index].nodes = nodes(event),
             // A fault without effect explains nothing.
             NemesisAction::NoEffect | NemesisAction::Error => {
                 spans.remove(index);
@@ -122,12 +112,12 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
         let last = over.iter().max_by_key(|span| span.stop_ns);
         return match last {
             Some(last) => vec![format!(
-                "No fault was active then; the last one before, {}, had ended at {}.",
+                "No fault was active. The most recent one, {}, had ended at {}.",
                 last.name(),
                 seconds(last.stop_ns.unwrap_or_default())
             )],
             None if events.iter().any(|event| matches!(event, Event::Nemesis(_))) => {
-                vec!["No fault had been active yet.".to_owned()]
+                vec!["No fault had been injected yet.".to_owned()]
             }
             None => Vec::new(),
         };
@@ -136,13 +126,15 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
         .iter()
         .take(FAULTS_MAX)
         .partition(|span| span.is_active_at(moment_ns));
-    let list = |spans: Vec<&Span<'_>>| spans.iter().map(|span| span.describe(moment_ns)).join("; ");
+    let list = |spans: Vec<&Span<'_>>| listed(spans.iter().map(|span| span.describe(moment_ns)));
     let mut parts = Vec::new();
     if !now.is_empty() {
-        parts.push(format!("At that moment the fault {}.", list(now)));
+        let faults = if now.len() == 1 { "fault" } else { "faults" };
+        parts.push(format!("Active {faults} at {}: {}.", seconds(moment_ns), list(now)));
     }
     if !earlier.is_empty() {
-        parts.push(format!("In between the fault {}.", list(earlier)));
+        let faults = if earlier.len() == 1 { "fault" } else { "faults" };
+        parts.push(format!("Earlier {faults}: {}.", list(earlier)));
     }
     parts
 }
@@ -158,16 +150,28 @@ fn leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
     // The last leader seen before the first operation was leading when it began.
     let first = seen.iter().rposition(|leader| leader.time_ns <= from_ns).unwrap_or(0);
     let first = first.max(seen.len().saturating_sub(LEADERS_MAX));
-    let described: Vec<String> = seen[first..]
+    // Only a system that returns terms in its responses has them. For the others, terms merely number the leaders.
+    let has_terms = events
         .iter()
-        .enumerate()
-        .map(|(index, leader)| {
-            let (node, term) = (leader.node, leader.term);
-            match seen.get(first + index + 1) {
-                Some(next) => format!("{node} led term {term} until {}", seconds(next.time_ns)),
-                None => format!("{node} leads term {term} since {}", seconds(leader.time_ns)),
-            }
-        })
-        .collect();
-    (!described.is_empty()).then(|| format!("{}.", described.join("; ")))
+        .any(|event| matches!(event, Event::Ok(response) if response.term.is_some()));
+    let name = |leader: &LeaderEvent| match has_terms {
+        true => format!("{} (term {})", leader.node, leader.term),
+        false => leader.node.to_string(),
+    };
+    let (first, later) = seen[first..].split_first()?;
+    if later.is_empty() {
+        return Some(format!(
+            "The leader had been {} since {}.",
+            name(first),
+            seconds(first.time_ns)
+        ));
+    }
+    let mut changes = later
+        .iter()
+        .map(|next| format!("to {} at {}", name(next), seconds(next.time_ns)));
+    Some(format!(
+        "Leadership moved from {} {}.",
+        name(first),
+        changes.join(", then ")
+    ))
 }

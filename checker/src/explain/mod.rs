@@ -14,7 +14,7 @@ use crate::linearizability::{self, brute, initial};
 use crate::minimise::Minimal;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{Entry, Partition, Reader, erase, reader};
-use crate::spec::{Class, Erased, Recorded, Spec};
+use crate::spec::{Class, Erased, Recorded, Spec, fields};
 
 mod anomaly;
 mod before;
@@ -85,9 +85,9 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the key for use in a sentence.
-    fn key(&self) -> &str {
+    fn key(&self) -> String {
         let key = self.partition.key.as_deref().filter(|key| !key.is_empty());
-        key.unwrap_or("the object")
+        key.map_or_else(|| "the object".to_owned(), fields::key_in_sentence)
     }
 
     /// Returns the initial value of the object.
@@ -105,7 +105,7 @@ fn shown(entry: &Entry) -> Option<Value> {
 /// Maximum number of configurations that a brute-force search visits.
 const WALK_MAX: usize = 1 << 16;
 
-/// Maximum number of operations for which the longest legal order is computed. Nobody reads a longer one.
+/// Maximum number of operations for which the longest legal order is computed. A longer one is unreadable.
 const WALK_OPERATIONS_MAX: usize = 16;
 
 /// Returns the finding for a counterexample.
@@ -222,7 +222,7 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
             let why = match (first, &entry.ret) {
                 (Some(first), _) => {
                     let first = case.reader.label(case.recorded(first));
-                    format!("it began after {first} had ended, which does not fit")
+                    format!("it started after {first} completed, so it cannot come before that operation")
                 }
                 (None, Some(ret)) => story
                     .refusal(entry.id, &state.value())
@@ -272,7 +272,7 @@ fn held_then(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> 
     let mut values: Vec<String> = values.iter().map(Value::to_string).collect();
     let last = values.pop()?;
     Some(format!(
-        "it can hold {} or {last} then, never {seen}",
+        "the value could only have been {} or {last}, not {seen}",
         values.join(", ")
     ))
 }

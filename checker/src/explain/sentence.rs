@@ -1,11 +1,12 @@
 //! Tells a story in a sentence or two, with keys, clients, nodes and times.
 
 use itertools::Itertools;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::events_between;
-use tribunal_history::{AnomalyClass, Blocked, Ending, NodeId, Operation, Value};
+use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
 use super::story::{Fate, Story};
-use super::{Facts, if_any, seconds};
+use super::{Facts, client, if_any, seconds};
 use crate::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -28,16 +29,23 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
         } => {
             let seen = capital(&did(case, *observer)) + &made_of(observed, *is_part, value);
             match failed {
-                Some(id) => format!("{seen}, but {}: it took effect all the same.", had_failed(case, *id)),
-                None => format!("{seen}, but {}: a value out of nowhere.", unmade(case, value, *later)),
+                Some(id) => format!(
+                    "{seen}, but {}. The failed operation took effect.",
+                    had_failed(case, *id)
+                ),
+                None => format!("{seen}, but {}.", unmade(case, value, *later)),
             }
         }
         Story::Repeated { value, ins, outs, .. } => {
-            format!("{value} was put in {} and came out {}.", times(*ins), times(*outs))
+            format!(
+                "The value {value} was enqueued {}, but dequeued {}.",
+                times(*ins),
+                times(*outs)
+            )
         }
         Story::ExecutedTwice { operation, value } => format!(
-            "{}, which is what this very operation was to make of {key}, and nobody else had tried to write {value} \
-             by then: it took effect, was done once more, and failed against its own value.",
+            "{}. That is the value that this operation was itself writing, and no other client had tried to write \
+             {value}, so the operation ran twice.",
             capital(&did(case, *operation)),
         ),
         Story::Replaced {
@@ -47,55 +55,38 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             new,
             fate,
         } => {
-            let late = &case.operations[*observer];
-            let early = &case.operations[*newer];
-            let gap = gap(early, late);
-            let wrote = class_of(case, *newer).is_some_and(|class| class.made().is_some());
-            let had_been = had_been(case, *newer, new);
-            let made_from = made_from(branch, new, class_of(case, *observer).as_ref());
-            let count = case.minimal.entries.len();
+            let gap = gap(&case.operations[*newer], &case.operations[*observer]);
+            let (shown, did) = (had_been(case, *newer, new), did(case, *observer));
+            let lineage = made_from(branch, new);
             match fate {
-                Fate::Lost => {
-                    let what = if wrote { "a lost write" } else { "a lost value" };
-                    let back = match branch.as_slice() {
-                        [old] => format!("; {key} went back to {old}"),
-                        _ => String::new(),
-                    };
-                    format!(
-                        "{}, but {gap} later {}{made_from}, and {new} was not seen again. These {count} \
-                         operations cannot all be correct: {what}{back}.",
-                        match case.partition.key {
-                            Some(_) => had_been,
-                            None => capital(&had_been),
-                        },
-                        did(case, *observer),
-                    )
-                }
+                Fate::Lost => format!(
+                    "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
+                    capital(&shown)
+                ),
                 Fate::Overwritten | Fate::Hidden => format!(
-                    "{}{made_from}, but {had_been}, {gap} before {}. These {count} operations cannot all be correct: {}.",
-                    capital(&did(case, *observer)),
-                    began(class_of(case, *observer)),
+                    "{}, but {gap} before that, {shown}.{lineage} This is {}.",
+                    capital(&did),
                     match fate {
                         Fate::Hidden => "a stale read",
-                        _ => "an update was made on a value that was gone, a lost update",
+                        _ => "a lost update",
                     }
                 ),
             }
         }
         Story::LostUpdate { first, second, from } => format!(
-            "{}, and {}; but {key} held {from} only once, so one of the two was made on a state that was gone: a lost \
-             update.",
+            "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
             capital(&did(case, *first)),
             did(case, *second),
         ),
         Story::Crossed { one, other } => format!(
-            "{}, when {}; and {}, when {}. {key} cannot have held {} and {} each before the other: {}.",
-            capital(&did(case, one.late)),
-            had_been(case, other.early, &other.value),
-            did(case, other.late),
-            had_been(case, one.early, &one.value),
+            "Clients saw the values {} and {} of {key} in opposite orders. {}, and then {}. \
+             But {}, and then {}. This is {}.",
             one.value,
             other.value,
+            capital(&had_been(case, other.early, &other.value)),
+            did(case, one.late),
+            had_been(case, one.early, &one.value),
+            did(case, other.late),
             match story.class(case) {
                 AnomalyClass::StaleRead => "a stale read",
                 _ => "a lost update",
@@ -109,43 +100,38 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
         } => {
             let (early, late) = (&case.operations[*shown_by], &case.operations[*observer]);
             let how = match class_of(case, *shown_by) {
-                Some(Class::Grow(_)) => "added",
+                Some(Class::Grow(_)) => "appended",
                 Some(Class::Write(_)) => "written",
-                _ => "seen there",
+                _ => "read",
             };
             let what = match is_lost {
-                true => ", and the string went on without it: a lost write",
-                false => ": a stale read",
+                true => "Later reads do not contain it either. This is a lost write.",
+                false => "This is a stale read.",
             };
             format!(
-                "{} read {key} at {} without {token:?}, which {} had {how} {} before. These {} \
-                 operations cannot all be correct{what}.",
+                "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
                 capital(&client(late)),
                 seconds(late.invoked_ns),
                 client(early),
                 gap(early, late),
-                ids.len(),
             )
         }
         Story::Lacks(missing) => lacks(case, missing),
         Story::Other => {
-            let on = case
-                .partition
-                .key
-                .as_ref()
-                .map_or_else(String::new, |key| format!(" on key {key}"));
-            let why = match blocked.first() {
+            let key = case.partition.key.as_ref();
+            let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
+            let no_order = format!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
+            match blocked.first() {
                 Some(Blocked { operation, why }) => {
                     let operation = &case.operations[ids[*operation]];
                     let (label, when) = (case.reader.label(operation), seconds(operation.invoked_ns));
-                    format!("{label} by {} at {when} does not fit, since {why}", client(operation))
+                    format!(
+                        "{} ran {label} at {when}, but {why}. {no_order}.",
+                        capital(&client(operation))
+                    )
                 }
-                None => listed(case),
-            };
-            format!(
-                "No order of these {} operations{on} explains them all: {why}.",
-                ids.len()
-            )
+                None => format!("{no_order}: {}.", listed(case)),
+            }
         }
     }
 }
@@ -162,15 +148,15 @@ fn had_failed(case: &Facts<'_>, id: usize) -> String {
     )
 }
 
-/// Says that nobody had written a value, which the operation `later` may have written afterwards.
+/// Says that no client had written a value, which the operation `later` may have written afterwards.
 fn unmade(case: &Facts<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let (who, when) = (client(later), seconds(later.invoked_ns));
-        return format!("nobody had tried to write {value} by then; {who} first did at {when}");
+        return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
     match twin(case, value) {
         Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
-        None => format!("nobody ever tried to write {value}"),
+        None => format!("no client ever tried to write {value}"),
     }
 }
 
@@ -187,30 +173,26 @@ fn lacks(case: &Facts<'_>, missing: &Missing) -> String {
         .key
         .as_ref()
         .map_or_else(|| "the set".to_owned(), |key| format!("the set {key}"));
-    let begin = format!(
-        "{} read {of} at {} without",
-        capital(&client(read)),
-        seconds(read.invoked_ns)
-    );
+    let begin = format!("{} read {of} at {}", capital(&client(read)), seconds(read.invoked_ns));
     let ((Some((first, added)), Some((_, last))), count) =
         ((missing.parts.first(), missing.parts.last()), missing.parts.len())
     else {
-        return begin;
+        return format!("{begin}, and acknowledged elements were missing.");
     };
     let (who, when) = (client(recorded(*added)), acknowledged(*added));
+    let what = match (missing.is_lost, count) {
+        (false, _) => "This is a stale read",
+        (true, 1) => "This is a lost write",
+        (true, _) => "These are lost writes",
+    };
     if count == 1 {
-        let what = if missing.is_lost {
-            "a lost write"
-        } else {
-            "a stale read"
-        };
-        return format!("{begin} {first}, which {who} had added; that was acknowledged at {when}: {what}.");
+        return format!("{begin} without {first}, which {who} had added (acknowledged at {when}). {what}.");
     }
-    let what = if missing.is_lost { "lost writes" } else { "a stale read" };
     format!(
-        "{begin} {count} of the {} elements that had been added before; they had been acknowledged from {when} ({first}, added by \
-         {who}) to {}: {what}.",
-        missing.added,
+        "{begin}, and {} of {} were missing, for example {first}. The missing elements were acknowledged between \
+         {when} and {}. {what}.",
+        grouped(count),
+        plural(missing.added, "acknowledged element"),
         acknowledged(*last)
     )
 }
@@ -220,35 +202,23 @@ fn listed(case: &Facts<'_>) -> String {
     let entries = &case.minimal.entries;
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded(entry);
-        let end = operation.completed_ns.map_or_else(|| "no end".to_owned(), seconds);
+        let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), seconds);
         let (label, begin) = (case.reader.label(operation), seconds(operation.invoked_ns));
         format!("{label} by {} ({begin} to {end})", client(operation))
     });
     listed.join(", ") + &if_any(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
 }
 
-/// Names a client: `client 4 (on n2)`, without the node if an imported history does not record it.
-fn client(operation: &Operation) -> String {
-    match operation.node {
-        NodeId::UNKNOWN => format!("client {}", operation.process),
-        node => format!("client {} (on {node})", operation.process),
-    }
-}
-
-/// Describes how `value` was known: `k2 = 1131 had been acknowledged to client 4 (on n2) at 0.003 s`.
+/// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
 fn had_been(case: &Facts<'_>, id: usize, value: &Value) -> String {
     let operation = &case.operations[id];
-    let how = match class_of(case, id) {
-        Some(class) if class.made() == Some(value) => "acknowledged to",
-        Some(Class::Update { .. }) => "found by",
-        _ => "read by",
-    };
+    let (who, key) = (client(operation), case.key());
     let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
-    format!(
-        "{} = {value} had been {how} {} at {when}",
-        case.key(),
-        client(operation)
-    )
+    match class_of(case, id) {
+        Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
+        Some(Class::Update { .. }) => format!("{who} found {value} in {key} with a compare-and-set at {when}"),
+        _ => format!("{who} read {value} from {key} at {when}"),
+    }
 }
 
 /// Formats a count: `once`, `twice`, `3 times`.
@@ -280,31 +250,27 @@ fn with_kind(value: &Value) -> String {
     }
 }
 
-/// Describes how an observed value relates to one that nobody can have made.
+/// Describes how an observed value relates to one that no client wrote.
 fn made_of(observed: &Value, is_part: bool, value: &Value) -> String {
     match value {
         _ if observed == value => String::new(),
-        Value::Text(part) if is_part => format!(", with {part:?} in it"),
-        _ if is_part => format!(", with {value} in it"),
-        _ => format!(", which can only have been made from {value}"),
+        Value::Text(part) if is_part => format!(", which contains {part:?}"),
+        _ if is_part => format!(", which contains {value}"),
+        _ => format!(", which can only derive from {value}"),
     }
 }
 
-/// Describes how the first value of `branch` was made from the last one, the old value, if they differ.
-fn made_from(branch: &[Value], new: &Value, observer: Option<&Class>) -> String {
+/// Returns a sentence on how the first value of `branch` derives from the last one, the old value, if they differ.
+fn made_from(branch: &[Value], new: &Value) -> String {
     let [observed, between @ .., old] = branch else {
         return String::new();
     };
     let steps = between.iter().rev().join(", ");
-    let way = if_any(between.len(), |_| format!(" by way of {steps}"));
-    let which = match observer {
-        Some(Class::Read(_)) => "which was".to_owned(),
-        _ => format!("{observed} having been"),
-    };
-    format!(", {which} made from {old}{way}, the value before {new}")
+    let way = if_any(between.len(), |_| format!(" (through {steps})"));
+    format!(" The value {observed} derives from {old}{way}, which {new} had already replaced.")
 }
 
-/// Describes an operation with its time: `client 0 (on n1) read k2 → 1844 at 36.481 s`.
+/// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
 fn did(case: &Facts<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let (who, when, key) = (client(operation), seconds(operation.invoked_ns), case.key());
@@ -315,18 +281,18 @@ fn did(case: &Facts<'_>, id: usize) -> String {
         .map(|(op, ret)| (Erased::class(&op, None), Erased::class(&op, ret.as_ref())))
     {
         Ok((Class::Update { .. }, Class::Read(Some(value)))) => {
-            format!("{who} compared {key} and found {value} at {when}")
+            format!("{who} found {value} in {key} with a compare-and-set at {when}")
         }
-        Ok((_, Class::Read(Some(value)))) => format!("{who} read {key} → {value} at {when}"),
+        Ok((_, Class::Read(Some(value)))) => format!("{who} read {value} from {key} at {when}"),
         Ok((_, Class::Update { from, to })) if is_open => {
-            format!("{who} tried to change {key} from {from} to {to} at {when}, which took effect")
+            format!("{who} changed {key} from {from} to {to} at {when} (never acknowledged, but later observed)")
         }
         Ok((_, Class::Update { from, to })) => format!("{who} changed {key} from {from} to {to} at {when}"),
         Ok((_, Class::Write(value))) if is_open => {
-            format!("{who} tried to write {key} = {value} at {when}, which took effect")
+            format!("{who} wrote {value} to {key} at {when} (never acknowledged, but later observed)")
         }
-        Ok((_, Class::Write(value))) => format!("{who} wrote {key} = {value} at {when}"),
-        _ => format!("{who} did {} at {when}", case.reader.label(operation)),
+        Ok((_, Class::Write(value))) => format!("{who} wrote {value} to {key} at {when}"),
+        _ => format!("{who} ran {} at {when}", case.reader.label(operation)),
     }
 }
 
@@ -338,23 +304,12 @@ fn class_of(case: &Facts<'_>, id: usize) -> Option<Class> {
         .map(Entry::class)
 }
 
-fn began(class: Option<Class>) -> &'static str {
-    match class {
-        Some(Class::Read(_)) => "the read began",
-        _ => "that began",
-    }
-}
-
 /// Formats the time between the end of one operation and the beginning of another: `2.4 s`, `213 ms`, `0.350 ms`. If
 /// the history has no times, it counts events.
 fn gap(early: &Operation, late: &Operation) -> String {
     let end = early.completed_ns.unwrap_or(early.invoked_ns);
     if let Some(events) = events_between(end, late.invoked_ns) {
-        return if events == 1 {
-            "1 event".to_owned()
-        } else {
-            format!("{events} events")
-        };
+        return plural(events, "event");
     }
     match late.invoked_ns.saturating_sub(end) {
         ns if ns >= 1_000_000_000 => format!("{:.1} s", ns as f64 / 1e9),

@@ -166,7 +166,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
                         Event::Fail(completion)
                     }
                     _ => {
-                        completion.cause = Some(cause(CauseCode::Timeout, "no answer in time"));
+                        completion.cause = Some(cause(CauseCode::Timeout, "timed out"));
                         Event::Info(completion)
                     }
                 });

@@ -131,7 +131,7 @@ fn step(key: i64, appended: Option<i64>, read: Option<&[i64]>) -> Value {
 
 fn completion(seq: Seq, time_ns: u64, process: ProcessId, output: Option<Vec<Value>>) -> Completion {
     Completion {
-        cause: output.is_none().then(|| cause(CauseCode::Timeout, "no answer in time")),
+        cause: output.is_none().then(|| cause(CauseCode::Timeout, "timed out")),
         output: output.map_or(Value::Null, Value::List),
         ..Completion::new(seq, time_ns, process)
     }

@@ -17,6 +17,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
 use super::{Found, Invariant};
@@ -28,7 +29,7 @@ pub(crate) struct Bank;
 
 impl Invariant for Bank {
     const NAME: &'static str = "bank";
-    const SUMMARY: &'static str = "accounts whose total is kept: transfer, read of all";
+    const SUMMARY: &'static str = "accounts with a constant total: transfer, read all";
 
     fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
         let mut reads: Vec<(&'a Operation, Accounts)> = Vec::new();
@@ -63,8 +64,8 @@ fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
     found.holds.push("every read shows the same total, 0".to_owned());
     for (read, accounts) in reads.iter().filter(|(_, accounts)| accounts.total != 0) {
         let sentence = format!(
-            "The accounts that {} read at {} hold {} together, but they start empty and transfers keep the total at 0: \
-             the read mixed several states, or a transfer took effect in part.",
+            "The balances that {} read at {} add up to {}, but the accounts start empty, so the total must be 0. \
+             Either the read mixed several states, or a transfer was only partly applied.",
             client(read),
             seconds(read.invoked_ns),
             accounts.total,
@@ -83,10 +84,10 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) 
         if let Some(invalid) = &accounts.invalid {
             let rule = match read.node {
                 NodeId::UNKNOWN => "",
-                _ => " Only accounts that start empty, with a total of 0, may be overdrawn.",
+                _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
             let (who, when) = (capital(&client(read)), seconds(read.invoked_ns));
-            let sentence = format!("{who} read at {when} that {invalid}.{rule}");
+            let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
             found.violated(AnomalyClass::WrongAnswer, &[read], sentence);
         }
     }
@@ -103,15 +104,15 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) 
         let (when, other_when) = (seconds(read.invoked_ns), seconds(other.invoked_ns));
         let sentence = match accounts.count {
             0 => format!(
-                "{} read no accounts at {when}, and {} read {} of them at {other_when}.",
+                "{} read no accounts at {when}, but {} read {} at {other_when}.",
                 capital(&client(read)),
                 client(other),
-                others.count,
+                plural(others.count, "account")
             ),
             _ => format!(
-                "The accounts that {} read at {when} hold {} together, those that {} read at {other_when} hold {kept}, \
-                 and transfers keep the total: one of the two reads mixed several states, or a transfer took effect in \
-                 part.",
+                "The balances that {} read at {when} add up to {}, but those that {} read at {other_when} add up \
+                 to {kept}. Transfers do not change the total, so either a read mixed several states, or a \
+                 transfer was only partly applied.",
                 client(read),
                 accounts.total,
                 client(other),
@@ -140,7 +141,7 @@ impl Accounts {
             if accounts.invalid.is_none() {
                 accounts.invalid = match balance {
                     None => Some(format!("account {name} has no balance")),
-                    Some(balance @ ..0) => Some(format!("account {name} holds {balance}")),
+                    Some(balance @ ..0) => Some(format!("account {name} has a balance of {balance}")),
                     Some(_) => None,
                 };
             }
@@ -172,4 +173,4 @@ pub(crate) fn for_each_balance(
 }
 
 /// The expected output of a read.
-const EXPECTED: &str = "the balances of all accounts, whole numbers, as output";
+const EXPECTED: &str = "the balances of all accounts as integers in the output";

@@ -23,7 +23,7 @@ pub(crate) struct CausalReverse;
 
 impl Invariant for CausalReverse {
     const NAME: &'static str = "causal-reverse";
-    const SUMMARY: &'static str = "inserts none of which is seen without those before it: write, read of all";
+    const SUMMARY: &'static str = "inserts that become visible in real-time order: write, read all";
 
     fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
         let mut writes: BTreeMap<&Value, &'a Operation> = BTreeMap::new();
@@ -78,7 +78,7 @@ fn look<'a>(
                 AnomalyClass::FailedTookEffect,
                 &[write, read],
                 format!(
-                    "{who} read {value} at {when}, though the request to write it, by {}, had definitely failed.",
+                    "{who} read {value} at {when}, although the write of that value by {} had definitely failed.",
                     client(write)
                 ),
             ),
@@ -90,7 +90,7 @@ fn look<'a>(
             _ => found.violated(
                 AnomalyClass::PhantomValue,
                 &[read],
-                format!("{who} read {value} at {when}, and nobody had tried to write it by then."),
+                format!("{who} read {value} at {when}, but no client had tried to write it by then."),
             ),
         }
     }
@@ -115,8 +115,8 @@ fn look<'a>(
             AnomalyClass::GSingleRealtime,
             &[write, last, read],
             format!(
-                "{} read {value} at {} without {missing}, though {missing} had been acknowledged to {} at {} \
-                 before {} tried to write {value} at {}.",
+                "{} saw {value} but not {missing} at {}, although the write of {missing} was acknowledged to {} \
+                 at {}, before {} started to write {value} at {}.",
                 capital(&client(read)),
                 seconds(read.invoked_ns),
                 client(write),

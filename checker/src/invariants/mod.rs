@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
@@ -85,7 +86,7 @@ pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result
         0 if found.reads == 0 => judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
         0 if found.holds.is_empty() => {}
         0 => judgement.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
-        count => judgement.conclude(Outcome::Fail, &format!("{count} contradictions")),
+        count => judgement.conclude(Outcome::Fail, &plural(count, "violation")),
     }
     Ok(judgement)
 }

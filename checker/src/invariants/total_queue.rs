@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{Found, Invariant};
@@ -65,7 +66,7 @@ impl Invariant for TotalQueue {
                             }
                         }
                         Value::Null => {}
-                        _ => return Err(fields.wrong_output("a list of all that was left as output")),
+                        _ => return Err(fields.wrong_output("a list of the remaining values as output")),
                     }
                 }
                 "dequeue" | "drain" => {}
@@ -89,13 +90,13 @@ impl Invariant for TotalQueue {
                 let (class, why) = match ins.first() {
                     Some(_) => (
                         AnomalyClass::FailedTookEffect,
-                        "though to put it in had definitely failed",
+                        "although its enqueue had definitely failed",
                     ),
-                    None => (AnomalyClass::PhantomValue, "and nobody ever put it in"),
+                    None => (AnomalyClass::PhantomValue, "but no client enqueued it"),
                 };
                 let shown: Vec<&'a Operation> = ins.first().into_iter().chain([out]).copied().collect();
                 let sentence = format!(
-                    "The queue gave {value} to {} at {}, {why}.",
+                    "The queue returned {value} to {} at {}, {why}.",
                     client(out),
                     seconds(out.invoked_ns)
                 );
@@ -133,8 +134,8 @@ impl Invariant for TotalQueue {
                 AnomalyClass::LostWrite,
                 &[enqueue, drain],
                 format!(
-                    "{value} was put in by {}, which was acknowledged at {}, but the drain of {} that ended at {} did not find it, \
-                     and nobody else got it.",
+                    "The value {value} was enqueued by {} and acknowledged at {}, but it was never dequeued, and \
+                     the drain by {} at {} did not return it.",
                     client(enqueue),
                     seconds(enqueue.completed_ns.unwrap_or(enqueue.invoked_ns)),
                     client(drain),
@@ -143,20 +144,27 @@ impl Invariant for TotalQueue {
             );
         }
         if taken > 0 {
-            let holds = format!("{taken} values may have gone to clients that got no answer");
+            let holds = format!(
+                "{taken} may have been taken by dequeues that timed out",
+                taken = plural(taken, "value")
+            );
             found.holds.push(holds);
         }
         if unchecked > 0 && !is_drained {
-            found.untested = Some("the queue was never drained, so lost values would not show");
+            found.untested = Some("the queue was never drained, so lost values could not be detected");
         } else if is_unused {
             found.untested = Some("no enqueue was acknowledged, so no value could have been lost");
         } else if unchecked > 0 {
             found.holds.push(format!(
-                "{unchecked} values were acknowledged too late for the last drain"
+                "{unchecked} acknowledged too late for the last drain",
+                unchecked = plural(unchecked, "value")
             ));
         }
         if again > 0 {
-            found.holds.push(format!("{again} values came out once more"));
+            found.holds.push(format!(
+                "{again} dequeued more than once",
+                again = plural(again, "value")
+            ));
         }
         Ok(())
     }

@@ -25,10 +25,10 @@ pub enum CertificateError {
     #[error("the order has entry {0} twice")]
     Twice(u32),
     /// An entry that ended ok is missing.
-    #[error("the order leaves out entry {0}, which ended ok")]
+    #[error("the order omits entry {0}, which succeeded")]
     Missing(usize),
     /// Two entries contradict real time.
-    #[error("the order has entry {first} before entry {second}, which had ended before the other began")]
+    #[error("the order has entry {first} before entry {second}, which completed before the other started")]
     RealTime {
         /// The entry that comes first in the order, but began later.
         first: u32,
@@ -36,7 +36,7 @@ pub enum CertificateError {
         second: u32,
     },
     /// A result does not fit the state.
-    #[error("the specification refuses entry {0} at its position")]
+    #[error("the specification rejects entry {0} at its position")]
     Illegal(u32),
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{Change, text};
-use crate::explain::{Anomaly, seconds};
+use crate::explain::{Anomaly, client, seconds};
 use crate::faults::Periods;
 
 /// A lease cannot expire within its time to live divided by this. The margin covers members whose clocks run fast.
@@ -117,7 +117,8 @@ impl<'a> Holders<'a> {
             };
             if let Some(unlock) = held.unlock.filter(is_before) {
                 let sentence = format!(
-                    "{} was released at {}, and a change of {} that required it was sent at {} and took effect.",
+                    "A write succeeded after its lock had been released. The lock {} was released at {}, but a \
+                     write to {} that required it was sent at {} and took effect.",
                     held.key,
                     self.end(unlock),
                     change.key,
@@ -132,8 +133,8 @@ impl<'a> Holders<'a> {
             && self.is_neither_released_nor_expired(held, operation)
         {
             let sentence = format!(
-                "{} was granted at {}, and {} rejected a change of {} that required it at {}, before it was released or \
-                 its lease could expire.",
+                "The lock {} was granted at {}, but {} rejected a write to {} that required it at {}, before the \
+                 lock was released or its lease could expire.",
                 held.key,
                 self.end(held.lock),
                 operation.node,
@@ -193,21 +194,21 @@ impl<'a> Holders<'a> {
                 let sent = seconds(self.operations[change].invoked_ns);
                 (
                     Some(change),
-                    format!("a change that required it was sent at {sent} and took effect"),
+                    format!("a write that required that lock was sent at {sent} and succeeded"),
                 )
             }
             None => (
                 earlier.lease.map(|(grant, _)| grant),
-                "it was not released, and its lease cannot have expired".to_owned(),
+                "that lock had not been released, and its lease could not have expired yet".to_owned(),
             ),
         };
         let sentence = format!(
-            "Two clients held {} at once: {} granted it to {} at {}, while {} had held it since {} ({why}).",
+            "Two clients held {} at the same time. It was granted to {} at {}, while client {} \
+             had held it since {} ({why}).",
             later.name,
-            granted.node,
-            later.key,
+            client(granted),
             self.end(later.lock),
-            earlier.key,
+            self.operations[earlier.lock].process,
             self.end(earlier.lock)
         );
         Anomaly::new(
@@ -216,6 +217,7 @@ impl<'a> Holders<'a> {
             sentence,
         )
         .on(Some(later.name))
+        .blaming(later.lock, "another client still held the lock".to_owned())
     }
 
     /// Formats the time at which an operation completed.

@@ -21,6 +21,7 @@ mod holders;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
@@ -39,10 +40,10 @@ use holders::Holders;
 pub const SPECIFICATION: &str = "lock";
 
 /// A one-line summary.
-pub const SUMMARY: &str = "two holders of a lock never both change what it guards";
+pub const SUMMARY: &str = "locks are mutually exclusive and protect the data that they guard";
 
 /// The title of the property in reports.
-pub const TITLE: &str = "Two holders of a lock never both change what it guards";
+pub const TITLE: &str = "Locks are mutually exclusive and protect their data";
 
 /// The recorded form of the workload's requests on keys.
 const FORMAT: Format = Format {
@@ -101,18 +102,21 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     findings.extend(by_values.iter().flat_map(|judgement| judgement.findings.clone()));
     let plain = if_any(overwritten, |lost| {
         format!(
-            "; of the changes that did not compare the lock's key {lost} overwrote another one, which is to be \
-             expected on every store"
+            "; {lost} overwrote another, which is expected on any store",
+            lost = plural(lost, "unguarded write")
         )
     });
     let passed = match (granted, made + handed_over) {
         (0, 0) => "no lock was ever granted, so locks were not tested".to_owned(),
         (_, 0) => {
-            "no lock passed to a second holder and no guarded change succeeded, so locks were not tested".to_owned()
+            "no lock passed to a second holder and no guarded write succeeded, so locks were not tested".to_owned()
         }
         _ => format!(
-            "locks were granted {granted} times, never to two clients at once; {made} changes compared the lock's key, \
-             and each was built on the one before; {rejected} were rejected, since the lock had ended{plain}"
+            "{granted}, never to two clients at once; {made} succeeded with no lost update; {rejected} rejected \
+             because the lock had been lost{plain}",
+            granted = plural(granted, "lock grant"),
+            made = plural(made, "guarded write"),
+            rejected = grouped(rejected)
         ),
     };
     let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
@@ -159,7 +163,7 @@ fn check(events: &[Event], operations: &[Operation], clock_faults: &Periods) -> 
     ];
     let first = |found: Vec<Anomaly>| {
         let more = if_any(found.len().saturating_sub(1), |n| {
-            format!(" This happened {n} more times.")
+            format!(" This happened {n}.", n = plural(n, "more time"))
         });
         let mut first = found.into_iter().next()?;
         first.sentence += &more;
@@ -255,8 +259,8 @@ fn changes(operations: &[Operation]) -> Result<BTreeMap<usize, Change<'_>>, Pars
 fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[usize]) -> Anomaly {
     let [first, second] = [&operations[same[0]], &operations[same[1]]];
     let sentence = format!(
-        "Two holders of one lock changed {key} from {expected}: to {} through {} at {}, and to {} through {} at {}, though both \
-         compared the lock's key. One of these updates is lost.",
+        "Two holders of the same lock both updated {key} from {expected}: to {} through {} at {}, and to {} \
+         through {} at {}. Both writes were guarded by the lock, and one of them was lost.",
         field(&first.input, "value"),
         first.node,
         seconds(first.invoked_ns),
@@ -302,7 +306,7 @@ fn describe(operation: &Operation) -> String {
         }
         "grant" => ("grant".to_owned(), format!("lease {}", field(output, "lease"))),
         "lock" => (format!("lock {}", text(input, "name")), field(output, "key")),
-        "look" => (format!("look {key}"), plain(output)),
+        "look" => (format!("read {key}"), plain(output)),
         function => return format!("{function} {key}"),
     };
     match operation.ending {
@@ -411,7 +415,8 @@ mod tests {
         let lost = judged(&[("a", 1, false, true), ("a", 1, false, true), ("b", 1, true, true)]);
         assert_eq!(lost.outcome, Outcome::Pass);
         assert!(
-            lost.detail.contains("1 overwrote another one, which is to be expected"),
+            lost.detail
+                .contains("1 unguarded write overwrote another, which is expected"),
             "{}",
             lost.detail
         );

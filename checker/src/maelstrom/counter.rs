@@ -7,6 +7,7 @@
 //! | `read` | null | the sum |
 
 use itertools::Itertools as _;
+use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::{FinalRead, Guarantee, History, Violations};
@@ -30,7 +31,7 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
         true => "an eventually consistent counter that grows and shrinks: add, read",
         false => "an eventually consistent counter that only grows: add, read",
     };
-    const PROPERTY: (&'static str, &'static str) = ("counter", "Every node counts what was acknowledged");
+    const PROPERTY: (&'static str, &'static str) = ("counter", "Every node counts all acknowledged additions");
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         let (mut acknowledged, mut indeterminate) = (Vec::new(), Vec::new());
@@ -79,7 +80,10 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
                 )
             });
         }
-        let passed = format!("{} of {0} final reads returned the sum, {sums}", reads.len());
+        let passed = format!(
+            "all final reads ({}) returned the correct sum, {sums}",
+            grouped(reads.len())
+        );
         let changes = acknowledged.iter().filter(|delta| **delta != 0).count();
         Ok(history.converged(changes, &behind, passed))
     }

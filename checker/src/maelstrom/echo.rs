@@ -27,7 +27,7 @@ impl Guarantee for Echo {
             if echo.output != *sent && echo.output.get("echo") != Some(sent) {
                 found.add(AnomalyClass::WrongAnswer, &[echo], || {
                     let (sent, returned) = (brief(sent), brief(&echo.output));
-                    format!("{} received {sent} and returned {returned}.", echo.node)
+                    format!("{} was sent {sent}, but echoed {returned}.", echo.node)
                 });
             }
         }

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::{Guarantee, History, Violations};
@@ -26,7 +27,7 @@ pub(crate) struct Kafka;
 impl Guarantee for Kafka {
     const NAME: &'static str = "kafka";
     const SUMMARY: &'static str = "logs with offsets: send, poll, commit_offsets, list_committed_offsets";
-    const PROPERTY: (&'static str, &'static str) = ("kafka", "Logs keep every message in its order");
+    const PROPERTY: (&'static str, &'static str) = ("kafka", "Logs keep every message in order");
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         let mut logs = Logs::default();
@@ -44,12 +45,19 @@ impl Guarantee for Kafka {
         Ok(if acknowledged == 0 {
             (Outcome::Vacuous, "no message was acknowledged".to_owned())
         } else if unseen == 0 {
-            let detail = format!("polls returned {acknowledged} of {acknowledged} acknowledged messages");
+            let detail = format!(
+                "polls returned every acknowledged message ({acknowledged})",
+                acknowledged = grouped(acknowledged)
+            );
             (Outcome::Pass, detail)
         } else if let Some(reason) = history.missing_final_reads("poll") {
             (Outcome::Vacuous, reason)
         } else {
-            let detail = format!("the final polls ended before they reached {unseen} of {acknowledged} messages");
+            let detail = format!(
+                "the final polls stopped before they reached {unseen} of {acknowledged}",
+                unseen = grouped(unseen),
+                acknowledged = plural(acknowledged, "message")
+            );
             (Outcome::Unknown, detail)
         })
     }
@@ -227,7 +235,11 @@ impl<'a> Log<'a> {
                 }),
                 Some(&send) if send.ending == Ending::Fail => {
                     found.add(AnomalyClass::FailedTookEffect, &[send, by], || {
-                        format!("{} returned {}, whose send definitely failed.", by.node, at())
+                        format!(
+                            "{} returned {}, although sending it had definitely failed.",
+                            by.node,
+                            at()
+                        )
                     })
                 }
                 Some(_) if other != message => found.add(AnomalyClass::WrongAnswer, &[first, by], || {
@@ -236,7 +248,11 @@ impl<'a> Log<'a> {
                     format!("Offset {offset} of key {key} has two messages: {other} on {one}, and {message} on {two}.")
                 }),
                 Some(_) if elsewhere != offset => found.add(AnomalyClass::DuplicateElements, &[earlier, by], || {
-                    format!("{} has {}, but it is also at offset {elsewhere}.", by.node, at())
+                    format!(
+                        "{} has {}, but the same message is also at offset {elsewhere}.",
+                        by.node,
+                        at()
+                    )
                 }),
                 Some(_) => {}
             }
@@ -302,7 +318,7 @@ impl<'a> Log<'a> {
         for (offset, message, send) in self.acknowledged() {
             let (poll, why) = match (self.polled.range(offset..).next(), end) {
                 (Some((polled, _)), _) if *polled == offset => continue,
-                (Some((_, later)), _) => (*later, "polls return later offsets"),
+                (Some((_, later)), _) => (*later, "polls returned later offsets"),
                 (None, Some(end)) => (end, "the final polls reached the end of the log"),
                 (None, None) => {
                     unseen += 1;
@@ -311,7 +327,8 @@ impl<'a> Log<'a> {
             };
             found.add(AnomalyClass::LostWrite, &[send, poll], || {
                 format!(
-                    "{} acknowledged message {} at offset {offset} of key {key}. No poll returns it, although {why}.",
+                    "{} acknowledged message {} at offset {offset} of key {key}. No poll returned it, although \
+                     {why}.",
                     send.node,
                     brief(message)
                 )

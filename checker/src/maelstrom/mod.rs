@@ -151,7 +151,7 @@ impl<'a> History<'a> {
             (Outcome::Pass, passed)
         } else {
             let nodes = behind.iter().map(|read| read.node).sorted().dedup().join(", ");
-            let reason = format!("{nodes} had not converged and was still changing; raise --recovery-time");
+            let reason = format!("{nodes} had not converged yet; raise --recovery-time");
             (Outcome::Unknown, reason)
         }
     }

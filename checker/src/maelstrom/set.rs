@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use itertools::Itertools as _;
+use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::{FinalRead, Guarantee, History, Violations};
@@ -125,21 +126,21 @@ fn check<'a>(
             Some(_) if is_changing => behind.push(read),
             Some(&(value, add)) => found.add(AnomalyClass::LostWrite, &[add, read], || {
                 format!(
-                    "{} acknowledged {noun} {}, but the final read on {} does not have it. That read lacks {} of {} \
-                     acknowledged {noun}s.",
+                    "{} acknowledged {noun} {}, but the final read on {} does not contain it. That read is \
+                     missing {} of {} acknowledged {noun}s.",
                     add.node,
                     brief(value),
                     read.node,
-                    1 + lost.count(),
-                    acknowledged.len(),
+                    grouped(1 + lost.count()),
+                    grouped(acknowledged.len())
                 )
             }),
         }
     }
     let passed = format!(
-        "{} of {0} acknowledged {noun}s are in {} of {1} final reads; stable-latencies {} ms",
-        acknowledged.len(),
-        reads.len(),
+        "all acknowledged {noun}s ({}) are in every final read ({}); stable-latencies {} ms",
+        grouped(acknowledged.len()),
+        grouped(reads.len()),
         stable_latencies(history, &added)
     );
     Ok(history.converged(acknowledged.len(), &behind, passed))
@@ -159,9 +160,10 @@ fn check_read<'a>(
         let (class, why) = match element.attempt {
             _ if element.is_reported => continue,
             None => (AnomalyClass::PhantomValue, ", but no client sent it"),
-            Some(add) if add.ending == Ending::Fail => {
-                (AnomalyClass::FailedTookEffect, ", whose write definitely failed")
-            }
+            Some(add) if add.ending == Ending::Fail => (
+                AnomalyClass::FailedTookEffect,
+                ", although its write had definitely failed",
+            ),
             Some(add) if Some(add.invoked) > read.completed => (AnomalyClass::PhantomValue, " before it was sent"),
             Some(_) if !seen.insert(value) => (AnomalyClass::DuplicateElements, " twice in one read"),
             Some(_) => continue,

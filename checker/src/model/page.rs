@@ -13,9 +13,8 @@ use super::Verdict;
 const PAGE_STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;max-width:1180px;margin:2em auto;padding:0 1em}\
                           h1{font-size:1.5em}section{margin:2em 0}small{opacity:.7}";
 
-const LEGEND: &str = "Each bar is a call, from its invocation to its return. The numbers give a legal order, with the \
-                      state after each step below. ✗ marks a call that fits nowhere after them. A dashed call is \
-                      indeterminate.";
+const LEGEND: &str = "Each bar is a call, from its invocation to its return. The numbers show a legal order, with the state after \
+     each step below. ✗ marks a call that cannot follow them. A dashed call is indeterminate.";
 
 /// Maximum length of a paragraph, in characters.
 const TEXT_CHARS_MAX: usize = 4_000;

@@ -171,7 +171,7 @@ fn a_long_violation_is_explained_by_a_few_operations_and_a_page() {
 
     let message = message(&recorder.history());
     for part in [
-        "No order of these 6 operations",
+        "No order of the 6 operations",
         "excerpt",
         "Push(7) → None",
         "✗",

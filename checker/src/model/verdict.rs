@@ -80,8 +80,8 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
     let mut judgement = explained(reader, events, operations, options, &judged, budget, &minimise);
     for finding in &mut judgement.findings {
         if let Some(start) = starts.borrow_mut().remove(&finding.key) {
-            finding.sentence += " This is an excerpt: it starts from the state after one legal order of the earlier \
-                                 operations, and no other order of them helps.";
+            finding.sentence += " This is an excerpt. It starts from the state after one legal order of the earlier operations; \
+                 no other order of them avoids the violation.";
             finding.state_before = start;
         }
     }

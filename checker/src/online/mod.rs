@@ -150,13 +150,13 @@ impl Reason {
     /// Returns a sentence to append to the operation.
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::NotCurrent => "the value was never written, or was overwritten before the operation began",
+            Self::NotCurrent => "the value was never written, or was overwritten before the operation started",
             Self::Overlap => "the value had already been replaced by another one",
             Self::Replaced => "two operations replaced the same value, and both took effect",
-            Self::DidNotHappen => "it definitely did not happen, but its value had been seen",
+            Self::DidNotHappen => "the operation definitely failed, but its value had already been read",
             Self::Contradiction => "the response contradicts the request",
-            Self::Older => "the revision is older than one that was shown before the operation began",
-            Self::NoOrder => "no order of the operations explains this answer and those before it",
+            Self::Older => "the revision is older than one that was returned before the operation started",
+            Self::NoOrder => "no order of the operations explains this response and the earlier ones",
         }
     }
 }

@@ -25,7 +25,7 @@ const CONFIGURATIONS_MAX: usize = 16;
 
 impl Invariant for AcknowledgedOnQuorum {
     const ID: &'static str = "acknowledged-on-quorum";
-    const TITLE: &'static str = "an acknowledged write is durable on a quorum";
+    const TITLE: &'static str = "acknowledged writes are durable on a quorum";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
@@ -69,7 +69,7 @@ impl Invariant for AcknowledgedOnQuorum {
             Some(Broken::at(*index, chain, what + &why).under(in_force))
         };
         if let Some(other) = committed.term(*index).filter(|other| other != term) {
-            return broken(format!(", but the committed entry there is of term {other}"));
+            return broken(format!(", but the committed entry at that index is from term {other}"));
         }
         let by = self.committed_by.iter().rev().find(|(from, _)| from <= index);
         let candidates = std::iter::once(in_force).chain(by.map(|(_, configuration)| configuration));
@@ -83,8 +83,8 @@ impl Invariant for AcknowledgedOnQuorum {
         let who = holders_text(in_force, view, holds);
         let sets = voters_text(view, in_force);
         if is_held {
-            return broken(", which nobody had committed".to_owned());
+            return broken(" before it was committed".to_owned());
         }
-        broken(format!(", which no majority of {sets} held durably: {who}"))
+        broken(format!(" before it was durable on a majority of {sets} ({who})"))
     }
 }

@@ -34,7 +34,7 @@ const ENTRIES_MAX: usize = 1 << 20;
 
 impl Invariant for AppliedAgree {
     const ID: &'static str = "applied-agree";
-    const TITLE: &'static str = "all nodes apply the same entries to the same effect";
+    const TITLE: &'static str = "all nodes apply the same entries with the same result";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
@@ -48,12 +48,12 @@ impl Invariant for AppliedAgree {
                 *judged += 1;
                 let member = scene.view.node(node)?;
                 if let Some(before) = member.applied.filter(|before| before.0 + 1 != index.0) {
-                    let sentence = format!("{node} applied entry {index} right after entry {before}");
+                    let sentence = format!("{node} applied entry {index} out of order, directly after entry {before}");
                     return Some(Broken::at(index, None, sentence));
                 }
                 // A restarted node applies the entries that its log records as committed before it reports a commit.
                 if scene.scope == Scope::Exact && !scene.view.committed().covers(index) {
-                    let sentence = format!("{node} applied entry {index} of term {term} before anybody committed it");
+                    let sentence = format!("{node} applied entry {index} of term {term} before it was committed");
                     return Some(Broken::at(index, None, sentence));
                 }
                 let mine = Applied {
@@ -72,11 +72,15 @@ impl Invariant for AppliedAgree {
                 (Applied { by: node, ..other } != mine).then(|| {
                     let text = |one: Applied| {
                         format!(
-                            "{} applied operation {} of term {} and came to revision {}",
+                            "{} applied operation {} of term {} and reached revision {}",
                             one.by, one.operation, one.term, one.revision
                         )
                     };
-                    let sentence = format!("At entry {index} {}, but {}", text(mine), text(other));
+                    let sentence = format!(
+                        "Nodes applied entry {index} differently: {}, but {}",
+                        text(mine),
+                        text(other)
+                    );
                     Broken::at(index, None, sentence)
                 })
             }
@@ -87,7 +91,7 @@ impl Invariant for AppliedAgree {
                 let committed = scene.view.committed();
                 if let Some(chain) = committed.chain(last.index).filter(|chain| *chain != last.chain) {
                     let sentence = format!(
-                        "{node} has a snapshot up to entry {} that is not of the committed log",
+                        "{node} has a snapshot up to entry {} that does not match the committed log",
                         last.index
                     );
                     return Some(Broken::at(last.index, Some(chain), sentence));
@@ -98,15 +102,15 @@ impl Invariant for AppliedAgree {
                     .filter(|applied| applied.revision != revision)
                 {
                     let sentence = format!(
-                        "{node} has a snapshot up to entry {} with revision {revision}, but {} applied that entry and came to \
-                         revision {}",
+                        "{node} has a snapshot up to entry {} at revision {revision}, but {} reached revision {} \
+                         when it applied that entry",
                         last.index, applied.by, applied.revision
                     );
                     return Some(Broken::at(last.index, Some(last.chain), sentence));
                 }
                 let (known, by) = *self.digests.entry(last.index).or_insert((digest, node));
                 (known != digest).then(|| {
-                    let sentence = format!("{node} and {by} have snapshots up to entry {} that differ", last.index);
+                    let sentence = format!("{node} and {by} have different snapshots up to entry {}", last.index);
                     Broken::at(last.index, Some(last.chain), sentence)
                 })
             }

@@ -23,7 +23,7 @@ pub struct BootIsFold;
 
 impl Invariant for BootIsFold {
     const ID: &'static str = "boot-is-fold";
-    const TITLE: &'static str = "a node recovers all that it said was durable";
+    const TITLE: &'static str = "nodes recover everything that they reported as durable";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
@@ -46,7 +46,7 @@ impl Invariant for BootIsFold {
                     return Some(lost(node, known.log.last(), recovered));
                 }
                 if purged.map(|purged| purged.index) < known.purged {
-                    let sentence = format!("{node} recovered a log from before it was purged");
+                    let sentence = format!("{node} recovered log entries that it had already purged");
                     return Some(Broken::new(sentence));
                 }
                 let last = last.filter(|last| known.log.last() == Some(last.index) && !known.is_cutting)?;
@@ -54,7 +54,9 @@ impl Invariant for BootIsFold {
                     && known.log.chain(last.index).is_none_or(|chain| chain == last.chain);
                 (!is_same).then(|| {
                     let index = last.index;
-                    let sentence = format!("{node} recovered another entry {index} than it had said was durable");
+                    let sentence = format!(
+                        "{node} recovered a different entry {index} from the one that it had reported as durable"
+                    );
                     Broken::at(index, known.log.chain(index), sentence)
                 })
             }
@@ -64,7 +66,8 @@ impl Invariant for BootIsFold {
                 *judged += 1;
                 (!is_first).then(|| {
                     let sentence = format!(
-                        "{node} starts with entry {index} of term {term}, without a snapshot of what was before it"
+                        "{node} started applying at entry {index} of term {term} without a snapshot of the \
+                         earlier entries"
                     );
                     Broken::at(index, None, sentence)
                 })
@@ -89,17 +92,17 @@ fn differs_from_disk(
     if on_disk != last {
         let text = |end: Option<Position>| match end {
             Some(Position { index, term, .. }) => format!("with entry {index} of term {term}"),
-            None => "with no entry at all".to_owned(),
+            None => "with no entries".to_owned(),
         };
         let why = match log.ends_early() {
             Some(why) => format!(" ({why})"),
             None if on_disk.map(|end| (end.index, end.term)) == last.map(|end| (end.index, end.term)) => {
-                " too, but what comes before it is another log".to_owned()
+                " too, but the earlier entries differ".to_owned()
             }
             None => String::new(),
         };
         let sentence = format!(
-            "{node} recovered a log that ends {}, and the one on its disk ends {}{why}",
+            "{node} recovered a log that ends {}, but the log on its disk ends {}{why}",
             text(last),
             text(on_disk)
         );
@@ -107,7 +110,7 @@ fn differs_from_disk(
         return Some(Broken::at(end.index, None, sentence));
     }
     (vote != vote_on_disk).then(|| {
-        let sentence = format!("{node} recovered another vote than the one on its disk");
+        let sentence = format!("{node} recovered a different vote from the one on its disk");
         Broken::new(sentence)
     })
 }
@@ -115,9 +118,9 @@ fn differs_from_disk(
 fn lost(node: NodeId, durable: Option<LogIndex>, recovered: Option<LogIndex>) -> Broken {
     let index = durable.unwrap_or_default();
     let ends = recovered.map_or_else(
-        || "no entry at all".to_owned(),
-        |last| format!("entry {last} as the last one"),
+        || "an empty log".to_owned(),
+        |last| format!("a log that ends at entry {last}"),
     );
-    let sentence = format!("{node} recovered {ends}, although it had said that entry {index} was durable");
+    let sentence = format!("{node} recovered {ends}, although it had reported entry {index} as durable");
     Broken::at(index, None, sentence)
 }

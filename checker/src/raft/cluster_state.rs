@@ -73,7 +73,7 @@ pub fn draw(
                 node: None,
                 member: id,
                 standing: standing(configuration, id),
-                note: "it has never said anything".to_owned(),
+                note: "never reported any state".to_owned(),
                 ..MemberPicture::default()
             });
         }

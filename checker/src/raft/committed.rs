@@ -17,7 +17,7 @@ pub struct CommittedOnQuorum;
 
 impl Invariant for CommittedOnQuorum {
     const ID: &'static str = "committed-on-quorum";
-    const TITLE: &'static str = "a committed entry is durable on a quorum";
+    const TITLE: &'static str = "committed entries are durable on a quorum";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
@@ -29,7 +29,8 @@ impl Invariant for CommittedOnQuorum {
             let known = view.committed().term(index).filter(|known| *known != term)?;
             let node = scene.moment.node;
             let sentence = format!(
-                "{node} took entry {index} of term {term} as committed, and another had one of term {known} there"
+                "{node} committed entry {index} of term {term}, but an entry of term {known} was already \
+                 committed at that index"
             );
             return Some(Broken::at(index, chain, sentence));
         }
@@ -51,7 +52,7 @@ impl Invariant for CommittedOnQuorum {
         let who = holders_text(own, view, holds);
         let (node, voters) = (scene.moment.node, voters_text(view, own));
         let sentence = format!(
-            "{node} took entry {index} of term {term} as committed, which no majority of {voters} held durably: {who}"
+            "{node} committed entry {index} of term {term} before it was durable on a majority of {voters} ({who})"
         );
         Some(Broken::at(index, chain, sentence).under(own))
     }

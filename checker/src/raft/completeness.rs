@@ -22,7 +22,7 @@ pub struct LeaderHasAll;
 
 impl Invariant for LeaderHasAll {
     const ID: &'static str = "leader-completeness";
-    const TITLE: &'static str = "a leader holds all that was committed before";
+    const TITLE: &'static str = "every leader has all previously committed entries";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
@@ -70,7 +70,8 @@ fn lacks(node: NodeId, member: &Member, leads: Term, entry: (LogIndex, Term, Opt
         .last()
         .map_or_else(|| "nothing".to_owned(), |last| format!("entry {last}"));
     let sentence = format!(
-        "{node} leads term {leads} without the committed entry {index} of term {term}; its log ends with {last}"
+        "{node} became leader of term {leads} without committed entry {index} of term {term}; its log ends with \
+         {last}"
     );
     Some(Broken::at(index, chain, sentence))
 }

@@ -106,8 +106,8 @@ impl Invariant for ReadsConfirmed {
                 let named = self.named.get(&(term, read_index)).copied();
                 (named.is_none_or(|named| named < begun)).then(|| {
                     let sentence = format!(
-                        "{node} answers the linearizable read {operation} at index {read_index}, which no leader of term {term} \
-                         named after the read had arrived"
+                        "{node} served a linearizable read (operation {operation}) without getting a new read \
+                         index from the leader of term {term}; it used index {read_index}"
                     );
                     Broken::at(read_index, None, sentence)
                 })
@@ -129,16 +129,16 @@ impl ReadsConfirmed {
         let member = scene.view.node(node)?;
         let broken = |why: String| {
             let sentence =
-                format!("{node} names index {index} for a linearizable read as the leader of term {term}, {why}");
+                format!("{node} allowed a linearizable read as leader of term {term} {why} (read index {index})");
             Some(Broken::at(index, None, sentence))
         };
         if member.leads != Some(term) {
-            return broken("but was not elected to that in this incarnation".to_owned());
+            return broken("without having been elected since its last restart".to_owned());
         }
         // A read that waits for an entry of the leader's own term also waits for its commit.
         let has_committed = member.commit.is_some_and(|(_, committed)| committed == term);
         if !has_committed && Some(index) <= member.elected_at {
-            return broken("but has neither committed an entry of that term nor named one".to_owned());
+            return broken("before it had committed an entry in that term".to_owned());
         }
         let configuration = member.configuration()?;
         let confirms = |voter: MemberId| {
@@ -152,7 +152,7 @@ impl ReadsConfirmed {
             return None;
         }
         let voters = voters_text(scene.view, configuration);
-        let why = format!("but no majority of {voters} had answered a message that it sent after the read arrived");
+        let why = format!("without confirming with a majority of {voters} that it was still the leader");
         broken(why).map(|broken| broken.under(configuration))
     }
 }

@@ -25,7 +25,7 @@ const VOTES_MAX: usize = 512;
 
 impl Invariant for OneLeader {
     const ID: &'static str = "one-leader";
-    const TITLE: &'static str = "one leader in a term, elected by a majority";
+    const TITLE: &'static str = "each term has at most one leader, elected by a majority";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
@@ -52,7 +52,7 @@ impl Invariant for OneLeader {
         match self.leaders.get(&term) {
             Some((known, said_by)) if *known != leader => {
                 return Some(Broken::new(format!(
-                    "term {term} has two leaders: {} by the word of {said_by}, and {} by that of {node}",
+                    "Term {term} has two leaders: {} according to {said_by}, and {} according to {node}",
                     scene.view.name(*known),
                     scene.view.name(leader),
                 )));
@@ -69,7 +69,8 @@ impl Invariant for OneLeader {
         let voted = |member| self.votes.get(&(term, member)) == Some(&leader);
         (!configuration.is_quorum(voted)).then(|| {
             let voters = voters_text(scene.view, configuration);
-            let sentence = format!("{node} leads term {term} without durable votes of a majority of {voters}");
+            let sentence =
+                format!("{node} became leader of term {term} without durable votes from a majority of {voters}");
             Broken::new(sentence).under(configuration)
         })
     }

@@ -27,7 +27,7 @@ const OPERATIONS_MAX: usize = 1 << 20;
 
 impl Invariant for FailedStaysOut {
     const ID: &'static str = "failed-stays-out";
-    const TITLE: &'static str = "an operation that failed is not committed";
+    const TITLE: &'static str = "failed operations are never committed";
 
     fn hear(&mut self, scene: &mut Scene<'_>, _judged: &mut u64) -> Option<Broken> {
         let Evidence::Apply {
@@ -60,6 +60,8 @@ impl Invariant for FailedStaysOut {
 }
 
 fn broken(operation: u64, index: LogIndex) -> Broken {
-    let sentence = format!("Operation {operation} failed by the word of its client, and took effect at entry {index}");
+    let sentence = format!(
+        "Operation {operation} was committed as entry {index}, although its client was told that it had failed"
+    );
     Broken::at(index, None, sentence)
 }

@@ -23,7 +23,7 @@ pub struct CommittedKept;
 
 impl Invariant for CommittedKept {
     const ID: &'static str = "committed-kept";
-    const TITLE: &'static str = "no committed entry is cut off or purged too early";
+    const TITLE: &'static str = "committed entries are never truncated or purged too early";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         match *scene.evidence {
@@ -35,11 +35,11 @@ impl Invariant for CommittedKept {
                 *judged += 1;
                 (snapshot.is_none_or(|snapshot| snapshot.index < upto.index)).then(|| {
                     let has = snapshot.map_or_else(
-                        || "has no durable snapshot".to_owned(),
-                        |snapshot| format!("has a durable snapshot up to entry {} only", snapshot.index),
+                        || "it has no durable snapshot".to_owned(),
+                        |snapshot| format!("its durable snapshot only covers entries up to {}", snapshot.index),
                     );
                     let node = scene.moment.node;
-                    let sentence = format!("{node} purged its log up to entry {} and {has}", upto.index);
+                    let sentence = format!("{node} purged its log up to entry {}, but {has}", upto.index);
                     Broken::at(upto.index, Some(upto.chain), sentence)
                 })
             }
@@ -55,7 +55,8 @@ fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, judged: &mut u64) -> Op
     let own = [member.commit.map(|(index, _)| index), member.applied];
     let kept = after.map_or_else(|| "the beginning".to_owned(), |after| format!("entry {after}"));
     if let Some(own) = own.into_iter().flatten().max().filter(|own| Some(*own) > after) {
-        let sentence = format!("{node} cuts its log after {kept}, although it took entry {own} as committed");
+        let sentence =
+            format!("{node} truncated its log after {kept}, although it knew that entry {own} was committed");
         return Some(Broken::at(own, None, sentence));
     }
     let committed = scene.view.committed();
@@ -76,6 +77,7 @@ fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, judged: &mut u64) -> Op
         cut.get_or_insert((index, term));
     }
     let (index, term) = cut?;
-    let sentence = format!("{node} cuts its log after {kept}, and with it the committed entry {index} of term {term}");
+    let sentence =
+        format!("{node} truncated its log after {kept}, which removed committed entry {index} of term {term}");
     Some(Broken::at(index, committed.chain(index), sentence))
 }

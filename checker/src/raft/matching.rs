@@ -24,7 +24,7 @@ const ENTRIES_MAX: usize = 1 << 16;
 
 impl Invariant for LogsMatch {
     const ID: &'static str = "logs-match";
-    const TITLE: &'static str = "equal index and term mean equal logs";
+    const TITLE: &'static str = "logs that share an entry are identical up to that entry";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let (index, term, chain) = match *scene.evidence {
@@ -57,7 +57,8 @@ impl Invariant for LogsMatch {
         (other != chain).then(|| {
             let (one, two) = (cluster_state::chain_text(chain), cluster_state::chain_text(other));
             let sentence = format!(
-                "{node} and {by} both have entry {index} of term {term}, but not the same log: chain {one} and {two}"
+                "{node} and {by} both have entry {index} of term {term}, but their logs differ up to that entry \
+                 (hashes {one} and {two})"
             );
             Broken::at(index, Some(other), sentence)
         })

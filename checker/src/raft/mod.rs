@@ -333,11 +333,11 @@ fn led_then(view: &View, logs: &dyn LogReader) -> String {
     let leaders: Vec<String> = view
         .nodes()
         .filter(|(node, _)| logs.is_up(*node) != Some(false))
-        .filter_map(|(node, member)| member.leads.map(|term| format!("{node} led term {term}")))
+        .filter_map(|(node, member)| member.leads.map(|term| format!("{node} was the leader of term {term}")))
         .collect();
     match leaders.as_slice() {
-        [] => "Nobody led at that instant.".to_owned(),
-        leaders => format!("At that instant {}.", leaders.join(", ")),
+        [] => "There was no leader at that time.".to_owned(),
+        leaders => format!("At that time, {}.", leaders.join(", and ")),
     }
 }
 
@@ -378,7 +378,7 @@ fn holders_text(configuration: &Configuration, view: &View, mut holds: impl FnMu
     let holders = voters.filter(|member| holds(*member));
     let names = holders.map(|member| view.name(member)).sorted().collect_vec();
     match names.as_slice() {
-        [] => "none of them has it".to_owned(),
+        [] => "no node has it".to_owned(),
         [one] => format!("only {one} has it"),
         several => format!("only {} have it", several.join(", ")),
     }

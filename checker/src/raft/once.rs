@@ -22,7 +22,7 @@ const OPERATIONS_MAX: usize = 1 << 20;
 
 impl Invariant for CommittedOnce {
     const ID: &'static str = "committed-once";
-    const TITLE: &'static str = "an operation is committed at most once";
+    const TITLE: &'static str = "each operation is committed at most once";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let Evidence::Apply { index, operation, .. } = *scene.evidence else {
@@ -38,9 +38,8 @@ impl Invariant for CommittedOnce {
         }
         (first != index).then(|| {
             let node = scene.moment.node;
-            let sentence = format!(
-                "Operation {operation} is committed twice: at entry {first} and at entry {index}, seen on {node}"
-            );
+            let sentence =
+                format!("Operation {operation} was committed twice, as entries {first} and {index} (seen on {node})");
             Broken::at(index, None, sentence)
         })
     }

@@ -17,7 +17,7 @@ pub struct CommitsOwnTerm;
 
 impl Invariant for CommitsOwnTerm {
     const ID: &'static str = "commits-own-term";
-    const TITLE: &'static str = "a leader commits by counting only in its own term";
+    const TITLE: &'static str = "leaders only commit entries of their own term by counting replicas";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
@@ -28,8 +28,10 @@ impl Invariant for CommitsOwnTerm {
         *judged += 1;
         (term != leads && !scene.view.committed().covers(index)).then(|| {
             let node = scene.moment.node;
-            let sentence =
-                format!("{node} led term {leads} and committed up to entry {index}, which is of term {term}");
+            let sentence = format!(
+                "{node}, the leader of term {leads}, committed entry {index} from the earlier term {term} by \
+                     counting replicas"
+            );
             Broken::at(index, chain, sentence)
         })
     }

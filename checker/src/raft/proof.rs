@@ -153,7 +153,8 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                         against(
                             "lost",
                             format!(
-                                "{node} had said that entry {said} was durable, and started again with {had} as its last"
+                                "{node} reported entry {said} as durable, but after a restart its log ended with \
+                                 {had}"
                             ),
                         );
                     }
@@ -197,7 +198,8 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                         against(
                             "early",
                             format!(
-                                "{node} led, and acknowledged operation {operation} (entry {index}) before it was committed"
+                                "{node}, the leader, acknowledged operation {operation} (entry {index}) before \
+                                 it was committed"
                             ),
                         );
                     }
@@ -228,7 +230,8 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
             .any(|configuration| configuration.is_quorum(held));
         if !is_held {
             let what = format!(
-                "{} acknowledged operation {} (entry {} of term {}), and no majority is known to have held it durably",
+                "{} acknowledged operation {} (entry {} of term {}) without evidence that it was durable on a \
+                 majority",
                 write.node, write.operation, write.index, write.term
             );
             against("unheld", what);

@@ -33,8 +33,8 @@ enum ShownBy {
 impl fmt::Display for ShownBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Acknowledged(operation, node) => write!(f, "operation {operation} was acknowledged by {node}"),
-            Self::Read(operation, node) => write!(f, "read {operation} saw it on {node}"),
+            Self::Acknowledged(operation, node) => write!(f, "{node} had acknowledged operation {operation}"),
+            Self::Read(operation, node) => write!(f, "read {operation} had seen it on {node}"),
         }
     }
 }
@@ -44,7 +44,7 @@ const READS_MAX: u64 = 4096;
 
 impl Invariant for ReadIndexFresh {
     const ID: &'static str = "read-index-fresh";
-    const TITLE: &'static str = "a linearizable read waits for all that was acknowledged";
+    const TITLE: &'static str = "linearizable reads include all acknowledged writes";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
@@ -76,7 +76,8 @@ impl Invariant for ReadIndexFresh {
                 if applied < Some(read_index) {
                     let has = applied.map_or_else(|| "nothing".to_owned(), |applied| format!("entry {applied}"));
                     let sentence = format!(
-                        "{node} answers read {operation} at index {read_index}, although it has applied {has} only"
+                        "{node} served a read (operation {operation}) before it had applied the read index \
+                         {read_index}; it had applied {has}"
                     );
                     return Some(Broken::at(read_index, None, sentence));
                 }
@@ -85,8 +86,8 @@ impl Invariant for ReadIndexFresh {
                 let (index, why) = floor?;
                 (read_index < index).then(|| {
                     let sentence = format!(
-                        "{node} answers the linearizable read {operation} from index {read_index} on, although entry {index} \
-                         was known before it arrived: {why}"
+                        "{node} served a linearizable read (operation {operation}) at index {read_index}, \
+                         although entry {index} was visible before the read arrived: {why}"
                     );
                     Broken::at(index, None, sentence)
                 })

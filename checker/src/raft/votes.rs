@@ -21,7 +21,7 @@ pub struct VotesKept {
 
 impl Invariant for VotesKept {
     const ID: &'static str = "votes-kept";
-    const TITLE: &'static str = "a member votes once in a term and never goes back";
+    const TITLE: &'static str = "members vote once per term and never forget a vote";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
@@ -39,7 +39,7 @@ impl Invariant for VotesKept {
                 };
                 (known?.member, Some(vote), "voted")
             }
-            Evidence::Boot { member, vote, .. } => (member, vote, "recovered its vote"),
+            Evidence::Boot { member, vote, .. } => (member, vote, "restarted with a vote"),
             _ => return None,
         };
         let is_suspect = known.is_some_and(|known| known.suspect.is_some());
@@ -56,9 +56,9 @@ impl Invariant for VotesKept {
             vote.term > before.term || (vote.term == before.term && (goes_on || follows))
         });
         (!is_kept).then(|| {
-            let now = vote.map_or_else(|| "and had none".to_owned(), text);
+            let now = vote.map_or_else(|| "missing from its disk".to_owned(), text);
             Broken::new(format!(
-                "{node} {verb} {now}, after it had durably voted {}",
+                "{node} {verb} {now}, although it had already durably voted {}",
                 text(before)
             ))
         })

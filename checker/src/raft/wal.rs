@@ -212,7 +212,7 @@ impl DurableLog {
                 return Ok(());
             };
             if self.segment.is_some_and(|segment| segment.next_batch != first_batch) {
-                return Err(format!("segment {number:x} does not follow the one before"));
+                return Err(format!("segment {number:x} does not follow the previous segment"));
             }
             self.segment = Some(Segment {
                 number,
@@ -271,11 +271,11 @@ impl DurableLog {
         match *record {
             Record::Entry(position, payload) => {
                 if self.last.is_some_and(|last| last.index.0 + 1 != position.index.0) {
-                    return Err(format!("entry {} does not follow the last one", position.index));
+                    return Err(format!("entry {} does not follow the previous entry", position.index));
                 }
                 let before = self.last.map(|last| last.chain).unwrap_or_default();
                 if chain_after(before, position, payload) != position.chain {
-                    return Err(format!("the chain breaks at entry {}", position.index));
+                    return Err(format!("the hash chain breaks at entry {}", position.index));
                 }
                 let under = self.vote.map(|vote| vote.term).unwrap_or_default();
                 self.last = Some(position);
@@ -300,7 +300,7 @@ impl DurableLog {
                     self.purge(upto);
                 }
                 if self.last != last {
-                    return Err("a segment starts from another state than the one before ended in".to_owned());
+                    return Err("a segment does not start with the state in which the previous one ended".to_owned());
                 }
             }
         }

@@ -100,8 +100,8 @@ impl History<'_> {
             let compacted = compactions.done_by(entry.call);
             let revision = oldest_read(txn, ret).filter(|revision| *revision < compacted)?;
             let why = format!(
-                "it reads revision {revision}, and everything before revision {compacted} had been compacted before the request \
-                 was sent"
+                "it reads revision {revision}, but all revisions before {compacted} had been compacted before \
+                 the request was sent"
             );
             Some((entry.id, why))
         });
@@ -120,10 +120,10 @@ impl History<'_> {
         let newest = self.newest_by(one.call);
         match one.refusal {
             Some(Refusal::Compacted) => {
-                (revision > compactions.possible_by(end)).then(|| format!("nobody had compacted revision {revision}"))
+                (revision > compactions.possible_by(end)).then(|| format!("revision {revision} had not been compacted"))
             }
             Some(Refusal::Future) => {
-                (revision <= newest).then(|| format!("revision {newest} had been there before the request was sent"))
+                (revision <= newest).then(|| format!("revision {newest} already existed when the request was sent"))
             }
             Some(_) => None,
             None if revision > self.possible_by(end) => Some(format!("revision {revision} did not exist yet")),
@@ -136,7 +136,10 @@ impl History<'_> {
                     |other: &Compaction| other.revision == revision && other.refusal.is_none() && other.end.is_some();
                 let is_second = earlier.iter().any(is_same);
                 is_second.then(|| {
-                    format!("another one of revision {revision} was answered too, and one of them came second")
+                    format!(
+                        "another compaction of revision {revision} also succeeded, and only the first of the two \
+                         can"
+                    )
                 })
             }
         }

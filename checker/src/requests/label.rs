@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 use itertools::Itertools;
 use tribunal_history::Value;
+use tribunal_history::text::plural;
 
 use super::parse::Call;
 use crate::explain::if_any;
@@ -37,7 +38,7 @@ fn answers(ret: &TxnRet) -> Vec<String> {
         Answer::Range { kvs, .. } if !kvs.is_empty() => vec![shown(kvs)],
         Answer::Range { count, .. } => match count {
             None | Some(0) => vec!["nothing".to_owned()],
-            Some(count) => vec![format!("{count} keys")],
+            Some(count) => vec![format!("{count}", count = plural(count, "key"))],
         },
         Answer::Put { prev: Some(Some(kv)) } => vec![format!("was {}", plain(&kv.value.clone().unwrap_or_default()))],
         Answer::Put { .. } => Vec::new(),
@@ -65,7 +66,7 @@ fn plain(value: &Value) -> String {
 fn keys(first: &Key, end: Option<&Key>) -> String {
     match end.map(Key::as_str) {
         None => first.to_string(),
-        Some("\0") => format!("{first} and all after it"),
+        Some("\0") => format!("{first} and all later keys"),
         Some(end) => format!("[{first}, {end})"),
     }
 }
@@ -77,9 +78,9 @@ impl Display for Range {
             write!(f, " at revision {}", self.revision)?;
         }
         if self.limit > 0 {
-            write!(f, ", {} at most", self.limit)?;
+            write!(f, ", limit {}", self.limit)?;
         }
-        f.write_str(if self.count_only { ", only the count" } else { "" })?;
+        f.write_str(if self.count_only { ", count only" } else { "" })?;
         f.write_str(if self.serializable { ", serializable" } else { "" })
     }
 }

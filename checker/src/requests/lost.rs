@@ -63,10 +63,10 @@ impl History<'_> {
         });
         let (put, read) = lacking.min_by_key(|(put, _)| put.entry.end)?;
         let sentence = format!(
-            "{} as revision {}, but the write is missing at the end: {}.",
+            "{} with revision {}, but the write is missing at the end of the run: {}.",
             self.event(put.entry.id, "acknowledged"),
             put.revision,
-            self.event(read.id, "answered")
+            self.event(read.id, "responded to")
         );
         Some(Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence).on(Some(put.key)))
     }
@@ -122,8 +122,8 @@ impl History<'_> {
                 return None;
             }
             let sentence = format!(
-                "{} as revision {}, but the write is lost: at {}, {} gave the same revision to {}, and no later \
-                 response shows the write.",
+                "{} with revision {}, but the write was lost. At {}, {} assigned the same revision to {}, and no \
+                 later response shows the write.",
                 self.event(put.entry.id, "acknowledged"),
                 put.revision,
                 seconds(self.operations[later.id].completed_ns.unwrap_or_default()),

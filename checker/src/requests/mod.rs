@@ -27,6 +27,7 @@ mod sparse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision};
 
 use crate::consistency::Consistency;
@@ -47,7 +48,7 @@ use parse::{Call, parse};
 pub const SPECIFICATION: &str = "etcd-requests";
 
 /// A description of the specification in one line.
-pub const SUMMARY: &str = "whatever the key-value API of etcd allows, in the order of its revisions";
+pub const SUMMARY: &str = "all requests of etcd's key-value API, checked in revision order";
 
 /// Default number of search steps. Nearly all searches that end take fewer; a step costs a few microseconds.
 const STEPS: u64 = 3_000_000;
@@ -90,11 +91,14 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let (indeterminate, failed) = (counted.indeterminate, counted.failed);
     let reads = counted.operations - indeterminate - failed;
     let passed = match reads {
-        0 => "no request was answered".to_owned(),
+        0 => "no request succeeded".to_owned(),
         _ => format!(
-            "{reads} answers are those of a sequential model of the whole API, in the order of {} revisions; {failed} \
-             requests were refused and had no effect, {indeterminate} are indeterminate",
-            history.newest_by(u64::MAX)
+            "{reads} matched a sequential model of the API over {}; {failed} rejected without effect, \
+             {indeterminate} indeterminate",
+            plural(history.newest_by(u64::MAX), "revision"),
+            reads = plural(reads, "response"),
+            failed = grouped(failed),
+            indeterminate = grouped(indeterminate)
         ),
     };
     let decision = history.decide(&|_, _| false, options);
@@ -107,7 +111,10 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     match decision {
         Decision::Unknown(why) => (judgement.outcome, judgement.detail) = (Outcome::Unknown, why),
         Decision::Valid(_) if writes >= WRITES_MIN && history.newest_by(u64::MAX) == 1 => {
-            let why = format!("none of {writes} write requests changed the store, so only an empty store was tested");
+            let why = format!(
+                "no write request changed the store ({writes} sent), so only an empty store was tested",
+                writes = grouped(writes)
+            );
             (judgement.outcome, judgement.detail) = (Outcome::Vacuous, why);
         }
         Decision::Valid(_) | Decision::Violation(_) => {}
@@ -290,7 +297,10 @@ impl<'a> History<'a> {
             .filter(changes_twice)
             .find(|entry| entry.is_required())
         {
-            return wrong(self.wrong_answer(entry.id, "it changes a key twice"));
+            return wrong(self.wrong_answer(
+                entry.id,
+                "the request changes a key twice, so it should have been rejected",
+            ));
         }
         let compactions = Compactions::of(self);
         if let Some((id, why)) = self.against_compactions(&compactions) {
@@ -305,7 +315,7 @@ impl<'a> History<'a> {
                         .txn
                         .has(|request| matches!(request, Request::Delete { end: Some(_), .. }))
                 {
-                    return wrong(self.wrong_answer(one.id, "it changes no key twice"));
+                    return wrong(self.wrong_answer(one.id, "the request does not change any key twice"));
                 }
                 continue;
             }
@@ -332,11 +342,12 @@ impl<'a> History<'a> {
             Verdict::Linearizable(order) => Decision::Valid(order.iter().map(|at| indexes[*at as usize]).collect()),
             Verdict::Conflict(conflict) => wrong(self.name(conflict, &entries, &refused, why)),
             Verdict::TooHard { steps, revision } => Decision::Unknown(format!(
-                "after {steps} steps it is not known which indeterminate request made revision {revision}; raise \
-                 --check-steps"
+                "could not determine within {steps} which indeterminate request created revision {revision}; \
+                 raise --check-steps",
+                steps = plural(steps, "step")
             )),
             Verdict::Unexplained { .. } | Verdict::NotApplicable => {
-                Decision::Unknown("not every answer has its revision, so the order of requests is not known".to_owned())
+                Decision::Unknown("some responses have no revision, so the order of the requests is unknown".to_owned())
             }
         }
     }
@@ -394,14 +405,17 @@ impl<'a> History<'a> {
         let (reader, kv, value) = values.find(|(_, _, value)| is_wrong(value))?;
         let shows = &self.operations[reader];
         let at = seconds(shows.completed_ns.unwrap_or_default());
-        let seen = format!("{} shows {} = {value} at {at}", shows.node, kv.key);
+        let seen = format!("{} returned {} = {value} at {at}", shows.node, kv.key);
         let writer = writers.get(value).copied().flatten();
         let (class, sentence) = match writer.map(|writer| self.refusal(writer)) {
             Some(refusal) => (
                 AnomalyClass::FailedTookEffect,
-                format!("{refusal}, and yet {seen}, which only that request wrote."),
+                format!("{refusal}, but {seen}, a value that only this request wrote."),
             ),
-            None => (AnomalyClass::PhantomValue, format!("{seen}, which nobody wrote.")),
+            None => (
+                AnomalyClass::PhantomValue,
+                format!("{seen}, but no client wrote that value."),
+            ),
         };
         Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence).on(Some(&kv.key)))
     }
@@ -436,7 +450,7 @@ impl<'a> History<'a> {
                 .or_insert((own.unwrap_or(modified), reader));
             if first.0 != modified {
                 let (request, early, late) = (self.request(writer), first.0.min(modified), first.0.max(modified));
-                let sentence = format!("The {request} took effect twice, at revisions {early} and {late}.");
+                let sentence = format!("The request {request} took effect twice, at revisions {early} and {late}.");
                 let anomaly = Anomaly::new(AnomalyClass::ExecutedTwice, [writer, first.1, reader], sentence);
                 return Some(anomaly.on(Some(&kv.key)));
             }
@@ -465,15 +479,16 @@ impl<'a> History<'a> {
         let at = |entry| seconds(operation(entry).completed_ns.unwrap_or_default());
         match conflict {
             Conflict::SameRevision { one, other } => {
-                let by = |entry| format!("by {} to {}", operation(entry).node, self.label(id(entry)));
+                let by = |entry| format!("{} assigned it to {}", operation(entry).node, self.label(id(entry)));
                 let (first, second) = (by(one), by(other));
-                let sentence = format!("Revision {} was given twice: {first} and {second}.", revision(one));
+                let sentence = format!("Revision {} was assigned twice: {first}, and {second}.", revision(one));
                 Anomaly::new(AnomalyClass::RevisionContract, [id(one), id(other)], sentence)
             }
             Conflict::Backwards { first, second } => {
-                let (answer, node) = (self.event(id(second), "answered"), operation(first).node);
+                let (answer, node) = (self.event(id(second), "responded to"), operation(first).node);
                 let sentence = format!(
-                    "{answer} as of revision {}, although {node} had answered with revision {} before it was sent.",
+                    "{answer} with revision {}, although {node} had returned revision {} before the request was \
+                     sent.",
                     revision(second),
                     revision(first)
                 );
@@ -481,28 +496,28 @@ impl<'a> History<'a> {
             }
             Conflict::Unmade { revision, shown_by } => {
                 let sentence = format!(
-                    "Revision {revision} belongs to no request: each that was answered has another one, and no indeterminate one can \
-                     have made it. {} had gone past it at {}.",
+                    "No request created revision {revision}. Every successful write has a different revision, \
+                     and no indeterminate write can account for it, but {} had passed it at {}.",
                     operation(shown_by).node,
                     at(shown_by)
                 );
                 Anomaly::new(AnomalyClass::RevisionContract, [id(shown_by)], sentence)
             }
             Conflict::Contents { entry } => {
-                let why = why.unwrap_or_else(|| "it is not what the changes up to that revision left".to_owned());
+                let why = why.unwrap_or_else(|| "the result does not match the writes up to that revision".to_owned());
                 self.wrong_answer(id(entry), &why)
             }
             Conflict::Refused { refusal } => {
                 let refused = &refused[refusal as usize];
                 let why = match refused.reason {
-                    Refusal::Compacted => "nobody had compacted a revision that it asks for".to_owned(),
+                    Refusal::Compacted => "the requested revision had not been compacted".to_owned(),
                     Refusal::Future => format!(
-                        "revision {} had been there before the request was sent",
+                        "revision {} already existed when the request was sent",
                         self.newest_by(refused.call)
                     ),
-                    Refusal::NoKey => "each key that it keeps was there all the time".to_owned(),
-                    Refusal::NoLease => "it names no lease".to_owned(),
-                    Refusal::Twice => "it changes no key twice".to_owned(),
+                    Refusal::NoKey => "the key existed the whole time".to_owned(),
+                    Refusal::NoLease => "the request does not refer to a lease".to_owned(),
+                    Refusal::Twice => "the request does not change any key twice".to_owned(),
                 };
                 self.wrong_answer(refused.id, &why)
             }
@@ -514,20 +529,20 @@ impl<'a> History<'a> {
         let operation = &self.operations[id];
         let answer = match (operation.ending, operation.revision) {
             (Ending::Fail, _) => self.refusal(id),
-            (_, Some(revision)) => format!("{}, as of revision {revision}", self.event(id, "answered")),
-            (_, None) => self.event(id, "answered"),
+            (_, Some(revision)) => format!("{} with revision {revision}", self.event(id, "responded to")),
+            (_, None) => self.event(id, "responded to"),
         };
-        let sentence = format!("{answer}. That is wrong: {why}.");
+        let sentence = format!("{answer}. This response is wrong: {why}.");
         Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence)
     }
 
     /// Describes a refusal for people.
     fn refusal(&self, id: usize) -> String {
         let cause = self.operations[id].cause.as_ref().map_or("", |cause| &cause.text);
-        format!("{} ({cause})", self.event(id, "refused"))
+        format!("{} ({cause})", self.event(id, "rejected"))
     }
 
-    /// Describes the end of a request: `n1 refused put k1 = 17 at 0.003 s`.
+    /// Describes the end of a request: `n1 rejected put k1 = 17 at 0.003 s`.
     fn event(&self, id: usize, verb: &str) -> String {
         let at = seconds(self.operations[id].completed_ns.unwrap_or_default());
         format!("{} {verb} {} at {at}", self.operations[id].node, self.label(id))

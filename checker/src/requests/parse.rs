@@ -30,7 +30,7 @@ pub(crate) enum Call {
 pub(crate) fn parse(specification: &'static str, operation: &Operation) -> Result<Call, ParseOperation> {
     let fields = Fields::named(specification, operation);
     let call = read(&operation.function, &operation.input)
-        .ok_or_else(|| fields.wrong_input("a request as the workload `requests` records it"))?;
+        .ok_or_else(|| fields.wrong_input("a request in the format of the `requests` workload"))?;
     let Call::Keys(txn, _) = call else {
         return Ok(call);
     };
@@ -41,7 +41,8 @@ pub(crate) fn parse(specification: &'static str, operation: &Operation) -> Resul
         "txn" => txn_answer(&txn, &operation.input, &operation.output),
         _ => answer(&txn.then[0], &operation.input, &operation.output).map(|answer| TxnRet::one(true, answer)),
     };
-    let answered = answered.ok_or_else(|| fields.wrong_output("an answer as the workload `requests` records it"))?;
+    let answered =
+        answered.ok_or_else(|| fields.wrong_output("a response in the format of the `requests` workload"))?;
     let revision = operation.revision.and_then(|revision| u64::try_from(revision.0).ok());
     let txn_ret = Some(answered);
     Ok(Call::Keys(txn, Some(Ret { revision, txn: txn_ret })))

@@ -131,7 +131,7 @@ fn a_compacted_revision_that_is_answered_from_what_is_left_is_wrong() {
     ]);
     assert_eq!(class, AnomalyClass::WrongAnswer);
     assert!(
-        sentence.contains("everything before revision 3 had been compacted"),
+        sentence.contains("all revisions before 3 had been compacted"),
         "{sentence}"
     );
 }
@@ -159,12 +159,8 @@ fn wrong_answers_say_what_would_have_been_right() {
             r#""ok","revision":2,"output":{"kvs":[],"count":0}"#,
             "revision 5 did not exist yet",
         ),
-        (
-            r#"{"key":"k1","revision":2}"#,
-            FUTURE,
-            "revision 2 had been there before",
-        ),
-        (r#"{"key":"k1","revision":1}"#, COMPACTED, "nobody had compacted"),
+        (r#"{"key":"k1","revision":2}"#, FUTURE, "revision 2 already existed"),
+        (r#"{"key":"k1","revision":1}"#, COMPACTED, "had not been compacted"),
     ] {
         let sentence = wrong("range", input, end);
         assert!(sentence.contains(why), "{sentence}");
@@ -175,7 +171,7 @@ fn wrong_answers_say_what_would_have_been_right() {
         r#""ok","revision":2,"output":{"succeeded":false,"answers":[]}"#,
     );
     assert!(
-        sentence.contains("its conditions hold, and it took the branch `else`"),
+        sentence.contains("conditions hold, but it took the `else` branch"),
         "{sentence}"
     );
 }
@@ -206,7 +202,7 @@ fn revisions_are_given_once_and_never_go_back() {
     let gap = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":4"#);
     let (class, sentence) = found(&[PUT, gap]);
     assert!(
-        class == AnomalyClass::RevisionContract && sentence.contains("Revision 3 belongs to no request"),
+        class == AnomalyClass::RevisionContract && sentence.contains("No request created revision 3"),
         "{sentence}"
     );
 }

@@ -70,7 +70,7 @@ impl LongHistory {
         let Verdict::Linearizable(_) = revision_order::decide(&entries, options.owns_store, steps) else {
             return Ok(None);
         };
-        let detail = "the order of revisions was replayed";
+        let detail = "the revision order was verified by replay";
         let counted = self.counted.expect("the last events were just read");
         let mut judgement = judgement(&entries, counted, Outcome::Pass, detail);
         judgement.consistency = model_of(&entries);

@@ -193,7 +193,7 @@ impl Recorded for CasRegister {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
         let key = match key(operation) {
             "" => String::new(),
-            key => format!(" {key}"),
+            key => format!(" {}", super::fields::key_in_label(key)),
         };
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
@@ -203,8 +203,8 @@ impl Recorded for CasRegister {
             "cas" => {
                 let request = format!("cas{key} {} → {}", field("expect"), field("value"));
                 match (operation.output.get("swapped"), operation.output.get("actual")) {
-                    (Some(Value::Bool(false)), Some(actual)) => format!("{request}, was {actual}"),
-                    (Some(Value::Bool(false)), None) => format!("{request}, was another"),
+                    (Some(Value::Bool(false)), Some(actual)) => format!("{request}, rejected (found {actual})"),
+                    (Some(Value::Bool(false)), None) => format!("{request}, rejected"),
                     _ => request,
                 }
             }
@@ -213,18 +213,19 @@ impl Recorded for CasRegister {
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
-        let name = op.key.as_deref().unwrap_or("the register");
+        let key = op.key.as_deref();
+        let name = key.map_or_else(|| "the register".to_owned(), super::fields::key_in_sentence);
         let now = &self.0;
         match (&op.action, ret) {
             (Action::Read, Ret::Value(value)) | (Action::Cas { .. }, Ret::Differs(Some(value))) if value != now => {
-                Some(format!("{name} is {now}, not {value}"))
+                Some(format!("the value of {name} was {now}, not {value}"))
             }
-            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => {
-                Some(format!("{name} is {now} as it expects, yet its compare did not hold"))
-            }
-            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => {
-                Some(format!("{name} is {now}, not {expect} as it expects"))
-            }
+            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format!(
+                "the compare-and-set was rejected, although the value of {name} was {now} as expected"
+            )),
+            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format!(
+                "the compare-and-set succeeded, although the value of {name} was {now}, not {expect}"
+            )),
             _ => None,
         }
     }

@@ -73,7 +73,7 @@ impl Spec for Counter {
 
 impl Recorded for Counter {
     const NAME: &'static str = "counter";
-    const SUMMARY: &'static str = "a counter: add to it, read it";
+    const SUMMARY: &'static str = "a counter: add, read";
     const HAS_KEYS: bool = true;
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
@@ -81,12 +81,12 @@ impl Recorded for Counter {
         match operation.function.as_str() {
             "add" => {
                 fields.no_output()?;
-                let wrong = || fields.wrong_input("an input with \"value\", a whole number");
+                let wrong = || fields.wrong_input("an input with \"value\", an integer");
                 let more = fields.value()?.as_int().ok_or_else(wrong)?;
                 Ok((Op::Add(more), fields.is_done().then_some(Ret::Added)))
             }
             "read" if fields.is_done() => {
-                let wrong = || fields.wrong_output("a whole number as output");
+                let wrong = || fields.wrong_output("an integer as output");
                 // A store that has no value before the first addition returns null.
                 let sum = match &operation.output {
                     Value::Null => 0,
@@ -105,7 +105,7 @@ impl Recorded for Counter {
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         match (op, ret) {
-            (Op::Read, Ret::Sum(sum)) if *sum != self.0 => Some(format!("the counter is {}, not {sum}", self.0)),
+            (Op::Read, Ret::Sum(sum)) if *sum != self.0 => Some(format!("the counter was {}, not {sum}", self.0)),
             _ => None,
         }
     }

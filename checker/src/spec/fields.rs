@@ -1,6 +1,7 @@
 //! Parses the fields of a recorded operation, with errors that say what was expected.
 
 use itertools::Itertools;
+use tribunal_history::text::grouped;
 use tribunal_history::{Ending, Operation, Seq, Value};
 
 use super::words::Wrong;
@@ -110,7 +111,7 @@ pub fn label(operation: &Operation) -> String {
     let mut label = operation.function.clone();
     let value = operation.input.get("value").filter(|value| !value.is_null());
     let names = [
-        key(operation).to_owned(),
+        key_in_label(key(operation)),
         value.map_or_else(String::new, Value::to_string),
     ];
     for name in names.iter().filter(|name| !name.is_empty()) {
@@ -120,6 +121,22 @@ pub fn label(operation: &Operation) -> String {
         label.push_str(&format!(" → {}", brief(&operation.output)));
     }
     label
+}
+
+/// Names a key in a sentence. A numeric key is called `key 10`, so that it cannot be mistaken for a value.
+pub(crate) fn key_in_sentence(key: &str) -> String {
+    match key.parse::<i64>() {
+        Ok(_) => format!("key {key}"),
+        Err(_) => key.to_owned(),
+    }
+}
+
+/// Names a key in the label of an operation. A numeric key is called `k[10]`.
+pub(crate) fn key_in_label(key: &str) -> String {
+    match key.parse::<i64>() {
+        Ok(_) => format!("k[{key}]"),
+        Err(_) => key.to_owned(),
+    }
 }
 
 /// Maximum number of list elements, and of characters of a string, that are shown.
@@ -133,7 +150,7 @@ pub fn brief(value: &Value) -> String {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
             let some = |part: &[Value]| part.iter().join(" ");
             let (first, last) = (&list[..elements / 2], &list[list.len() - elements / 2..]);
-            format!("[{} … {}] ({} elements)", some(first), some(last), list.len())
+            format!("[{} … {}] ({} elements)", some(first), some(last), grouped(list.len()))
         }
         Value::Text(text) => match text.char_indices().nth_back(letters) {
             Some((begin, _)) => format!("…{}", &text[begin..]),

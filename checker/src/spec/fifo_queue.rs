@@ -129,9 +129,9 @@ impl Recorded for FifoQueue {
             return None;
         };
         match (self.0.front(), out) {
-            (None, Some(out)) => Some(format!("the queue is empty, {out} cannot come out")),
-            (Some(next), None) => Some(format!("the queue is not empty, {next} is next")),
-            (Some(next), Some(out)) if next != out => Some(format!("{next} is next, not {out}")),
+            (None, Some(out)) => Some(format!("the queue was empty, so it could not return {out}")),
+            (Some(next), None) => Some(format!("the queue was not empty; its next value was {next}")),
+            (Some(next), Some(out)) if next != out => Some(format!("the next value was {next}, not {out}")),
             _ => None,
         }
     }

@@ -133,7 +133,7 @@ impl Recorded for Kv {
             Some(_) => fields.key()?.into(),
         };
         let given = || {
-            let wrong = || fields.wrong_input("an input with \"value\", a string or a whole number");
+            let wrong = || fields.wrong_input("an input with \"value\", a string or an integer");
             text(fields.value()?).ok_or_else(wrong)
         };
         let action = match operation.function.as_str() {
@@ -146,7 +146,7 @@ impl Recorded for Kv {
         let ret = match (&action, fields.is_done()) {
             (_, false) => None,
             (Action::Get, true) => {
-                let wrong = || fields.wrong_output("a string, a whole number or null as output");
+                let wrong = || fields.wrong_output("a string, an integer or null as output");
                 Some(Ret::Text(text(&operation.output).ok_or_else(wrong)?))
             }
             (_, true) => {
@@ -161,7 +161,7 @@ impl Recorded for Kv {
         match (&op.action, ret) {
             (Action::Get, Ret::Text(text)) if self.0 != *text => {
                 let [now, seen] = where_they_differ(self.0.as_str(), text.as_str());
-                Some(format!("it is {now:?}, not {seen:?}"))
+                Some(format!("the value was {now:?}, not {seen:?}"))
             }
             _ => None,
         }

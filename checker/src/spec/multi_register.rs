@@ -138,7 +138,7 @@ impl Recorded for MultiRegister {
             fields.wrong_input("an input with \"value\", a list of [\"read\", KEY, null] and [\"write\", KEY, VALUE]")
         };
         let parts = parts(fields.value()?).ok_or_else(wrong)?;
-        let wrong = || fields.wrong_output("the input's list with what was read as output");
+        let wrong = || fields.wrong_output("the input list with the values read as output");
         let ret = || seen(&parts, &operation.output).ok_or_else(wrong);
         let ret = fields.is_done().then(ret).transpose()?;
         let op = parts.into_iter().map(|(part, _)| part).collect();
@@ -157,7 +157,7 @@ impl Recorded for MultiRegister {
                 None => now.0.get(&part.key)?,
             };
             let seen = seen.as_ref().filter(|seen| *seen != held)?;
-            Some(format!("{} is {held}, not {seen}", part.key))
+            Some(format!("the value of {} was {held}, not {seen}", part.key))
         })
     }
 }

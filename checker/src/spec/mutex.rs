@@ -87,8 +87,8 @@ impl Recorded for Mutex {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         match op {
-            Op::Acquire if self.is_held => Some("the lock is held".to_owned()),
-            Op::Release if !self.is_held => Some("the lock is free".to_owned()),
+            Op::Acquire if self.is_held => Some("the lock was already held".to_owned()),
+            Op::Release if !self.is_held => Some("the lock was not held".to_owned()),
             _ => None,
         }
     }

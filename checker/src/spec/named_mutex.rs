@@ -40,7 +40,7 @@ impl Spec for NamedMutex {
 
 impl Recorded for NamedMutex {
     const NAME: &'static str = "named-mutex";
-    const SUMMARY: &'static str = "locks that are named by the values of their operations: acquire, release";
+    const SUMMARY: &'static str = "locks that are named by the value of each operation: acquire, release";
 
     fn parse(operation: &Operation) -> Result<(Self::Op, Option<Ret>), ParseOperation> {
         let (op, ret) = Mutex::parse(operation).map_err(|error| ParseOperation {

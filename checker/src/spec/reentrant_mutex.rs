@@ -20,6 +20,7 @@
 //! assert!(!mutex.is_valid_step(&Op::Acquire(2.into()), &Ret::Done), "it is held once more");
 //! ```
 
+use tribunal_history::text::plural;
 use tribunal_history::{Operation, Value};
 
 pub use super::mutex::Ret;
@@ -66,7 +67,7 @@ impl Spec for ReentrantMutex {
     fn value(&self) -> Value {
         match self.times {
             0 => "free".into(),
-            times => format!("held {times} times by {}", self.owner).into(),
+            times => format!("held {times} by {}", self.owner, times = plural(times, "time")).into(),
         }
     }
 }
@@ -103,9 +104,9 @@ impl Recorded for ReentrantMutex {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         match op {
-            Op::Release(_) if self.times == 0 => Some("the lock is free".to_owned()),
+            Op::Release(_) if self.times == 0 => Some("the lock was not held".to_owned()),
             Op::Acquire(who) | Op::Release(who) if self.times > 0 && self.owner != *who => {
-                Some(format!("the lock is held by {}", self.owner))
+                Some(format!("the lock was held by {}", self.owner))
             }
             _ => None,
         }

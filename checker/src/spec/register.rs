@@ -228,35 +228,35 @@ impl Recorded for Register {
             "cas" => {
                 let expect = field("expect");
                 match operation.output.get("actual").filter(|_| done) {
-                    Some(actual) => format!("cas {key} {expect} → {value}, was {actual}"),
+                    Some(actual) => format!("cas {key} {expect} → {value}, rejected (found {actual})"),
                     None => format!("cas {key} {expect} → {value}"),
                 }
             }
             "delete" if done && operation.output.get("deleted").and_then(Value::as_bool) == Some(false) => {
-                format!("delete {key}, there was none")
+                format!("delete {key}, not found")
             }
             other => format!("{other} {key}"),
         }
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
-        let (key, now) = (&op.key, &self.0);
+        let (key, now) = (super::fields::key_in_sentence(&op.key), &self.0);
         match (&op.action, ret) {
             (Action::Read, Ret::Value(value)) | (Action::Cas { .. }, Ret::Differs(value)) if value != now => {
-                Some(format!("{key} is {now}, not {value}"))
+                Some(format!("the value of {key} was {now}, not {value}"))
             }
-            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => {
-                Some(format!("{key} is {now} as it expects, yet its compare did not hold"))
-            }
-            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => {
-                Some(format!("{key} is {now}, not {expect} as it expects"))
-            }
-            (Action::Delete, Ret::Deleted(true)) if now.is_null() => {
-                Some(format!("{key} is {now}, and there is nothing to delete"))
-            }
-            (Action::Delete, Ret::Deleted(false)) if !now.is_null() => {
-                Some(format!("{key} is {now}, and the delete found nothing"))
-            }
+            (Action::Cas { expect, .. }, Ret::Differs(_)) if expect == now => Some(format!(
+                "the compare-and-set was rejected, although the value of {key} was {now} as expected"
+            )),
+            (Action::Cas { expect, .. }, Ret::Swapped) if expect != now => Some(format!(
+                "the compare-and-set succeeded, although the value of {key} was {now}, not {expect}"
+            )),
+            (Action::Delete, Ret::Deleted(true)) if now.is_null() => Some(format!(
+                "the delete reported a deleted key, although the value of {key} was {now}"
+            )),
+            (Action::Delete, Ret::Deleted(false)) if !now.is_null() => Some(format!(
+                "the delete found nothing, although the value of {key} was {now}"
+            )),
             _ => None,
         }
     }
@@ -318,7 +318,7 @@ impl Words for Register {
 fn new_value(input: ValueView<'_>) -> Result<ValueView<'_>, Wrong> {
     match input.get("value") {
         Some(value @ (ValueView::Int(_) | ValueView::Text(_) | ValueView::Literal(_))) => Ok(value),
-        _ => Err(Wrong::Input("an input with \"value\", a whole number or a string")),
+        _ => Err(Wrong::Input("an input with \"value\", an integer or a string")),
     }
 }
 

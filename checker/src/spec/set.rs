@@ -121,7 +121,7 @@ impl Spec for Set {
 
 impl Recorded for Set {
     const NAME: &'static str = "set";
-    const SUMMARY: &'static str = "a set that grows: add an element, read them all";
+    const SUMMARY: &'static str = "a grow-only set: add an element, read all elements";
     const HAS_KEYS: bool = true;
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
@@ -154,9 +154,9 @@ impl Recorded for Set {
             return None;
         };
         if let Some(missing) = self.0.difference(seen).next() {
-            return Some(format!("{missing} is in it and was not read"));
+            return Some(format!("the result is missing {missing}"));
         }
         let extra = seen.difference(&self.0).next()?;
-        Some(format!("{extra} was read and is not in it"))
+        Some(format!("the result contains {extra}, which was not in the set"))
     }
 }

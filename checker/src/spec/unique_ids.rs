@@ -77,14 +77,14 @@ impl Spec for UniqueIds {
 
 impl Recorded for UniqueIds {
     const NAME: &'static str = "unique-ids";
-    const SUMMARY: &'static str = "a source of ids, none given out twice: generate";
+    const SUMMARY: &'static str = "a generator of unique IDs: generate";
     const HAS_KEYS: bool = true;
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
         match (operation.function.as_str(), fields.is_done()) {
             ("generate", false) => Ok((Op(None), None)),
-            ("generate", true) if operation.output.is_null() => Err(fields.wrong_output("an id as output")),
+            ("generate", true) if operation.output.is_null() => Err(fields.wrong_output("an ID as output")),
             ("generate", true) => Ok((Op::generate(operation.output.clone()), Some(Ret::Fresh))),
             _ => Err(fields.wrong_function("generate")),
         }
@@ -96,6 +96,6 @@ impl Recorded for UniqueIds {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         let id = op.0.as_deref().filter(|_| self.is_given)?;
-        Some(format!("{id} had been given out before"))
+        Some(format!("the ID {id} had already been issued"))
     }
 }

@@ -99,7 +99,7 @@ impl Spec for UnorderedQueue {
 
 impl Recorded for UnorderedQueue {
     const NAME: &'static str = "unordered-queue";
-    const SUMMARY: &'static str = "a queue without order: enqueue, dequeue";
+    const SUMMARY: &'static str = "an unordered queue: enqueue, dequeue";
     const HAS_KEYS: bool = true;
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
@@ -114,7 +114,7 @@ impl Recorded for UnorderedQueue {
                 goes_in: false,
             },
             "dequeue" if operation.output.is_null() => {
-                return Err(fields.wrong_output("a value as output (a dequeue that found nothing ends with fail)"));
+                return Err(fields.wrong_output("a value as output (record a dequeue from an empty queue as fail)"));
             }
             "dequeue" => Op::dequeue(operation.output.clone()),
             _ => return Err(fields.wrong_function("enqueue or dequeue")),
@@ -128,6 +128,6 @@ impl Recorded for UnorderedQueue {
 
     fn refusal(&self, op: &Op, _: &Ret) -> Option<String> {
         let value = op.value.as_deref().filter(|_| !op.goes_in && self.copies == 0)?;
-        Some(format!("there is no {value} in the queue"))
+        Some(format!("the queue did not contain {value}"))
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn replay(
         let operation = &parsed.operations[index];
         let wrong = |what: &str| {
             Err(format!(
-                "in this order the transaction of event {} {what}",
+                "in this order, the transaction at event {} {what}",
                 operation.invoked
             ))
         };
@@ -50,7 +50,7 @@ pub(super) fn replay(
                             Kind::Registers => values.next_back().unwrap_or(&Value::Null) == read.value(),
                         };
                         if !fits {
-                            return wrong("does not read what it read");
+                            return wrong("would read a different value");
                         }
                     }
                     Step::Read { .. } => {}
@@ -63,15 +63,15 @@ pub(super) fn replay(
         }
         if commits {
             if times.is_some_and(|times| times.ended[node as usize] < began_last) {
-                return wrong("comes behind one that began after it had ended");
+                return wrong("follows one that started after it had completed");
             }
             let Some(begun) = begun.remove(&node) else {
-                return wrong("commits before it begins");
+                return wrong("commits before it starts");
             };
             for (key, value) in parsed.writes(index as u32) {
                 let (values, since) = &mut written[key as usize];
                 if *since > begun && *since != moment {
-                    return wrong("overwrites what it has not seen");
+                    return wrong("overwrites a value that it has not seen");
                 }
                 values.push(value);
                 *since = moment;
@@ -81,6 +81,6 @@ pub(super) fn replay(
     }
     match done == nodes.operations.len() && begun.is_empty() {
         true => Ok(()),
-        false => Err("the order leaves transactions out".to_owned()),
+        false => Err("the order omits transactions".to_owned()),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Value};
 
 use super::parse::{Kind, Parsed};
@@ -76,8 +77,10 @@ impl<'p> Directs<'p> {
                 Kind::Lists => "appended",
                 Kind::Registers => "wrote",
             };
-            let more = if_any(operations.len() - 2, |n| format!(" So did {n} more."));
-            format!("{both} read {name} as {state} and then {did} to it, as if the other did not exist.{more}")
+            let more = if_any(operations.len() - 2, |n| {
+                format!(" So did {n}.", n = plural(n, "other transaction"))
+            });
+            format!("{both} read {name} as {state} and then {did} to it, so neither saw the other's write.{more}")
         });
     }
 }
@@ -86,7 +89,7 @@ impl<'p> Directs<'p> {
 pub(super) fn describe(parsed: &Parsed<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
     let at = seconds(operation.invoked_ns);
-    format!("the transaction of {} at {at}", client(operation))
+    format!("the transaction by {} at {at}", client(operation))
 }
 
 /// Like [`describe`], for the beginning of a sentence.

@@ -44,6 +44,18 @@ pub(crate) mod kind {
 
     /// Any dependency.
     pub const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
+
+    /// Returns the name of a kind of edge in findings.
+    pub fn name(kind: u16) -> &'static str {
+        let names = [
+            (PROCESS, "session order"),
+            (TIME, "real time"),
+            (RW | RW_ON, "read-write"),
+            (WR, "write-read"),
+        ];
+        let named = names.into_iter().find(|(bits, _)| kind & bits != 0);
+        named.map_or("write-write", |(_, name)| name)
+    }
 }
 
 /// An edge of a [`Graph`].

@@ -114,7 +114,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             let operations = [aborted, writer, key.read_by];
             directs.add(AnomalyClass::DirtyUpdate, number as u32, &operations, || {
                 format!(
-                    "{} failed, and yet {} appended {} to {} behind its {}: {} read {}.",
+                    "{} failed, but {} appended {} to {} after the failed transaction's element {}: {} read {}.",
                     describe_first(parsed, aborted),
                     describe(parsed, writer),
                     key.longest[later],
@@ -223,7 +223,8 @@ impl<'a, 'p> Lists<'a, 'p> {
                             .find(|at| longest[*at] != list[*at])
                             .unwrap_or(list.len());
                         format!(
-                            "{} read {name} as {}, {} read it as {}: no order of appends leads to both.",
+                            "{} read {name} as {}, but {} read it as {}. No order of appends can produce both \
+                             lists.",
                             describe_first(parsed, key.read_by),
                             cut(longest, differs + 1),
                             describe(parsed, operation),
@@ -251,13 +252,16 @@ impl<'a, 'p> Lists<'a, 'p> {
             }
         }
         if let Some(at) = phantom {
-            let rest = || format!("as {}, and nobody ever appended {} to it", cut(list, at + 1), list[at]);
+            let rest = || format!("as {}, but no client appended {} to it", cut(list, at + 1), list[at]);
             directs.read(AnomalyClass::PhantomValue, number, &[operation], rest);
         }
         if let Some((at, writer)) = aborted.and_then(|at| Some((at, parsed.writer(number, &list[at])?))) {
             directs.read(AnomalyClass::G1a, number, &[writer.operation, operation], || {
                 let (read, element, writer) = (cut(list, at + 1), &list[at], describe(parsed, writer.operation));
-                format!("as {read}, with the {element} of {writer}, which had definitely failed")
+                format!(
+                    "as {read}, which includes {element} from {writer}, although that transaction had definitely \
+                     failed"
+                )
             });
         }
     }
@@ -274,7 +278,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         if !writer.is_final && parsed.ending(writer) != Ending::Fail {
             directs.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
                 let (read, writer) = (cut(list, list.len()), describe(parsed, writer.operation));
-                format!("as {read}, in the middle of {writer}, which appended more to it")
+                format!("as {read}, which includes only some of the elements appended by {writer}")
             });
         }
     }
@@ -294,7 +298,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             if let Some((_, value)) = appended().filter(|(_, value)| was_read(*value)).last() {
                 directs.read(AnomalyClass::Internal, read.key, &[read.operation], || {
                     let list = cut(&key.longest[..read.length], read.length);
-                    format!("as {list} before it appended {value} to it, which is in there already")
+                    format!("as {list}, which already includes the {value} that the same transaction appended later")
                 });
             } else if appended().next().is_some() {
                 by_state
@@ -465,7 +469,7 @@ fn longest<'a>(parsed: &Parsed<'a>) -> Vec<Key<'a>> {
 }
 
 fn duplicate(directs: &mut Directs, key: u32, reader: u32, element: &Value) {
-    let rest = || format!("with {element} in it more than once, which was appended at most once");
+    let rest = || format!("with {element} in it more than once, although that element was appended at most once");
     directs.read(AnomalyClass::DuplicateElements, key, &[reader], rest);
 }
 
@@ -505,7 +509,7 @@ impl View<'_> {
                 Some(known) => shown(&Value::List(known.iter().chain(appended).cloned().collect())),
                 None => format!("[… {}]", appended.join(" ")),
             };
-            format!("as {read}, though after what it had read and appended itself it should have been {expected}")
+            format!("as {read}, but its own earlier reads and appends imply {expected}")
         });
     }
 }

@@ -15,6 +15,8 @@
 
 use itertools::Itertools;
 use tribunal_history::operation::pair_without_values;
+use tribunal_history::reason::Dependency;
+use tribunal_history::text::{grouped, listed, plural};
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::{Consistency, ConsistencyModel};
@@ -40,7 +42,7 @@ mod visibility;
 mod words;
 
 use cycles::{Cycle, Reported};
-use direct::{Direct, Directs, describe};
+use direct::{Direct, Directs};
 use graph::{Builder, Graph, NO_KEY, kind};
 use lists::Lists;
 pub use long::LongHistory;
@@ -53,9 +55,6 @@ use registers::Registers;
 use versions::{Accesses, Versions};
 use visibility::Visibility;
 use words::Records;
-
-/// Maximum number of operations in a finding that is easy to read.
-const READABLE: usize = 8;
 
 /// The name of the specification for lists.
 pub(crate) const LIST_APPEND: &str = "list-append";
@@ -321,14 +320,13 @@ impl<'a> Case<'a, '_> {
             let all = 0..nodes.operations.len() as u32;
             findings.extend(self.orderless_finding(refute::class_of(*weakest), all, nodes, versions));
         }
-        // Anomalies that more models forbid are worse, but nobody understands a cycle of twenty transactions.
+        // The smallest finding is the clearest. Of equal size, the one that more models forbid is worse.
         findings.sort_by_key(|finding| {
             let forbidding = Consistency::OF_TRANSACTIONS
                 .into_iter()
                 .filter(|model| model.forbids(finding.class))
                 .count();
-            let is_long = finding.operations.len() > READABLE;
-            (is_long, std::cmp::Reverse(forbidding), finding.time_ns)
+            (finding.operations.len(), std::cmp::Reverse(forbidding), finding.time_ns)
         });
         findings.truncate(self.options.findings_max);
         judgement.findings = findings;
@@ -367,13 +365,13 @@ impl<'a> Case<'a, '_> {
                     return judgement;
                 }
                 Visibility::TooWide => {
-                    let why = "read committed holds, but there are too many concurrent sessions to follow causality";
+                    let why = "read committed holds, but there are too many concurrent sessions to check causality";
                     judgement.conclude(Outcome::Unknown, why);
                     return judgement;
                 }
             }
         }
-        judgement.conclude(Outcome::Fail, &format!("violated: {model}; read-committed holds"));
+        judgement.conclude(Outcome::Fail, &format!("{model} is violated, but read-committed holds"));
         judgement
     }
 
@@ -385,11 +383,12 @@ impl<'a> Case<'a, '_> {
             reads,
             engine: "dependencies".to_owned(),
             detail: format!(
-                "{} transactions on {}, {reads} reads of what others left, {} indeterminate, {} failed",
-                self.operations.len(),
+                "{} on {} ({reads} of committed state, {} indeterminate, {} failed)",
+                plural(self.operations.len(), "transaction"),
                 verdict::keys(self.parsed.keys.len()),
-                counted.indeterminate,
-                counted.failed
+                grouped(counted.indeterminate),
+                grouped(counted.failed),
+                reads = plural(reads, "read")
             ),
             ..counted
         }
@@ -405,15 +404,15 @@ impl<'a> Case<'a, '_> {
         order: Option<Answer>,
     ) {
         if judgement.reads == 0 {
-            return judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong");
+            return judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
         }
         let times = self.needs_time().then_some(times);
         let view = cycles::view_of(self.model);
         let order = match order {
             Some(Answer::Order(order)) => order,
             Some(_) => {
-                let why = "nothing contradicts it, but the order of versions is open in part, and no order of all \
-                           transactions was found within the steps that are spent on it";
+                let why = "no anomaly was found, but the version order is partly unknown, and the search for a serial \
+                     order ran out of steps";
                 return judgement.conclude(Outcome::Unknown, why);
             }
             None if self.parsed.kind == Kind::Lists && self.model.implies(Consistency::Serializable) => {
@@ -423,15 +422,17 @@ impl<'a> Case<'a, '_> {
             }
             None => {
                 let tolerated = directs.counts.values().sum();
-                let tolerated = if_any(tolerated, |n| format!("; {n} anomalies that the model allows"));
-                return judgement.conclude(Outcome::Pass, &format!("no cycle of dependencies{tolerated}"));
+                let tolerated = if_any(tolerated, |n| {
+                    format!("; {n} allowed by this model", n = plural(n, "anomaly"))
+                });
+                return judgement.conclude(Outcome::Pass, &format!("no dependency cycle{tolerated}"));
             }
         };
         if let Err(error) = certificate::replay(self.parsed, nodes, &order, view.is_split, times) {
             return judgement.contradicted(&error);
         }
         judgement.certificates_verified = 1;
-        judgement.detail += "; one order of them all was replayed";
+        judgement.detail += "; a serial order was verified by replay";
     }
 
     /// Describes the violated models, the anomalies with their numbers, and the models that still hold.
@@ -446,7 +447,7 @@ impl<'a> Case<'a, '_> {
             .counts
             .iter()
             .filter(|(class, _)| self.model.forbids(**class))
-            .map(|(class, count)| format!("{count} × {}", class.title()))
+            .map(|(class, count)| format!("{} × {}", grouped(count), class.title()))
             .collect();
         for cycle in cycles {
             let title = cycle.class.title();
@@ -455,23 +456,23 @@ impl<'a> Case<'a, '_> {
                 found.push(format!("{count} × {title}"));
             }
         }
-        let more = if_any(more, |n| format!(" and {n} more cycles"));
-        let standing = match standing.as_slice() {
-            [] => "no model of isolation stands".to_owned(),
-            all => format!("still standing: {}", all.iter().filter(is_strongest).join(", ")),
+        let more = if_any(more, |n| format!(" and {}", plural(n, "more cycle")));
+        let weakest = listed(broken.iter().filter(is_weakest));
+        let verdict = match listed(standing.iter().filter(is_strongest)).as_str() {
+            "" => format!("not even {weakest} holds"),
+            strongest => format!("violates {weakest} and all stronger models, but satisfies {strongest}"),
         };
-        format!(
-            "violated: {} and everything stronger; {standing}; found: {}{more}",
-            broken.iter().filter(is_weakest).join(", "),
-            found.join(", ")
-        )
+        format!("{verdict}; found {}{more}", found.join(", "))
     }
 
     fn direct_finding(&self, direct: &Direct) -> Finding {
         let sentence = match direct.class {
-            // The sentence already says that nobody wrote the value.
-            AnomalyClass::PhantomValue => direct.sentence.clone(),
-            class => format!("{} That is {}.", direct.sentence, with_article(class.title())),
+            // The names of these classes would only repeat the sentence.
+            AnomalyClass::PhantomValue
+            | AnomalyClass::IncompatibleOrder
+            | AnomalyClass::DuplicateElements
+            | AnomalyClass::Internal => direct.sentence.clone(),
+            class => format!("{} Anomaly: {}.", direct.sentence, class.title()),
         };
         let mut finding = self.finding(direct.class, [direct.key], sentence, &direct.operations);
         // The transaction that saw the anomaly comes last. If two contradict each other, it is not known which one is
@@ -494,7 +495,7 @@ impl<'a> Case<'a, '_> {
         let sources = cycle.steps.iter().map(|step| nodes.operations[step.from as usize]);
         let named = sources.clone().zip(&names);
         let mut indexes: Vec<u32> = sources.collect();
-        let mut sentences: Vec<String> = Vec::new();
+        let mut edges: Vec<Dependency> = Vec::new();
         let mut is_proved = true;
         for (at, step) in cycle.steps.iter().enumerate() {
             let (from, to) = (nodes.operations[step.from as usize], nodes.operations[step.to as usize]);
@@ -517,27 +518,38 @@ impl<'a> Case<'a, '_> {
                 }
                 None => {
                     is_proved = false;
-                    "that follows from other reads".to_owned()
+                    "this follows from other reads".to_owned()
                 }
             };
-            sentences.push(format!("{a} came before {b}: {words}."));
+            let key = self.parsed.keys.get(step.key as usize).map(ToString::to_string);
+            edges.push(Dependency::new(
+                [at + 1, (at + 1) % count + 1],
+                kind::name(step.kind),
+                key,
+                words,
+            ));
         }
-        let introduce = |(index, name)| format!("{name} is {}", describe(self.parsed, index));
+        let introduce = |(index, name): (u32, &String)| {
+            let operation = &self.operations[index as usize];
+            format!("{name} ({} at {})", client(operation), seconds(operation.invoked_ns))
+        };
         let sentence = self.stale_read(cycle, nodes).unwrap_or_else(|| {
             format!(
-                "{}. {} That is a cycle, so no order is valid: {}.",
-                named.clone().map(introduce).join(", "),
-                sentences.join(" "),
-                with_article(cycle.class.title())
+                "Transactions {} form a dependency cycle, so no serial order explains them. Anomaly: {}. {}",
+                listed(named.clone().map(introduce)),
+                cycle.class.title(),
+                edges.iter().join(" ")
             )
         });
         let keys = cycle.steps.iter().map(|step| step.key).filter(|key| *key != NO_KEY);
         let mut finding = self.finding(cycle.class, keys, sentence, &indexes);
         finding.minimised.proved_again = is_proved;
-        // The drawing uses the names of the sentence.
-        for (index, name) in named {
-            if let Some(at) = self.position(&finding, index) {
-                finding.operations[at].label.insert_str(0, &format!("{name}: "));
+        // Each transaction carries its name and its outgoing edge, from which the report draws the graph.
+        for ((index, name), edge) in named.zip(edges) {
+            if let Some(operation) = self.position(&finding, index) {
+                finding.operations[operation].label.insert_str(0, &format!("{name}: "));
+                let why = edge.to_string();
+                finding.blocked.push(Blocked { operation, why });
             }
         }
         finding
@@ -567,7 +579,7 @@ impl<'a> Case<'a, '_> {
             _ => "the same client".to_owned(),
         };
         Some(format!(
-            "{} read {} as {read} at {}, after the {what} of {} by {who} had ended at {}: a stale read.",
+            "{} read {} as {read} at {}, although the {what} of {} by {who} had completed at {}. This is a stale read.",
             capital(&client(late)),
             self.parsed.keys[missed.key as usize],
             seconds(late.invoked_ns),
@@ -595,13 +607,13 @@ impl<'a> Case<'a, '_> {
         let mut described = indexes.iter().map(|index| {
             let operation = &self.operations[*index as usize];
             let at = seconds(operation.invoked_ns);
-            format!("{} did {} at {at}", client(operation), self.label(*index))
+            format!("{} ran {} at {at}", client(operation), self.label(*index))
         });
         let sentence = format!(
-            "No order of these {} transactions explains what they read: {}. That is {}.",
+            "No order of these {} transactions explains what they read: {}. Anomaly: {}.",
             indexes.len(),
             described.join("; "),
-            with_article(class.title())
+            class.title()
         );
         Some(self.finding(class, keys, sentence, &indexes))
     }
@@ -663,16 +675,5 @@ impl<'a> Case<'a, '_> {
             }
         });
         steps.join(", ")
-    }
-}
-
-/// Adds an article: `a write cycle`, `an aborted read`, `duplicate elements`.
-fn with_article(title: &str) -> String {
-    if title.starts_with("duplicate") || title.starts_with("incompatible") || title.starts_with("circular") {
-        title.to_owned()
-    } else if title.starts_with(['a', 'e', 'i', 'o', 'u']) {
-        format!("an {title}")
-    } else {
-        format!("a {title}")
     }
 }

@@ -197,7 +197,7 @@ impl<'a> Parsed<'a> {
                         operation: &operations[operation as usize],
                     };
                     let expected =
-                        "a value that nothing else writes to this key (by multi-register, values may repeat)";
+                        "a value that is written to this key only once (use multi-register if values repeat)";
                     return Err(reader.wrong(false, expected, &parsed.recorded(step, false)));
                 }
             }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_history::text::plural;
 use tribunal_history::{Event, Operation, Outcome, Value};
 
 use super::parse::{Kind, Values};
@@ -40,7 +41,11 @@ pub(super) fn judge(
     }
     if broken > 0 {
         whole.outcome = Outcome::Fail;
-        whole.detail = format!("serializable, but {broken} keys are not linearizable; {}", whole.detail);
+        whole.detail = format!(
+            "serializable, but not linearizable on {broken}; {}",
+            whole.detail,
+            broken = plural(broken, "key")
+        );
     }
     whole.findings.sort_by_key(|finding| finding.time_ns);
     whole.findings.truncate(options.findings_max);

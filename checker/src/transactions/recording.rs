@@ -195,7 +195,7 @@ impl Reader<'_> {
     fn steps<'v>(&self, value: &'v Value, is_output: bool) -> Result<&'v [Value], ParseOperation> {
         let expected = match is_output {
             false => "a list of steps such as [\"r\", \"x\", null] as input",
-            true => "the list of steps with what was read as output",
+            true => "the list of steps with the values read as output",
         };
         fields::steps(value).ok_or_else(|| self.wrong(is_output, expected, value.get("value").unwrap_or(value)))
     }

@@ -81,7 +81,7 @@ impl<'a, 'p> Registers<'a, 'p> {
                     let value = value.map_or(&Value::Null, Read::value);
                     match views.insert(key, (value, false)) {
                         Some((known, _)) if known != value => {
-                            let why = "though after what it had read and written itself it should have been";
+                            let why = "but its own earlier reads and writes imply";
                             let rest = || format!("as {}, {why} {}", shown(value), shown(known));
                             directs.read(AnomalyClass::Internal, key, &[operation], rest);
                             let is_own = parsed
@@ -116,8 +116,10 @@ impl<'a, 'p> Registers<'a, 'p> {
         }
         let Some(written) = parsed.writer(key, value) else {
             let rest = || match value {
-                Value::Int(0) => "as 0, which nobody ever wrote: an unwritten key must read as null".to_owned(),
-                _ => format!("as {}, which nobody ever wrote", shown(value)),
+                Value::Int(0) => {
+                    "as 0, but no client wrote that value; an unwritten key must be read as null".to_owned()
+                }
+                _ => format!("as {}, but no client wrote that value", shown(value)),
             };
             directs.read(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
@@ -125,16 +127,25 @@ impl<'a, 'p> Registers<'a, 'p> {
         let writer = written.operation;
         self.seen[writer as usize] = true;
         if writer == operation {
-            let rest = || format!("as {} before it wrote that itself", shown(value));
+            let rest = || format!("as {} before it wrote that value itself", shown(value));
             directs.read(AnomalyClass::Internal, key, &[operation], rest);
             return None;
         }
         let (class, what) = match parsed.ending(written) {
-            Ending::Fail => (AnomalyClass::G1a, "which had definitely failed"),
-            _ if !written.is_final => (AnomalyClass::G1b, "which overwrote that itself"),
+            Ending::Fail => (AnomalyClass::G1a, "although that transaction had definitely failed"),
+            _ if !written.is_final => (
+                AnomalyClass::G1b,
+                "although that transaction overwrote the value before it committed",
+            ),
             _ => return Some(writer),
         };
-        let rest = || format!("as {}, the value of {}, {what}", shown(value), describe(parsed, writer));
+        let rest = || {
+            format!(
+                "as {}, which was written by {}, {what}",
+                shown(value),
+                describe(parsed, writer)
+            )
+        };
         directs.read(class, key, &[writer, operation], rest);
         Some(writer)
     }

@@ -3,6 +3,7 @@
 //! Such an explanation is derived from the operations and not from the graph, so a cycle with an explanation for every
 //! edge is proved a second time.
 
+use tribunal_history::text::plural;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::direct::{describe, shown};
@@ -70,13 +71,13 @@ impl<'a> Records<'a, '_> {
         let (earlier, later) = (self.operation(from), self.operation(to));
         if of & kind::PROCESS != 0 {
             let holds = earlier.process == later.process && ended(earlier) < later.invoked.0;
-            return holds.then(|| Reason::new(format!("client {} did {a} before {b}", earlier.process)));
+            return holds.then(|| Reason::new(format!("client {} ran {a} before {b}", earlier.process)));
         }
         if of & kind::TIME != 0 {
             let (end, begin) = (earlier.completed_ns?, later.invoked_ns);
             return (ended(earlier) < later.invoked.0).then(|| {
                 Reason::new(format!(
-                    "{a} had ended at {} when {b} began at {}",
+                    "{a} completed at {}, before {b} started at {}",
                     crate::explain::seconds(end),
                     crate::explain::seconds(begin)
                 ))
@@ -104,13 +105,13 @@ impl<'a> Records<'a, '_> {
                     false => "with",
                 };
                 Some(Reason::new(format!(
-                    "{b} read {name} as {read}, {has} the {last} of {a}"
+                    "{b} read {name} as {read}, {has} the {last} that {a} appended"
                 )))
             }),
             (Kind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
                 let missed = self.writes(to, key).find(|value| !read.elements.contains(value))?;
                 Some(Reason::new(format!(
-                    "{a} read {name} as {read}, without the {missed} of {b}"
+                    "{a} read {name} as {read}, without the {missed} that {b} appended"
                 )))
             }),
             (Kind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
@@ -129,9 +130,11 @@ impl<'a> Records<'a, '_> {
     /// Explains an edge by a reader to which `a` was visible over `distance` dependencies, and which read a key from `b`.
     pub(super) fn visible(&self, reader: u32, key: u32, distance: usize, [a, b]: [&str; 2]) -> Option<Reason> {
         let (name, read) = (self.parsed.keys[key as usize], self.first_read(reader, key)?);
-        let through = if_any(distance - 1, |n| format!(" through {n} more"));
+        let through = if_any(distance - 1, |n| {
+            format!(" through {n}", n = plural(n, "other transaction"))
+        });
         Some(Reason::new(format!(
-            "{} read {name} as the {read} of {b}, although it had seen {a}{through}, which also wrote {name}",
+            "{} read {name} as {read} from {b}, although it had seen {a}{through}, which also wrote {name}",
             describe(self.parsed, reader)
         )))
     }
@@ -154,10 +157,14 @@ impl<'a> Records<'a, '_> {
             let after = (before + 1..read.len()).find(|at| self.writes(to, key).any(|value| *value == read[*at]));
             if let Some(after) = after {
                 let cut = shown(&Value::List(read[..=after].to_vec()));
-                let more = if after + 1 < read.len() { " and more" } else { "" };
+                let more = if after + 1 < read.len() {
+                    " (and further elements)"
+                } else {
+                    ""
+                };
                 return Some(Reason {
                     words: format!(
-                        "{a} appended {} to {name} and then {b} appended {}, since it was read as {cut}{more}",
+                        "{a} appended {} to {name} before {b} appended {}, as shown by a read of {cut}{more}",
                         read[before], read[after]
                     ),
                     shown_by: Some(index),
@@ -171,7 +178,7 @@ impl<'a> Records<'a, '_> {
         let missing = self.writes(to, key).find(|value| !longest.contains(value))?;
         Some(Reason {
             words: format!(
-                "the longest read of {name}, {}, has the {shown_of_a} of {a} and not yet the {missing} of {b}",
+                "the longest read of {name}, {}, includes the {shown_of_a} from {a} but not the {missing} from {b}",
                 shown(&Value::List(longest.to_vec()))
             ),
             shown_by: Some(index),
@@ -192,8 +199,8 @@ impl<'a> Records<'a, '_> {
             Some((self.parsed.keys[read_key as usize], read, missed))
         })?;
         Some(Reason::new(format!(
-            "{a} read {read_name} as {read}, without the {missed} of {b}, and both wrote {name}: of two that do, the later one \
-             has seen the earlier one"
+            "{a} read {read_name} as {read}, without the {missed} from {b}, and both wrote {name}, so the later \
+             one must have seen the earlier one"
         )))
     }
 
@@ -235,7 +242,8 @@ impl<'a> Records<'a, '_> {
         };
         Some(Reason {
             words: format!(
-                "{missed}the {new} of {b} came after the {old} in {name}, since client {client} {knew} {old} and then read {new}"
+                "{missed}{b} wrote {new} to {name} after {old}, because client {client} {knew} {old} and then \
+                 read {new}"
             ),
             shown_by: Some(second),
         })
@@ -253,15 +261,15 @@ impl<'a> Records<'a, '_> {
         let value = shown(read);
         if self.reads_outside(to, key) == Some(read) {
             return Some(Reason::new(format!(
-                "{a} read {name} as {value}, which {b} read too and overwrote with {written}"
+                "{a} read {name} as {value}, which {b} also read and then overwrote with {written}"
             )));
         }
         let writer = self.parsed.writer(key, read)?.operation;
         let end = self.operation(writer).completed_ns?;
         (ended(self.operation(writer)) < self.operation(to).invoked.0).then(|| Reason {
             words: format!(
-                "{a} read {name} as {value}, and {b} overwrote that with {written}, since the write of {value} had \
-                 ended at {} before {b} began",
+                "{a} read {name} as {value}, which {b} overwrote with {written} (the write of {value} completed \
+                 at {}, before {b} started)",
                 crate::explain::seconds(end)
             ),
             shown_by: Some(writer),
@@ -280,7 +288,8 @@ impl<'a> Records<'a, '_> {
         let new = self.reads_outside(reader, key)?;
         Some(Reason {
             words: format!(
-                "{b} overwrote the {old} of {a} in {name} with {new}, since {new} was read after {a} had ended"
+                "{a} wrote {old} to {name}, and {b} overwrote it with {new} ({new} was read after {a} had \
+                 completed)"
             ),
             shown_by: Some(reader),
         })

@@ -12,7 +12,10 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let Response::Events(events) = response else { continue };
         let first = events.first().map(|event| event.revision);
         if let Some(revision) = first.filter(|_| first == last) {
-            return Some(Broken::new(format!("received revision {revision} in two responses")));
+            return Some(Broken::new(
+                revision,
+                format!("received the events of revision {revision} in two separate responses"),
+            ));
         }
         last = events.last().map(|event| event.revision);
     }
@@ -21,7 +24,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let other = received(revision)?;
         let one = change(&other.key, other.value.as_ref());
         let another = change(key, fact.value.as_ref());
-        let what = format!("received one part of revision {revision} ({one}) and not another ({another})");
-        Some(Broken::shown_by(fact.shown_by, what))
+        let what = format!("received only part of revision {revision}: it got {one}, but not {another}");
+        Some(Broken::shown_by(fact.shown_by, revision, what))
     })
 }

@@ -11,6 +11,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision > first)?;
     let after = watch.events().find(|event| event.revision > revision)?.revision;
     let what = change(key, fact.value.as_ref());
-    let what = format!("never received revision {revision} ({what}), and received revision {after}");
-    Some(Broken::shown_by(fact.shown_by, what))
+    let what =
+        format!("never received the event at revision {revision} ({what}), although it received revision {after}");
+    Some(Broken::shown_by(fact.shown_by, revision, what))
 }

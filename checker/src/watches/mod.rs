@@ -30,6 +30,8 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
+use tribunal_history::reason::WatchViolation;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
@@ -44,10 +46,10 @@ use read::{Changes, Fact, Response, Watch};
 pub const SPECIFICATION: &str = "watch";
 
 /// A description of the specification in one line.
-pub const SUMMARY: &str = "watches of etcd hear of every change, once, in order, and whole";
+pub const SUMMARY: &str = "etcd watches deliver every change exactly once, in order, and atomically per revision";
 
 /// The property, for people.
-pub const TITLE: &str = "Watches hear of every change, once, in order, and whole";
+pub const TITLE: &str = "Watches deliver every change exactly once and in order";
 
 /// The check of a guarantee of a single watch.
 type Check = fn(&Watch, &Changes) -> Option<Broken>;
@@ -69,6 +71,8 @@ const GUARANTEES: [(AnomalyClass, Check); 10] = [
 /// A violation of a guarantee by a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Broken {
+    /// The revision that was missed or delivered incorrectly.
+    revision: i64,
     /// The violation, as the rest of a sentence about the watch.
     what: String,
     /// Index of another operation that shows it.
@@ -76,13 +80,17 @@ struct Broken {
 }
 
 impl Broken {
-    fn new(what: String) -> Self {
-        Self { what, shown: None }
+    fn new(revision: i64, what: String) -> Self {
+        Self {
+            revision,
+            what,
+            shown: None,
+        }
     }
 
-    fn shown_by(operation: usize, what: String) -> Self {
+    fn shown_by(operation: usize, revision: i64, what: String) -> Self {
         let shown = Some(operation);
-        Self { what, shown }
+        Self { revision, what, shown }
     }
 }
 
@@ -121,8 +129,22 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let of_watches = found
         .iter()
         .map(|(class, broken)| anomaly(&operations, &watches, *class, broken));
-    let draw = |id| labelled(&operations[id], label(id, &operations[id], &watches));
-    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    let finding = |anomaly: Anomaly| {
+        // The label of a stream names only the watch that is at fault, if there is one.
+        let blamed = anomaly
+            .blamed
+            .as_ref()
+            .and_then(|(index, why)| Some((*index, WatchViolation::parse(why)?.watch)));
+        let draw = |index| {
+            let only = blamed.filter(|(stream, _)| *stream == index).map(|(_, id)| id);
+            let is_named = |watch: &&Watch| watch.operation == index && only.is_none_or(|id| id == watch.id);
+            labelled(
+                &operations[index],
+                label(&operations[index], watches.iter().filter(is_named)),
+            )
+        };
+        anomaly.finding(SPECIFICATION, events, operations.len(), draw)
+    };
     let mut findings: Vec<Finding> = of_watches.chain(final_watches.stuck).map(finding).collect();
     findings.sort_by_key(|finding| finding.time_ns);
     // A store that loses or reorders writes confuses its watches too, so the cause comes first.
@@ -135,24 +157,31 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let covering = |watch: &Watch| watch.progress().filter(|revision| *revision >= watch.first).count();
     let checked = received + watches.iter().map(covering).sum::<usize>();
     let mut passed = format!(
-        "{} watches received {received} events, each once, in order and whole",
-        watches.len()
+        "{} received {received} in order, with no duplicates or split revisions",
+        plural(watches.len(), "watch"),
+        received = plural(received, "event")
     );
     passed += match history {
-        Some(_) => "; all events and responses equal those of a sequential model of the API",
-        None => ", and missed none that anybody else saw",
+        Some(_) => "; all events and responses match a sequential model of the API",
+        None => ", and missed no change that another client saw",
     };
     passed += &if_any(compared, |n| {
-        format!("; {n} lists equal an earlier list plus the events since then")
+        format!(
+            "; {n} matched an earlier list plus the events since then",
+            n = plural(n, "list")
+        )
     });
     passed += &if_any(final_watches.arrived, |n| {
-        format!("; final watches through {n} nodes reached the last revision")
+        format!(
+            "; the final watches on {n} reached the last revision",
+            n = plural(n, "node")
+        )
     });
     let untested = match checked {
         0 if watches.is_empty() => Some("no watch was created, so watches were not tested".to_owned()),
         0 => Some(format!(
-            "none of {} watches received an event, so watches were not tested",
-            watches.len()
+            "no watch received an event ({} created), so watches were not tested",
+            grouped(watches.len())
         )),
         _ => final_watches.unfinished,
     };
@@ -229,7 +258,7 @@ fn name(watch: &Watch) -> String {
     match (key.as_str(), end.as_str()) {
         (_, "") => key.clone(),
         ("\0", "\0") => "all keys".to_owned(),
-        (_, "\0") => format!("{key} and all that follow"),
+        (_, "\0") => format!("{key} and all later keys"),
         _ => format!("{key} up to {end}"),
     }
 }
@@ -240,11 +269,11 @@ fn anomaly(operations: &[Operation], watches: &[Watch], class: AnomalyClass, fou
     let opened = &operations[watch.operation];
     let more = match found.len() - 1 {
         0 => String::new(),
-        1 => " The same is true of another watch.".to_owned(),
-        more => format!(" The same is true of {more} other watches."),
+        1 => " One other watch had the same problem.".to_owned(),
+        more => format!(" {more} other watches had the same problem.", more = grouped(more)),
     };
     let sentence = format!(
-        "A watch of {} from revision {} on, opened through {} at {}, {}.{more}",
+        "A watch on {} from revision {} (opened on {} at {}) {}.{more}",
         name(watch),
         watch.first,
         opened.node,
@@ -252,19 +281,19 @@ fn anomaly(operations: &[Operation], watches: &[Watch], class: AnomalyClass, fou
         broken.what
     );
     let shown = broken.shown.iter().copied().chain([watch.operation]);
-    Anomaly::new(class, shown, sentence)
+    let why = WatchViolation::new(watch.id, broken.revision, broken.what.clone());
+    Anomaly::new(class, shown, sentence).blaming(watch.operation, why.to_string())
 }
 
 /// Maximum number of watches that a label names.
 const NAMED_MAX: usize = 3;
 
-/// Describes an operation in one line, for people.
-fn label(index: usize, operation: &Operation, watches: &[Watch]) -> String {
+/// Describes an operation in one line. `watches` are those of its stream, if it opened one.
+fn label<'a>(operation: &Operation, watches: impl Iterator<Item = &'a Watch>) -> String {
     if operation.function != "watch" {
         return crate::requests::describe(operation).unwrap_or_default();
     }
-    let of_stream = watches.iter().filter(|watch| watch.operation == index);
-    let each = of_stream.take(NAMED_MAX).map(|watch| {
+    let each = watches.take(NAMED_MAX).map(|watch| {
         let events = watch.events().count();
         let last = watch.responses.iter().rev().find_map(|response| match response {
             Response::Events(events) => events.last().map(|event| event.revision),
@@ -272,7 +301,12 @@ fn label(index: usize, operation: &Operation, watches: &[Watch]) -> String {
             Response::Compacted(_) => None,
         });
         let last = last.map_or_else(String::new, |last| format!(", up to revision {last}"));
-        format!("{} from revision {} → {events} events{last}", name(watch), watch.first)
+        format!(
+            "{} from revision {} → {events}{last}",
+            name(watch),
+            watch.first,
+            events = plural(events, "event")
+        )
     });
     format!("watch {}", each.collect::<Vec<_>>().join("; "))
 }

@@ -11,6 +11,6 @@ use super::read::{Changes, Watch};
 pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let mut pairs = watch.events().tuple_windows();
     let (before, event) = pairs.find(|(before, event)| before.revision > event.revision)?;
-    let what = format!("received {event} after revision {}", before.revision);
-    Some(Broken::new(what))
+    let what = format!("received {event} out of order, after revision {}", before.revision);
+    Some(Broken::new(event.revision, what))
 }

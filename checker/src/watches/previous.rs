@@ -14,15 +14,18 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let Some(before) = &event.before else { continue };
         let (key, revision) = (event.key.as_str(), event.revision);
         let previous = change(&before.key, before.value.as_ref());
-        let shown = format!("received {event} with the previous state {previous}");
+        let shown = format!("received {event} with the previous value {previous}");
         if before.key != key || event.creates() {
-            return Some(Broken::new(format!("{shown}, though there was no such key")));
+            return Some(Broken::new(
+                revision,
+                format!("{shown}, although the key did not exist before"),
+            ));
         }
         if before.modified >= revision {
-            return Some(Broken::new(format!(
-                "{shown}, which is what it was at revision {}",
-                before.modified
-            )));
+            return Some(Broken::new(
+                revision,
+                format!("{shown}, which was not written until revision {}", before.modified),
+            ));
         }
         // Reports of other tools only have the value.
         let modified = match before.modified {
@@ -33,14 +36,14 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let newer = known.between(key, modified, revision);
         if let Some((newer, fact)) = newer {
             let what = change(key, fact.value.as_ref());
-            let what = format!("{shown}, though revision {newer} had changed that ({what})");
-            return Some(Broken::shown_by(fact.shown_by, what));
+            let what = format!("{shown}, although revision {newer} had already replaced it ({what})");
+            return Some(Broken::shown_by(fact.shown_by, revision, what));
         }
         let written = known.at(key, modified);
         if let Some(fact) = written.filter(|fact| fact.value != before.value) {
             let what = change(key, fact.value.as_ref());
-            let what = format!("{shown}, though revision {modified} was {what}");
-            return Some(Broken::shown_by(fact.shown_by, what));
+            let what = format!("{shown}, although the change at revision {modified} was {what}");
+            return Some(Broken::shown_by(fact.shown_by, revision, what));
         }
     }
     None
@@ -58,9 +61,15 @@ pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<Broken> {
     if watch.is_canceled_by_client && resumed.is_none() {
         return None;
     }
-    let later = resumed.map_or_else(String::new, |later| format!("; revision {} had one", later.revision));
-    Some(Broken::new(format!(
-        "requested previous values and received {event} without one, although revision {} was not compacted{later}",
-        event.revision - 1
-    )))
+    let later = resumed.map_or_else(String::new, |later| {
+        format!("; the event at revision {} had one", later.revision)
+    });
+    Some(Broken::new(
+        event.revision,
+        format!(
+            "requested previous values, but received {event} without one, although revision {} was not \
+         compacted{later}",
+            event.revision - 1
+        ),
+    ))
 }

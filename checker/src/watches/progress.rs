@@ -15,7 +15,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         match response {
             Response::Events(events) => {
                 if let Some(late) = events.iter().find(|event| event.revision <= reached) {
-                    return Some(Broken::new(ahead(reached, late)));
+                    return Some(Broken::new(late.revision, ahead(reached, late)));
                 }
                 received.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
             }
@@ -32,11 +32,11 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
                     {
                         Some(late) => ahead(*revision, late),
                         None => format!(
-                            "received a progress notification for revision {revision}, and never revision \
-                             {missed} ({what})"
+                            "received a progress notification for revision {revision}, but never received the \
+                             event at revision {missed} ({what})"
                         ),
                     };
-                    return Some(Broken::shown_by(fact.shown_by, sentence));
+                    return Some(Broken::shown_by(fact.shown_by, missed, sentence));
                 }
                 reached = *revision;
             }
@@ -47,5 +47,5 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
 }
 
 fn ahead(reached: i64, late: &WatchEvent) -> String {
-    format!("received a progress notification for revision {reached}, and then {late}")
+    format!("received a progress notification for revision {reached} before it received {late}")
 }

@@ -184,7 +184,7 @@ impl WatchEvent {
 impl fmt::Display for WatchEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = change(&self.key, self.value.as_ref());
-        write!(f, "revision {} ({what})", self.revision)
+        write!(f, "the event at revision {} ({what})", self.revision)
     }
 }
 
@@ -204,6 +204,8 @@ pub enum Response {
 pub struct Watch {
     /// Index of the operation that opened its stream.
     pub operation: usize,
+    /// Its ID in the stream.
+    pub id: i64,
     /// The watched keys.
     pub range: Range,
     /// The revision at which the watch starts.
@@ -291,7 +293,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
                 return Err(fields.wrong_input(expected));
             }
         };
-        read.ok_or_else(|| fields.wrong_output("a request with its answer, as the workload `watch` records them"))?;
+        read.ok_or_else(|| fields.wrong_output("a request and its response in the format of the `watch` workload"))?;
     }
     // Answers to writers come first, since they are more reliable than other watches.
     for watch in &watches {
@@ -413,7 +415,7 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             if response.get("created").is_some() && response.get("canceled").is_none() {
                 watches[number_of] = Some(Watch {
                     is_canceled_by_client: operation.input.get("cancel").is_some(),
-                    ..created(input, index, revision)?
+                    ..created(input, (index, id), revision)?
                 });
             }
             continue;
@@ -441,11 +443,12 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
 }
 
 /// Returns a new watch without responses.
-fn created(input: &Value, operation: usize, revision: i64) -> Option<Watch> {
+fn created(input: &Value, (operation, id): (usize, i64), revision: i64) -> Option<Watch> {
     let filters = input.get("without").map_or(Some(&[][..]), list)?;
     let is_without = |kind: &str| filters.iter().any(|filter| filter.as_text() == Some(kind));
     Some(Watch {
         operation,
+        id,
         range: range(input)?,
         // Without a start revision, a watch starts after the revision in the answer at the latest.
         first: match number(input, "revision") {

@@ -15,19 +15,28 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         _ => None,
     });
     if let Some(compacted) = refused {
-        return Some(Broken::new(format!(
-            "was cancelled because revision {compacted} is compacted, which it does not need"
-        )));
+        return Some(Broken::new(
+            *compacted,
+            format!(
+                "was canceled because of the compaction at revision {compacted}, although it needs no compacted \
+             revision"
+            ),
+        ));
     }
     let invented = |response: &&Response| matches!(response, Response::Compacted(at) if *at > watch.compacted_max);
     if let Some(Response::Compacted(compacted)) = watch.responses.iter().find(invented) {
-        return Some(Broken::new(format!(
-            "was canceled because revision {compacted} is compacted, but nobody had requested that compaction"
-        )));
+        return Some(Broken::new(
+            *compacted,
+            format!(
+                "was canceled because of a compaction at revision {compacted}, but no client had requested that \
+             compaction"
+            ),
+        ));
     }
     let first = watch.events().next()?.revision;
     let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first)?;
     let what = change(key, fact.value.as_ref());
-    let what = format!("never received revision {revision} ({what}); the first that it received was revision {first}");
-    Some(Broken::shown_by(fact.shown_by, what))
+    let what =
+        format!("never received the event at revision {revision} ({what}); its first event was at revision {first}");
+    Some(Broken::shown_by(fact.shown_by, revision, what))
 }

@@ -11,15 +11,19 @@ use super::read::{Changes, Response, Watch};
 
 pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let first = watch.first;
-    let what = watch.responses.iter().find_map(|response| match response {
+    let (revision, what) = watch.responses.iter().find_map(|response| match response {
         Response::Events(events) => {
             let early = events.iter().find(|event| event.revision < first)?;
-            Some(format!("received {early}"))
+            Some((early.revision, format!("received {early}")))
         }
-        Response::Progress(revision) if *revision < first - 1 => {
-            Some(format!("received a progress notification for revision {revision}"))
-        }
+        Response::Progress(revision) if *revision < first - 1 => Some((
+            *revision,
+            format!("received a progress notification for revision {revision}"),
+        )),
         _ => None,
     })?;
-    Some(Broken::new(format!("{what}, before it begins")))
+    Some(Broken::new(
+        revision,
+        format!("{what}, which is before its start revision"),
+    ))
 }

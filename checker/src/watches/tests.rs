@@ -127,7 +127,7 @@ fn complete() {
     let (class, sentence) = found(3, &[events(&[E3, E4]), events(&[E6])]).expect("missed");
     assert_eq!(class, AnomalyClass::WatchMissedEvent);
     assert!(
-        sentence.ends_with("never received revision 5 (k1 deleted), and received revision 6."),
+        sentence.ends_with("the event at revision 5 (k1 deleted), although it received revision 6."),
         "{sentence}"
     );
 }
@@ -228,7 +228,7 @@ fn a_list_and_the_events_since_make_the_next_list() {
     let judgement = judged(&[first, other, watched(events(&[E4, E5, E6]))]);
     let sentences: Vec<&str> = judgement.findings.iter().map(|finding| &*finding.sentence).collect();
     assert!(
-        sentences.iter().any(|one| one.contains("k5 is absent")),
+        sentences.iter().any(|one| one.contains("k5 was absent")),
         "{sentences:?}"
     );
 }
@@ -278,5 +278,5 @@ fn what_is_no_record_of_a_watch_is_refused() {
     let end = r#"{"type":"ok","seq":1,"time_ns":1,"process":0,"output":7}"#;
     let events = [line, end].map(|line| serde_json::from_str::<Event>(line).expect("an event"));
     let error = judge(&events, &Options::default()).expect_err("no watch").to_string();
-    assert!(error.contains("as the workload `watch` records them"), "{error}");
+    assert!(error.contains("in the format of the `watch` workload"), "{error}");
 }

@@ -77,10 +77,11 @@ fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Bro
         .next()
         .filter(|event| watch.is_from_now && event.revision <= applied)?;
     let what = format!(
-        "named no start revision and received {old}, although the same member had responded with revision {applied} at {}",
+        "requested only new events, but received {old}, although the same member had already returned revision \
+         {applied} at {}",
         seconds(response.completed_ns?)
     );
-    Some(Broken::shown_by(index, what))
+    Some(Broken::shown_by(index, old.revision, what))
 }
 
 /// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
@@ -94,11 +95,11 @@ fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<Broken>
     let wanted = pending.filter(|(.., fact)| watch.wants(fact.value.as_ref()));
     let (revision, key, fact) = wanted.min_by_key(|(revision, ..)| *revision)?;
     let what = format!(
-        "stayed open for {} without a fault and never received revision {revision} ({})",
+        "stayed open for {} with no fault active, but never received the event at revision {revision} ({})",
         seconds(listened),
         change(key, fact.value.as_ref())
     );
-    Some(Broken::shown_by(fact.shown_by, what))
+    Some(Broken::shown_by(fact.shown_by, revision, what))
 }
 
 /// Returns how long the client of a stream listened; `None` if the stream broke or the client stopped early.
@@ -150,8 +151,8 @@ pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
             result.arrived += 1;
         } else if waited >= FINAL_SILENT_MAX_NS {
             let sentence = format!(
-                "After all faults were healed, {node} listed the keys at revision {until}, but watches through it did \
-                 not reach that revision: the last {} delivered nothing in {}.",
+                "Watches on {node} stalled. After all faults were healed, the node listed the keys at revision \
+                 {until}, but its watches never reached that revision: the last {} delivered nothing in {}.",
                 silent.len(),
                 seconds(waited)
             );
@@ -160,7 +161,7 @@ pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
                 .stuck
                 .get_or_insert(Anomaly::new(AnomalyClass::WatchMissedEvent, shown, sentence));
         } else {
-            let why = format!("the run ended before the final watch through {node} reached revision {until}");
+            let why = format!("the run ended before the final watch on {node} reached revision {until}");
             result.unfinished.get_or_insert(why);
         }
     }

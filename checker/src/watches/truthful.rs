@@ -12,20 +12,24 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let (key, revision) = (event.key.as_str(), event.revision);
         let received = format!("received {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
-            return Some(Broken::new(format!("{received}, which it did not ask for")));
+            return Some(Broken::new(
+                revision,
+                format!("{received}, which does not match its keys or filters"),
+            ));
         }
         if let Some((operation, changed)) = known.whole.get(&revision)
             && !changed.iter().any(|changed| changed == key)
         {
-            let what = format!("{received}, though that revision changed {}", changed.join(", "));
-            return Some(Broken::shown_by(*operation, what));
+            let what = format!("{received}, but that revision only changed {}", changed.join(", "));
+            return Some(Broken::shown_by(*operation, revision, what));
         }
         let fact = known.at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
             let what = change(key, fact.value.as_ref());
             return Some(Broken::shown_by(
                 fact.shown_by,
-                format!("{received}, though it was {what}"),
+                revision,
+                format!("{received}, but the actual change was {what}"),
             ));
         }
     }

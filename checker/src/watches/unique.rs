@@ -10,5 +10,6 @@ use super::read::{Changes, Watch};
 
 pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
     let mut again = watch.events().duplicates_by(|event| (event.revision, &event.key));
-    Some(Broken::new(format!("received {} twice", again.next()?)))
+    let event = again.next()?;
+    Some(Broken::new(event.revision, format!("received {event} twice")))
 }

@@ -47,8 +47,11 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Broken)>
                 compared += 1;
                 if let Some(difference) = difference(view, &list.values) {
                     let at = list.revision;
-                    let what = format!("and the list before it make a view in which {difference} at revision {at}");
-                    return Some(Broken::shown_by(list.operation, what));
+                    let what = format!(
+                        "diverged from the store: after its events were applied to the initial list, \
+                         {difference} at revision {at}"
+                    );
+                    return Some(Broken::shown_by(list.operation, at, what));
                 }
             }
             None
@@ -79,7 +82,7 @@ fn difference(view: &View, store: &View) -> Option<String> {
     let mut keys = view.keys().chain(store.keys());
     let key = keys.find(|key| view.get(*key) != store.get(*key))?;
     Some(format!(
-        "{key} is {}, and the store had {}",
+        "{key} was {}, but the store had {}",
         is(view.get(key)),
         is(store.get(key))
     ))

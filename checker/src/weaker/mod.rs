@@ -8,6 +8,7 @@
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::Budget;
@@ -77,7 +78,7 @@ pub(crate) fn judge(
         .count();
     let mut judgement = case.judgement(partitions.len(), reads);
     match model {
-        _ if reads == 0 => judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong"),
+        _ if reads == 0 => judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
         Consistency::Sequential => case.sequential(&values, &mut judgement),
         _ => case.sessions(&values, &mut judgement),
     }
@@ -113,11 +114,14 @@ impl Case<'_> {
         let (class, sentence) = match failed {
             Some(failed) => (
                 AnomalyClass::FailedTookEffect,
-                format!("{read}, but {} had definitely failed.", self.describe(failed)),
+                format!(
+                    "The operation {read} saw a value from {}, which had definitely failed.",
+                    self.describe(failed)
+                ),
             ),
             None => (
                 AnomalyClass::PhantomValue,
-                format!("{read}, and nobody ever wrote {value}."),
+                format!("The operation {read} saw {value}, but no client wrote that value."),
             ),
         };
         let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
@@ -129,10 +133,10 @@ impl Case<'_> {
     fn sessions(&self, values: &Values, judgement: &mut Judgement) {
         let cycles = sessions::cycles(values, self.model);
         if cycles.is_empty() {
-            let why = "an order of each key's versions obeys what every client saw";
+            let why = "each key has a version order that agrees with what every client saw";
             return judgement.conclude(Outcome::Pass, why);
         }
-        judgement.conclude(Outcome::Fail, &format!("violated on {} keys", cycles.len()));
+        judgement.conclude(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
         judgement.findings = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
         judgement.findings.sort_by_key(|finding| finding.time_ns);
         judgement.findings.truncate(self.options.findings_max);
@@ -147,7 +151,7 @@ impl Case<'_> {
             let next = cycle.steps[(at + 1) % cycle.steps.len()].0;
             let (old, new) = (&all[*version as usize], &all[next as usize]);
             let because = match *why {
-                Why::Initial => format!("{old} is what {key} held at first"),
+                Why::Initial => format!("{old} is the initial value of {key}"),
                 Why::Swapped(id) => {
                     ids.push(id);
                     self.describe(id)
@@ -157,17 +161,17 @@ impl Case<'_> {
                     match one == other {
                         true => self.describe(one),
                         false => format!(
-                            "{}, and then {}",
+                            "{} was followed by the same client's {}",
                             self.describe(one),
                             self.specification.label(&self.operations[other])
                         ),
                     }
                 }
             };
-            sentences.push(format!("{old} is older than {new}: {because}."));
+            sentences.push(format!("The value {old} precedes {new}, because {because}."));
         }
         let sentence = format!(
-            "{} No order of the versions of {key} is such: {}.",
+            "{} No version order of {key} satisfies all of these: {}.",
             sentences.join(" "),
             self.model.violated()
         );
@@ -202,7 +206,7 @@ impl Case<'_> {
             Answer::Order(order) => match sequential::replay(values, &order) {
                 Ok(()) => {
                     judgement.certificates_verified = 1;
-                    judgement.conclude(Outcome::Pass, "one order of all operations was replayed");
+                    judgement.conclude(Outcome::Pass, "a total order was verified by replay");
                 }
                 Err(error) => judgement.contradicted(&error),
             },
@@ -211,7 +215,11 @@ impl Case<'_> {
                 self.not_sequential(ids.collect(), judgement);
             }
             Answer::Open(limit) => {
-                let why = format!("undecided after {} steps: raise {}", budget.steps_used(), limit.flag());
+                let why = format!(
+                    "undecided after {}: raise {}",
+                    plural(budget.steps_used(), "step"),
+                    limit.flag()
+                );
                 judgement.conclude(Outcome::Unknown, &why);
             }
         }
@@ -222,7 +230,7 @@ impl Case<'_> {
         /// Steps for the attempt to linearize: in all, and for each operation.
         const STEPS: [u64; 2] = [1 << 20, 64];
         if judgement.reads == 0 {
-            return judgement.conclude(Outcome::Vacuous, "nothing was read, so nothing could have been wrong");
+            return judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
         let mut share = budget.share(STEPS[0] + STEPS[1] * self.operations.len() as u64);
@@ -238,11 +246,11 @@ impl Case<'_> {
                 .all(|decision| matches!(decision, Decision::Linearizable(_)))
         {
             judgement.certificates_verified = decisions.len();
-            return judgement.conclude(Outcome::Pass, "it is linearizable, which implies this model");
+            return judgement.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
         }
         match states::search(self.operations, partitions, &mut budget) {
             Searched::Order => {
-                judgement.conclude(Outcome::Pass, "one order of all operations keeps each client's order")
+                judgement.conclude(Outcome::Pass, "found a total order that preserves each client's order")
             }
             Searched::None(ids) if self.model == Consistency::Sequential => self.not_sequential(ids, judgement),
             Searched::None(_) => {
@@ -255,10 +263,10 @@ impl Case<'_> {
 
     /// Reports that no order exists, and that the search got stuck at these operations.
     fn not_sequential(&self, ids: Vec<usize>, judgement: &mut Judgement) {
-        judgement.conclude(Outcome::Fail, "every order was tried");
+        judgement.conclude(Outcome::Fail, "an exhaustive search found no valid order");
         let sentence = format!(
-            "No order of all operations that keeps each client's own explains them. However they are ordered, \
-             some of these are left over: {}.",
+            "No total order that preserves each client's order explains the results. In every order, at least \
+             one of these operations is illegal: {}.",
             ids.iter().map(|id| self.describe(*id)).join("; ")
         );
         judgement
@@ -305,12 +313,21 @@ impl Case<'_> {
                 .operations
                 .iter()
                 .find(|operation| operation.invoked == drawn.invoked);
-            operation.map(|operation| draw(self.specification, operation))
+            let mut original = draw(self.specification, operation?);
+            // The operations of a cycle keep their names.
+            if let Some((name, _)) = drawn.label.split_once(": ").filter(|_| drawn.label.starts_with('T')) {
+                original.label.insert_str(0, &format!("{name}: "));
+            }
+            Some(original)
         });
         Finding {
             property: self.model.name().to_owned(),
             operations: drawn.collect(),
-            sentence: finding.sentence.replace("the transaction of", "the operation of"),
+            sentence: (finding.sentence.replace("transaction by", "operation by")).replacen(
+                "Transactions T",
+                "Operations T",
+                1,
+            ),
             ..finding
         }
     }
@@ -319,7 +336,7 @@ impl Case<'_> {
     fn describe(&self, id: usize) -> String {
         let operation = &self.operations[id];
         let (client, at) = (client(operation), explain::seconds(operation.invoked_ns));
-        format!("{client} at {at}: {}", self.specification.label(operation))
+        format!("{} by {client} at {at}", self.specification.label(operation))
     }
 
     fn finding(&self, anomaly: Anomaly) -> Finding {

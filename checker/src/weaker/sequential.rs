@@ -239,25 +239,26 @@ pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), String> {
         })
         .collect();
     for &index in order {
-        let done = values.done.get(index).ok_or("the order names what does not exist")?;
+        let done = values
+            .done
+            .get(index)
+            .ok_or("the order refers to an operation that does not exist")?;
         if std::mem::replace(&mut linearized[index], true) {
             return Err(format!("the order has operation {index} twice"));
         }
         if let Some(before) = before[index].filter(|before| !linearized[*before]) {
-            return Err(format!(
-                "the order turns operations {before} and {index} of one client around"
-            ));
+            return Err(format!("the order swaps operations {before} and {index} of one client"));
         }
         let held = held.entry(done.key).or_insert(0);
         if done.action.observed().is_some_and(|value| value != *held) {
-            return Err(format!("operation {index} does not find what it found"));
+            return Err(format!("operation {index} would return a different value"));
         }
         if let Some(value) = done.action.made() {
             *held = value;
         }
     }
     match linearized.iter().position(|linearized| !linearized) {
-        Some(missing) => Err(format!("the order leaves out operation {missing}")),
+        Some(missing) => Err(format!("the order omits operation {missing}")),
         None => Ok(()),
     }
 }

@@ -113,10 +113,10 @@ impl Values {
         for entry in &partition.entries {
             match entry.class() {
                 Class::Opaque | Class::Grow(_) => {
-                    return open("its operations hide the values that this model is judged by");
+                    return open("the operations do not expose the values that this model needs");
                 }
                 Class::Differs(_) if entry.is_required() => {
-                    return open("a compare failed without telling what it found");
+                    return open("a compare-and-set was rejected without returning the current value");
                 }
                 Class::Read(None) | Class::Differs(_) => {}
                 class => classes.push((entry.id, class)),
@@ -127,7 +127,7 @@ impl Values {
             let Some(made) = class.made() else { continue };
             let number = values.len() as u32;
             if numbers.insert(made.clone(), number).is_some() {
-                return open("a value was written twice, so nobody can tell which write was read");
+                return open("a value was written twice, so reads cannot be matched to writes");
             }
             values.push(made.clone());
         }

@@ -265,7 +265,7 @@ fn contradictory_events_are_named() {
     let mut zones = follow("register").expect("registers are followed");
     assert_eq!(zones.event(&one[0]), Ok(None));
     let error = zones.event(&one[0]).expect_err("again").to_string();
-    assert!(error.contains("ordered by seq"), "{error}");
+    assert!(error.contains("strictly increasing"), "{error}");
     let mut zones = follow("cas-register").expect("registers are followed");
     let Event::Invoke(invocation) = &one[0] else {
         panic!("an invocation comes first");

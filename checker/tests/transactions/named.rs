@@ -22,8 +22,9 @@ fn first(txns: &[Txn]) -> (AnomalyClass, usize) {
 /// Returns the strongest models that still hold, as the detail names them.
 fn standing(txns: &[Txn]) -> String {
     let detail = judged(txns, StrictSerializable).detail;
-    let part = detail.split("; ").nth(1).expect("the second part");
-    part.trim_start_matches("still standing: ").to_owned()
+    let verdict = detail.split("; ").next().expect("the first part");
+    let strongest = verdict.split(", but satisfies ").last().unwrap_or_default();
+    strongest.replace(" and ", ", ")
 }
 
 fn holds(txns: &[Txn], model: Consistency) -> bool {
@@ -56,12 +57,12 @@ fn what_one_order_explains_is_valid() {
 fn g0_two_transactions_overwrite_each_other() {
     let txns = at_once(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
     assert_eq!(first(&txns), (AnomalyClass::G0, 3));
-    assert_eq!(standing(&txns), "no model of isolation stands");
+    assert_eq!(standing(&txns), "not even read-uncommitted holds");
     let sentence = &judged(&txns, ReadUncommitted).findings[0].sentence;
     for part in [
         "T1 is the transaction of client 0 on n1",
-        "T1 came before T2: T1 appended 1 to x and then T2 appended 2, since it was read as [1 2].",
-        "T2 came before T1: T2 appended 2 to y and then T1 appended 1, since it was read as [2 1].",
+        "T1 must precede T2 (write-write on x): T1 appended 1 to x before T2 appended 2, as shown by a read of [1 2].",
+        "T2 must precede T1 (write-write on y): T2 appended 2 to y before T1 appended 1, as shown by a read of [2 1].",
         "write cycle (G0)",
     ] {
         assert!(sentence.contains(part), "{part}: {sentence}");
@@ -331,7 +332,7 @@ fn the_example_of_the_paper_is_read_skew() {
     assert_eq!(standing(&txns), "read-committed");
     let sentence = &judged(&txns, Serializable).findings[0].sentence;
     assert!(
-        sentence.contains("read \"255\" as [2 3 4 5], without the 8 of"),
+        sentence.contains("read \"255\" as [2 3 4 5], without the 8 that"),
         "{sentence}"
     );
 }
@@ -374,7 +375,7 @@ fn what_cannot_be_read_is_named() {
         judge("list-append", &events(&at_once(&[text])), &options).expect_err("malformed")
     };
     let said = error("ax=1 ax=1").to_string();
-    assert!(said.contains("a value that nothing else writes to this key"), "{said}");
+    assert!(said.contains("a value that is written to this key only once"), "{said}");
     let said = error("wx=1").to_string();
     assert!(said.contains("[\"append\", key, value]"), "{said}");
     let options = Options {

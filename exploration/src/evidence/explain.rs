@@ -61,9 +61,9 @@ impl Said<'_> {
                 chain,
                 under,
             } => match self.facts.chain(to, term) {
-                Some(known) if known != chain => {
-                    Err(format!("others have another log up to entry {to} of term {term}"))
-                }
+                Some(known) if known != chain => Err(format!(
+                    "other nodes have a different log up to entry {to} of term {term}"
+                )),
                 _ => self.persist(from, to, term, under),
             },
             Evidence::Truncate { after } => self.truncate(after),
@@ -105,7 +105,7 @@ impl Said<'_> {
                 _ if self.incarnation.0 > 0 && known.member == MemberId::default() => {
                     Ok(Explained::Perhaps(Action::Crash))
                 }
-                _ => Err("a member that is new has neither a vote nor a log".to_owned()),
+                _ => Err("a new member has neither a vote nor a log".to_owned()),
             };
         }
         if let Some(had) = known.vote {
@@ -128,7 +128,7 @@ impl Said<'_> {
             if let (Some(last), Some(term)) = (same, known.log.term_ever(had))
                 && last.term != term
             {
-                return Err(format!("entry {had} of its log was of term {term}"));
+                return Err(format!("entry {had} of its log was from term {term}"));
             }
         }
         Ok(Explained::By(Action::Crash))
@@ -162,8 +162,8 @@ impl Said<'_> {
         if is_established {
             return match facts.leader(term, by) {
                 Some(leader) if leader == candidate => Ok(Explained::By(Action::Follow)),
-                Some(leader) => Err(format!("{} leads term {term}", self.name(leader))),
-                None => perhaps(Action::Follow).ok_or_else(|| format!("{name} does not lead term {term}")),
+                Some(leader) => Err(format!("{} is the leader of term {term}", self.name(leader))),
+                None => perhaps(Action::Follow).ok_or_else(|| format!("{name} is not the leader of term {term}")),
             };
         }
         match facts.stood(term, candidate, by) {
@@ -172,25 +172,27 @@ impl Said<'_> {
                 Ok(Explained::By(Action::Learn))
             }
             Some(_) => Ok(Explained::By(Action::Vote)),
-            None => perhaps(Action::Vote).ok_or_else(|| format!("{name} did not stand for election in term {term}")),
+            None => perhaps(Action::Vote).ok_or_else(|| format!("{name} was not a candidate in term {term}")),
         }
     }
 
     fn stand(&self, term: Term) -> Result<Explained, String> {
         let node = self.node;
         if let Some(leads) = node.leads {
-            return Err(format!("it leads term {leads}, and does not stand while it does"));
+            return Err(format!(
+                "it is the leader of term {leads}, and a leader does not start an election"
+            ));
         }
         if term.0 != node.term().0 + 1 {
             return Err(format!(
-                "its last vote was in term {}, and it stands in the next one",
+                "its last vote was in term {}, so its next election must be in the following term",
                 node.term()
             ));
         }
         let has_vote =
             |configuration: &Configuration| configuration.voters.iter().flatten().any(|id| *id == node.member);
         if !node.in_force().any(has_vote) {
-            return Err("it has no vote itself".to_owned());
+            return Err("it is not a voter".to_owned());
         }
         Ok(Explained::By(Action::Stand))
     }
@@ -201,7 +203,7 @@ impl Said<'_> {
             .vote
             .filter(|vote| vote.voted_for == node.member && vote.term == term && !vote.committed);
         if stands.is_none() {
-            return Err(format!("it did not stand for election in term {term}"));
+            return Err(format!("it was not a candidate in term {term}"));
         }
         let voted = |voter| voter == node.member || facts.voted(term, node.member, voter, by);
         if node.in_force().any(|configuration| configuration.is_quorum(voted)) {
@@ -228,7 +230,7 @@ impl Said<'_> {
     /// Describes which voters did something that a majority should have done.
     fn only(&self, did: impl Fn(MemberId) -> bool, what: &str) -> String {
         let Some(configuration) = self.node.in_force().next() else {
-            return format!("nobody {what}, and who has a vote is not known");
+            return format!("no node {what}, and the voters are unknown");
         };
         let voters = configuration.voters.iter().flatten().copied();
         let mut names: Vec<String> = voters
@@ -239,7 +241,7 @@ impl Said<'_> {
         names.dedup();
         match names.as_slice() {
             [] => format!("no voter {what}"),
-            names => format!("of the voters only {} {what}", names.join(" and ")),
+            names => format!("of the voters, only {} {what}", names.join(" and ")),
         }
     }
 
@@ -249,7 +251,7 @@ impl Said<'_> {
         let follows = vote.filter(|vote| vote.committed && vote.voted_for != self.node.member);
         follows
             .map(|vote| vote.term)
-            .ok_or_else(|| "it follows no leader".to_owned())
+            .ok_or_else(|| "it has no leader".to_owned())
     }
 
     fn persist(&self, from: LogIndex, to: LogIndex, term: Term, under: Term) -> Result<Explained, String> {
@@ -270,7 +272,7 @@ impl Said<'_> {
                 // Every leader begins with this entry.
                 true if is_first => Ok(Explained::Within),
                 true => Ok(Explained::By(Action::Write)),
-                false => Err(format!("a leader of term {under} appends entries of that term")),
+                false => Err(format!("the leader of term {under} only appends entries of that term")),
             };
         }
         self.follows()?;
@@ -292,7 +294,7 @@ impl Said<'_> {
         // Two logs that end with the same entry are equal.
         match (facts.sent(leads, last), node.log.term_ever(last)) {
             (Some(sent), Some(own)) if sent == own => {
-                Err(format!("the leader of term {leads} has the same entry {last} as it"))
+                Err(format!("its entry {last} matches that of the leader of term {leads}"))
             }
             _ => Ok(Explained::By(Action::Cut)),
         }
@@ -308,14 +310,14 @@ impl Said<'_> {
         let committed = node.committed.unwrap_or_default();
         // The configuration that founded the cluster need not be committed.
         if let Some((changed, _)) = node.configurations.last().filter(|(changed, _)| *changed > committed) {
-            return Err(format!("the members in entry {changed} are not committed yet"));
+            return Err(format!("the configuration in entry {changed} is not committed yet"));
         }
         if self
             .facts
             .sent(term, committed)
             .is_some_and(|committed| committed < term)
         {
-            return Err(format!("it has committed nothing in term {term} yet"));
+            return Err(format!("it has not committed an entry in term {term} yet"));
         }
         Ok(Explained::By(Action::Change))
     }
@@ -341,10 +343,10 @@ impl Said<'_> {
         }
         if term != leads {
             return Err(format!(
-                "a leader of term {leads} commits by counting only what is of that term"
+                "the leader of term {leads} may only commit entries of that term by counting replicas"
             ));
         }
-        let why = format!("{} by then", self.only(held, "had it durably"));
+        let why = format!("{} by then", self.only(held, "had it on disk"));
         self.missing(term, held).ok_or(why)
     }
 
@@ -389,7 +391,7 @@ impl Said<'_> {
     fn snapshot(&self, last: Position) -> Result<Explained, String> {
         match self.node.applied {
             Some(applied) if applied >= last.index => Ok(Explained::By(Action::Snapshot)),
-            Some(applied) => Err(format!("it had applied the entries up to {applied} only")),
+            Some(applied) => Err(format!("it had only applied the entries up to {applied}")),
             None => Err("it had applied nothing".to_owned()),
         }
     }
@@ -397,7 +399,7 @@ impl Said<'_> {
     fn install(&self, last: Position) -> Result<Explained, String> {
         self.follows()?;
         if let Some(applied) = self.node.applied.filter(|applied| *applied >= last.index) {
-            return Err(format!("it had applied the entries up to {applied} already"));
+            return Err(format!("it had already applied the entries up to {applied}"));
         }
         self.hear_commit(last.index, last.term, Action::Install)
     }
@@ -406,7 +408,7 @@ impl Said<'_> {
     fn purge(&self, upto: Position) -> Result<Explained, String> {
         match self.node.snapshot {
             Some(last) if last.index >= upto.index => Ok(Explained::Within),
-            Some(last) => Err(format!("its snapshot has the entries up to {} only", last.index)),
+            Some(last) => Err(format!("its snapshot only covers the entries up to {}", last.index)),
             None => Err("it has no snapshot".to_owned()),
         }
     }
@@ -417,7 +419,9 @@ impl Said<'_> {
             return Ok(Explained::Within);
         }
         if node.leads == Some(term) {
-            return Err(format!("it leads term {term}, and had not committed entry {index} yet"));
+            return Err(format!(
+                "it is the leader of term {term}, and had not committed entry {index} yet"
+            ));
         }
         let upto = Term(u64::MAX);
         if facts.is_committed(index, term, upto, by) {
@@ -433,16 +437,16 @@ impl Said<'_> {
     fn read(&self, read: u64, term: Term, index: LogIndex, by_lease: bool) -> Result<Explained, String> {
         let Self { node, facts, .. } = *self;
         if by_lease {
-            return Err("a leader asks a quorum whether it still leads, and does not trust its clock".to_owned());
+            return Err("a leader must confirm its leadership with a quorum and may not rely on its clock".to_owned());
         }
         if node.leads != Some(term) {
-            return Err(format!("it does not lead term {term}"));
+            return Err(format!("it is not the leader of term {term}"));
         }
         if facts.sent(term, index).is_some_and(|sent| sent < term) {
-            return Err(format!("a read waits for the first entry of term {term} at least"));
+            return Err(format!("a read must wait for at least the first entry of term {term}"));
         }
         let Some(begun) = node.reads.get(&read) else {
-            return Err("no such read had begun".to_owned());
+            return Err("no such read had started".to_owned());
         };
         let confirms = |voter: MemberId| {
             let answer = node.answers.get(&voter);
@@ -452,8 +456,8 @@ impl Said<'_> {
             return Ok(Explained::By(Action::Read));
         }
         Err(format!(
-            "{} since the read had begun",
-            self.only(confirms, "had confirmed that it leads")
+            "{} since the read started",
+            self.only(confirms, "had confirmed its leadership")
         ))
     }
 }

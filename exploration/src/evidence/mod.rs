@@ -263,33 +263,33 @@ fn say(evidence: &Evidence, facts: &Facts) -> String {
                 || "no log".to_owned(),
                 |last| format!("a log up to entry {}", last.index),
             );
-            format!("it starts with {vote} and {last}")
+            format!("it started with {vote} and {last}")
         }
         Evidence::Vote {
             term,
             voted_for,
             committed: true,
-        } => format!("{} leads term {term}", facts.name(*voted_for)),
-        Evidence::Vote { term, voted_for, .. } => format!("it votes for {} in term {term}", facts.name(*voted_for)),
+        } => format!("{} is the leader of term {term}", facts.name(*voted_for)),
+        Evidence::Vote { term, voted_for, .. } => format!("it voted for {} in term {term}", facts.name(*voted_for)),
         Evidence::Persist { from, to, term, .. } if from == to => format!("entry {to} of term {term} is durable"),
-        Evidence::Persist { from, to, term, .. } => format!("the entries {from} to {to} of term {term} are durable"),
-        Evidence::Truncate { after: Some(after) } => format!("it cuts its log after entry {after}"),
-        Evidence::Truncate { after: None } => "it cuts its whole log".to_owned(),
-        Evidence::Configured { index, .. } => format!("entry {index} changes the members"),
+        Evidence::Persist { from, to, term, .. } => format!("entries {from} to {to} of term {term} are durable"),
+        Evidence::Truncate { after: Some(after) } => format!("it truncated its log after entry {after}"),
+        Evidence::Truncate { after: None } => "it truncated its whole log".to_owned(),
+        Evidence::Configured { index, .. } => format!("entry {index} changes the membership"),
         Evidence::Snapshot {
             origin: SnapshotOrigin::Built,
             last,
             ..
-        } => format!("it has made a snapshot of the entries up to {}", last.index),
-        Evidence::Snapshot { last, .. } => format!("it has got a snapshot up to entry {}", last.index),
-        Evidence::Purge { upto } => format!("it removes the entries up to {} from its log", upto.index),
+        } => format!("it took a snapshot up to entry {}", last.index),
+        Evidence::Snapshot { last, .. } => format!("it received a snapshot up to entry {}", last.index),
+        Evidence::Purge { upto } => format!("it purged its log up to entry {}", upto.index),
         Evidence::Commit { index, term, .. } => format!("entry {index} of term {term} is committed"),
         Evidence::Apply { index, .. } => format!("entry {index} is applied"),
         Evidence::Ack { index, operation, .. } => {
-            format!("it acknowledges operation {operation}, which is entry {index}")
+            format!("it acknowledged operation {operation} (entry {index})")
         }
         Evidence::ReadIndex { index, term, .. } => {
-            format!("it names index {index} for a linearizable read, as the leader of term {term}")
+            format!("it chose read index {index} for a linearizable read as the leader of term {term}")
         }
         other => format!("{other:?}"),
     }

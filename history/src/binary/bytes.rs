@@ -55,7 +55,7 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub fn byte(&mut self) -> u8 {
         let Some((byte, rest)) = self.rest.split_first() else {
-            self.refuse("expected another byte, found the end of the block");
+            self.refuse("unexpected end of the block");
             return 0;
         };
         self.rest = rest;
@@ -68,7 +68,7 @@ impl<'a> Cursor<'a> {
             .ok()
             .and_then(|count| self.rest.split_at_checked(count));
         let Some((taken, rest)) = taken else {
-            self.refuse("expected as many bytes as the length says, found the end of the block");
+            self.refuse("a length points past the end of the block");
             return &[];
         };
         self.rest = rest;
@@ -111,7 +111,7 @@ impl<'a> Cursor<'a> {
                 return number;
             }
         }
-        self.refuse("expected a number of 64 bits, found a longer one");
+        self.refuse("expected a 64-bit number, found a longer one");
         0
     }
 

@@ -22,7 +22,7 @@ use crate::view::EventView;
 #[derive(Debug, thiserror::Error)]
 pub enum BinaryError {
     /// The file cannot be opened or read.
-    #[error("{path} cannot be read: {source}", path = path.display())]
+    #[error("cannot read {path}: {source}", path = path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -38,7 +38,7 @@ pub enum BinaryError {
         what: String,
     },
     /// A block is damaged.
-    #[error("{path}: the block at byte {block}, byte {within} of it: {what}", path = path.display())]
+    #[error("{path}: byte {within} of the block at byte {block}: {what}", path = path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -217,25 +217,25 @@ impl Reader {
 
     fn head(&self) -> Result<(), String> {
         if !self.stored.starts_with(&MAGIC) {
-            return Err("expected the beginning of a binary history of Tribunal".to_owned());
+            return Err("not a Tribunal binary history".to_owned());
         }
         if self.stored.len() < HEAD_BYTES {
             return Err(format!(
-                "expected a head of {HEAD_BYTES} bytes, found {}",
+                "expected a header of {HEAD_BYTES} bytes, found {}",
                 self.stored.len()
             ));
         }
         let (head, crc) = self.stored.split_at(HEAD_BYTES - 4);
         if crc != crc32c::crc32c(head).to_le_bytes() {
-            return Err("the head is not as it was written: its crc32c differs".to_owned());
+            return Err("the header is corrupt (CRC-32C mismatch)".to_owned());
         }
         let number = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         let (layout, events) = (number(MAGIC.len()), number(MAGIC.len() + 2));
         let known = Header::VERSION_MIN..=Header::VERSION;
         if layout != VERSION || !known.contains(&u32::from(events)) {
             return Err(format!(
-                "a binary history of version {layout} with events of version {events}; this program reads version \
-                 {VERSION} with events of version {} to {}",
+                "unsupported binary history version {layout} with event version {events}; this program reads \
+                 version {VERSION} with event versions {} to {}",
                 known.start(),
                 known.end()
             ));
@@ -272,19 +272,19 @@ impl Reader {
         }
         let (head, crc) = self.stored.split_at(BLOCK_HEAD_BYTES - 4);
         if crc != crc32c::crc32c(head).to_le_bytes() {
-            return self.corrupt("its head is not as it was written: its crc32c differs");
+            return self.corrupt("the block header is corrupt (CRC-32C mismatch)");
         }
         let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let (kind, stored, plain, crc) = (head[0], number(1) as usize, number(5) as usize, number(9));
         if stored > BLOCK_BYTES_MAX || plain > BLOCK_BYTES_MAX {
-            return self.corrupt(&format!("it claims more than {BLOCK_BYTES_MAX} bytes"));
+            return self.corrupt(&format!("the block is larger than {BLOCK_BYTES_MAX} bytes"));
         }
         self.fill(stored)?;
         if self.stored.len() < stored {
             return Ok(self.cut_off());
         }
         if crc != crc32c::crc32c(&self.stored) {
-            return self.corrupt("its content is not as it was written: its crc32c differs");
+            return self.corrupt("the block is corrupt (CRC-32C mismatch)");
         }
         match kind {
             block::PLAIN if stored == plain => std::mem::swap(&mut self.stored, &mut self.plain),
@@ -302,13 +302,15 @@ impl Reader {
                     let found = cursor
                         .wrong()
                         .map_or_else(|| count.to_string(), |(what, _)| what.to_owned());
-                    return self.corrupt(&format!("{read} events were read, but the end counts {found}"));
+                    return self.corrupt(&format!(
+                        "read {read} events, but the trailer says that there are {found}"
+                    ));
                 }
                 self.is_at_end = true;
                 self.block = self.offset;
                 self.fill(1)?;
                 if !self.stored.is_empty() {
-                    return self.corrupt("expected nothing behind the end of the history");
+                    return self.corrupt("unexpected data after the end of the history");
                 }
                 return Ok(false);
             }
@@ -364,7 +366,7 @@ impl Decoder<'_> {
                 Err(what) => return (self.cursor.left(), Some(what)),
             };
             if self.text_bytes > LINE_BYTES_MAX {
-                self.cursor.refuse("an event with more bytes of texts than are read");
+                self.cursor.refuse("the strings of an event exceed the size limit");
             }
             if let Some((what, left)) = self.cursor.wrong() {
                 return (left, Some(what.to_owned()));
@@ -383,7 +385,7 @@ impl Decoder<'_> {
             kind::INFO => Some(Ending::Info),
             kind::INVOKE if first == kind::INVOKE => None,
             kind::OTHER if first == kind::OTHER => return self.other(),
-            _ => return Err("expected the beginning of an event".to_owned()),
+            _ => return Err("expected the start of an event".to_owned()),
         };
         let (seq, time_ns) = self.seq_and_time();
         let process = self.process();
@@ -444,7 +446,7 @@ impl Decoder<'_> {
     #[inline(always)]
     fn process(&mut self) -> ProcessId {
         ProcessId(u32::try_from(self.cursor.number()).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a process of 32 bits");
+            self.cursor.refuse("expected a 32-bit process number");
             0
         }))
     }
@@ -452,7 +454,7 @@ impl Decoder<'_> {
     #[inline(always)]
     fn node(&mut self) -> NodeId {
         NodeId(u16::try_from(self.cursor.number()).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a node of 16 bits");
+            self.cursor.refuse("expected a 16-bit node number");
             0
         }))
     }
@@ -471,7 +473,7 @@ impl Decoder<'_> {
         }
         MemberId(named(&self.tables.members, number).unwrap_or_else(|| {
             self.cursor
-                .refuse("expected the number of a member that the block named before");
+                .refuse("reference to a member that the block has not defined");
             0
         }))
     }
@@ -479,7 +481,7 @@ impl Decoder<'_> {
     fn cause(&mut self) -> CauseCode {
         let code = CAUSE_CODES.get(usize::from(self.cursor.byte()));
         code.copied().unwrap_or_else(|| {
-            self.cursor.refuse("expected the number of a cause");
+            self.cursor.refuse("expected a cause code");
             CauseCode::Unknown
         })
     }
@@ -494,7 +496,7 @@ impl Decoder<'_> {
         };
         let Some(span) = known else {
             self.cursor
-                .refuse("expected the number of a text that the block had before");
+                .refuse("reference to a string that the block has not defined");
             return Span::default();
         };
         self.text_bytes += span.len();
@@ -506,7 +508,7 @@ impl Decoder<'_> {
         let length = self.cursor.number();
         let bytes = self.cursor.take(length);
         let text = std::str::from_utf8(bytes).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a text in UTF-8");
+            self.cursor.refuse("expected a UTF-8 string");
             ""
         });
         // Fits, since a block has fewer bytes than that.
@@ -545,7 +547,7 @@ impl Decoder<'_> {
             tag::TEXT => Node::Text(self.text()),
             tag::LITERAL => Node::Literal(self.text()),
             tag @ (tag::LIST | tag::SET | tag::MAP) => return self.values(depth, tag),
-            _ => return self.cursor.refuse("expected the beginning of a value"),
+            _ => return self.cursor.refuse("expected the start of a value"),
         };
         self.batch.store.nodes.push(node);
     }
@@ -556,7 +558,7 @@ impl Decoder<'_> {
         let is_map = tag == tag::MAP;
         let count = self.count();
         if depth == DEPTH_MAX && count > 0 {
-            return self.cursor.refuse("a value nested deeper than is read");
+            return self.cursor.refuse("a value exceeds the nesting limit");
         }
         let head = self.batch.store.nodes.len();
         self.batch.store.nodes.push(Node::Null);
@@ -566,8 +568,7 @@ impl Decoder<'_> {
                 let name = self.text();
                 let texts = self.tables.written.as_str();
                 if last.is_some_and(|last: Span| !is_before(last.bytes(texts), name.bytes(texts))) {
-                    self.cursor
-                        .refuse("expected the names of a map in their order, each once");
+                    self.cursor.refuse("expected sorted, unique map keys");
                 }
                 last = Some(name);
                 self.batch.store.nodes.push(Node::Text(name));
@@ -591,12 +592,12 @@ impl Decoder<'_> {
         let count = u32::try_from(self.cursor.number()).ok();
         let count = count.filter(|count| *count as usize <= self.cursor.left());
         let count = count.unwrap_or_else(|| {
-            self.cursor.refuse("expected a count of values that are there");
+            self.cursor.refuse("the number of values exceeds the remaining data");
             0
         });
         self.values += count as usize;
         if self.values > EVENT_VALUES_MAX {
-            self.cursor.refuse("an event with more values than are read");
+            self.cursor.refuse("an event has too many values");
             return 0;
         }
         count

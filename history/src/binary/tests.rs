@@ -201,7 +201,7 @@ fn whatever_bit_is_changed_is_noticed() {
             for bit in 0..8 {
                 let mut changed = bytes.clone();
                 changed[index] ^= 1 << bit;
-                let error = read(&changed).expect_err("not as it was written");
+                let error = read(&changed).expect_err("is corrupt");
                 assert!(error.starts_with("x.bin: ") && error.contains("byte"), "{error}");
             }
         }
@@ -211,19 +211,16 @@ fn whatever_bit_is_changed_is_noticed() {
 #[test]
 fn other_files_and_versions_are_refused_by_name() {
     let error = read(b"hello").expect_err("no history");
-    assert_eq!(
-        error,
-        "x.bin: byte 0: expected the beginning of a binary history of Tribunal"
-    );
+    assert_eq!(error, "x.bin: byte 0: not a Tribunal binary history");
     let mut head = MAGIC.to_vec();
     head.extend_from_slice(&[9, 0, 1, 0]);
     head.extend_from_slice(&crc32c::crc32c(&head).to_le_bytes());
     let error = read(&head).expect_err("an unknown version");
-    assert!(error.contains("a binary history of version 9"), "{error}");
+    assert!(error.contains("binary history version 9"), "{error}");
     let mut more = written(&events(), Compression::None);
     more.push(0);
     let error = read(&more).expect_err("something behind the end");
-    assert!(error.contains("expected nothing behind the end"), "{error}");
+    assert!(error.contains("unexpected data after the end"), "{error}");
 }
 
 /// A file with one block of this content and valid checksums.
@@ -254,25 +251,25 @@ fn hostile_blocks_are_refused_within_bounds() {
     assert_eq!(read(&block_of(&well)).map(|(events, _)| events.len()), Ok(1));
 
     let deep = [tag::LIST, 1].repeat(1_000_000);
-    assert!(hostile(&deep).contains("nested deeper"));
+    assert!(hostile(&deep).contains("nesting limit"));
     let deep = [tag::MAP, 1, 0, 1, b'a'].repeat(1_000_000);
-    assert!(hostile(&deep).contains("nested deeper"));
+    assert!(hostile(&deep).contains("nesting limit"));
     let mut many = vec![tag::LIST, 0xff, 0xff, 0xff, 0xff, 0x0f];
-    assert!(hostile(&many).contains("a count of values that are there"));
+    assert!(hostile(&many).contains("exceeds the remaining data"));
     many = vec![tag::LIST, 0x80, 0x80, 0x80, 0x01];
     many.resize(3_000_000, tag::NULL);
-    assert!(hostile(&many).contains("more values than are read"));
+    assert!(hostile(&many).contains("too many values"));
     // One string of 255 bytes, and many references to it.
     let mut long = vec![tag::LIST, 0x80, 0x80, 0x08, tag::TEXT, 0, 0xff, 0x01];
     long.resize(long.len() + 255, b'x');
     for _ in 1..1 << 17 {
         long.extend_from_slice(&[tag::TEXT, 2]);
     }
-    assert!(hostile(&long).contains("more bytes of texts than are read"));
-    assert!(hostile(&[tag::TEXT, 7]).contains("a text that the block had before"));
+    assert!(hostile(&long).contains("exceed the size limit"));
+    assert!(hostile(&[tag::TEXT, 7]).contains("a string that the block has not defined"));
     assert!(hostile(&[tag::TEXT, 0, 1, 0xff]).contains("UTF-8"));
-    assert!(hostile(&[tag::MAP, 2, 0, 1, b'b', 0, 0, 1, b'a', 0]).contains("in their order"));
-    assert!(hostile(&[9]).contains("the beginning of a value"));
+    assert!(hostile(&[tag::MAP, 2, 0, 1, b'b', 0, 0, 1, b'a', 0]).contains("sorted, unique map keys"));
+    assert!(hostile(&[9]).contains("the start of a value"));
 
     let json = br#"{"type":"phase","seq":0,"time_ns":0,"phase":"nosuch"}"#;
     let content = [&[kind::OTHER, json.len() as u8], &json[..]].concat();

@@ -93,7 +93,7 @@ impl<W: Write> Writer<W> {
             self.begin_block();
             put = put.and_then(|()| self.put(event));
             if put.is_ok() && self.block.len() > BLOCK_BYTES_MAX {
-                put = refused(format!("an event of more than {BLOCK_BYTES_MAX} bytes"));
+                put = refused(format!("an event is larger than {BLOCK_BYTES_MAX} bytes"));
             }
             if put.is_err() {
                 self.begin_block();
@@ -226,7 +226,7 @@ impl<W: Write> Writer<W> {
     fn put_text(&mut self, text: &str) -> io::Result<()> {
         match self.left.text_bytes.checked_sub(text.len()) {
             Some(left) => self.left.text_bytes = left,
-            None => return refused(format!("an event with more than {LINE_BYTES_MAX} bytes of texts")),
+            None => return refused(format!("the strings of an event exceed {LINE_BYTES_MAX} bytes")),
         }
         if let Some(number) = self.texts.get(text) {
             put_number(&mut self.block, *number);
@@ -244,11 +244,11 @@ impl<W: Write> Writer<W> {
 
     fn put_value(&mut self, value: &Value, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
-            return refused(format!("a value nested more than {DEPTH_MAX} levels deep"));
+            return refused(format!("a value is nested more than {DEPTH_MAX} levels deep"));
         }
         match self.left.values.checked_sub(1) {
             Some(left) => self.left.values = left,
-            None => return refused(format!("an event with more than {EVENT_VALUES_MAX} values")),
+            None => return refused(format!("an event has more than {EVENT_VALUES_MAX} values")),
         }
         match value {
             Value::Null => self.block.push(tag::NULL),

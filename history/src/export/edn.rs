@@ -20,6 +20,7 @@ use crate::event::{Ending, Event};
 use crate::import::edn::quoted;
 use crate::import::reading::named;
 use crate::operation::{Operation, PairError, pair};
+use crate::text::{grouped, plural};
 use crate::time::is_time;
 use crate::value::Value;
 
@@ -33,7 +34,7 @@ pub enum ExportError {
     #[error("{0}")]
     Keys(String),
     /// The output could not be written.
-    #[error("cannot be written: {0}")]
+    #[error("cannot write the output: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -50,7 +51,7 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         };
         operations.retain(|operation| is_called(operation, name));
         if operations.is_empty() {
-            return Err(ExportError::Keys(format!("no operation is on key {wanted:?}")));
+            return Err(ExportError::Keys(format!("no operation uses key {wanted:?}")));
         }
     }
     let keyed = operations
@@ -60,7 +61,9 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
     if keyed != 0 && keyed != operations.len() {
         let (all, bare) = (operations.len(), operations.len() - keyed);
         return Err(ExportError::Keys(format!(
-            "{bare} of {all} operations have no key, which EDN cannot tell from the others"
+            "{bare} of {all} have no key; EDN cannot represent a mix of operations with and without keys",
+            bare = grouped(bare),
+            all = plural(all, "operation")
         )));
     }
     let is_tuple = keyed > 0 && key.is_none();

@@ -95,8 +95,8 @@ kinds! {
     Kill {
         name: "kill",
         group: "kill",
-        does: "kills nodes at one instant (SIGKILL) and starts them again",
-        proof: "the process is gone",
+        does: "kills nodes simultaneously (SIGKILL) and restarts them",
+        proof: "the process exited",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
@@ -104,8 +104,8 @@ kinds! {
     Pause {
         name: "pause",
         group: "pause",
-        does: "stops a node's process (SIGSTOP) and lets it go on (SIGCONT)",
-        proof: "the system reports the process as stopped",
+        does: "suspends a node's process (SIGSTOP) and resumes it (SIGCONT)",
+        proof: "the operating system reports the process as stopped",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
@@ -113,8 +113,8 @@ kinds! {
     SlowProcess {
         name: "slow-process",
         group: "load",
-        does: "a node's process is stopped for most of each tenth of a second, as on a machine that is too busy",
-        proof: "it was stopped and went on many times",
+        does: "suspends a node's process for most of every 100 ms, as on an overloaded machine",
+        proof: "the process was suspended and resumed repeatedly",
         worlds: PROCESSES,
         needs: Needs::Nothing,
         is_certain: true,
@@ -122,8 +122,8 @@ kinds! {
     Restart {
         name: "restart",
         group: "restart",
-        does: "nodes are asked to end (SIGTERM) and started again, one after the other",
-        proof: "each of them runs in a new process",
+        does: "stops nodes (SIGTERM) and restarts them, one at a time",
+        proof: "each node runs in a new process",
         worlds: PROCESSES,
         needs: Needs::Nothing,
         is_certain: true,
@@ -131,8 +131,8 @@ kinds! {
     Upgrade {
         name: "upgrade",
         group: "restart",
-        does: "a node runs another version of its program for a while (`--upgrade-to`)",
-        proof: "the node runs in a process of that program",
+        does: "runs a node with another version of its program for a while (`--upgrade-to`)",
+        proof: "the node runs the other program",
         worlds: PROCESSES,
         needs: Needs::Nothing,
         is_certain: true,
@@ -140,7 +140,7 @@ kinds! {
     Isolate {
         name: "isolate",
         group: "partition",
-        does: "cuts a node off from all others, in both directions",
+        does: "partitions a node from all others, in both directions",
         proof: "bytes or connections were held on its links in both directions",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
@@ -149,8 +149,8 @@ kinds! {
     IsolateInbound {
         name: "isolate-inbound",
         group: "partition",
-        does: "a node hears nothing from the others; they still hear it",
-        proof: "bytes or connections towards it were held",
+        does: "blocks traffic to a node; the others still receive its messages",
+        proof: "bytes or connections to it were held",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
         is_certain: true,
@@ -158,7 +158,7 @@ kinds! {
     IsolateOutbound {
         name: "isolate-outbound",
         group: "partition",
-        does: "a node is not heard by the others; it still hears them",
+        does: "blocks traffic from a node; it still receives messages from the others",
         proof: "bytes or connections from it were held",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
@@ -167,8 +167,8 @@ kinds! {
     Split {
         name: "split",
         group: "partition",
-        does: "cuts the nodes in two groups that hear nothing of each other",
-        proof: "messages between the groups were stopped",
+        does: "partitions the nodes into two groups",
+        proof: "messages between the groups were blocked",
         worlds: EVERYWHERE,
         needs: Needs::ThreeNodes,
         is_certain: true,
@@ -176,8 +176,8 @@ kinds! {
     Bridge {
         name: "bridge",
         group: "partition",
-        does: "cuts the nodes in two groups with one node that hears both",
-        proof: "messages between the groups were stopped",
+        does: "partitions the nodes into two groups, with one node that reaches both",
+        proof: "messages between the groups were blocked",
         worlds: EVERYWHERE,
         needs: Needs::ThreeNodes,
         is_certain: true,
@@ -185,8 +185,8 @@ kinds! {
     Ring {
         name: "ring",
         group: "partition",
-        does: "each node sees its neighbours in a ring only, a majority with itself",
-        proof: "messages between nodes that are no neighbours were stopped",
+        does: "lets each node reach only its neighbors in a ring, so each sees a different majority",
+        proof: "messages between nodes that are not neighbors were blocked",
         worlds: EVERYWHERE,
         needs: Needs::FourNodes,
         is_certain: true,
@@ -194,7 +194,7 @@ kinds! {
     Crash {
         name: "crash",
         group: "kill",
-        does: "machines lose their power at one instant, and un-synced writes with it",
+        does: "cuts the power of machines simultaneously, which loses unsynced writes",
         proof: "the node is down",
         worlds: SIMULATED,
         needs: Needs::Nothing,
@@ -203,8 +203,8 @@ kinds! {
     CrashAfterPolls {
         name: "crash-after-polls",
         group: "kill",
-        does: "nodes crash after a number of polls of their tasks: at any point where they wait",
-        proof: "the node went down at that poll",
+        does: "crashes nodes after a number of task polls, at any point where they wait",
+        proof: "the node crashed at that poll",
         worlds: SIMULATED,
         needs: Needs::Nothing,
         is_certain: false,
@@ -212,8 +212,8 @@ kinds! {
     CrashAtPoint {
         name: "crash-at-point",
         group: "kill",
-        does: "nodes crash where they pass a named point of their code",
-        proof: "the node went down at that point",
+        does: "crashes nodes at a named point in their code",
+        proof: "the node crashed at that point",
         worlds: SIMULATED,
         needs: Needs::Points,
         is_certain: false,
@@ -221,7 +221,7 @@ kinds! {
     LinkDelay {
         name: "link-delay",
         group: "link",
-        does: "messages on a node's links take longer",
+        does: "delays messages on a node's links",
         proof: "messages were sent on those links",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
@@ -230,8 +230,8 @@ kinds! {
     LinkLoss {
         name: "link-loss",
         group: "link",
-        does: "messages on a node's links are lost; streams send them again later",
-        proof: "messages were lost",
+        does: "drops messages on a node's links; streams retransmit them later",
+        proof: "messages were dropped",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -239,8 +239,8 @@ kinds! {
     LinkDuplicate {
         name: "link-duplicate",
         group: "link",
-        does: "calls on a node's links arrive twice",
-        proof: "calls were doubled",
+        does: "duplicates calls on a node's links",
+        proof: "calls were duplicated",
         worlds: SIMULATED,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -248,8 +248,8 @@ kinds! {
     LinkReorder {
         name: "link-reorder",
         group: "link",
-        does: "calls on a node's links are overtaken by later ones",
-        proof: "calls were late on purpose",
+        does: "reorders calls on a node's links",
+        proof: "calls were reordered",
         worlds: SIMULATED,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -257,7 +257,7 @@ kinds! {
     LinkSlow {
         name: "link-slow",
         group: "link",
-        does: "a node's links carry few bytes a second",
+        does: "limits the bandwidth of a node's links",
         proof: "messages were sent on those links",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
@@ -266,7 +266,7 @@ kinds! {
     LinkHold {
         name: "link-hold",
         group: "link",
-        does: "messages on a node's links wait and are sent on when the fault stops",
+        does: "holds messages on a node's links and delivers them when the fault ends",
         proof: "messages were held",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
@@ -275,8 +275,8 @@ kinds! {
     LinkRefuse {
         name: "link-refuse",
         group: "link",
-        does: "calls on a node's links are refused at once",
-        proof: "calls were refused",
+        does: "rejects calls on a node's links immediately",
+        proof: "calls were rejected",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -284,8 +284,8 @@ kinds! {
     SlowSync {
         name: "slow-sync",
         group: "disk",
-        does: "a node's syncs take longer",
-        proof: "syncs ended meanwhile",
+        does: "slows down a node's syncs",
+        proof: "syncs completed during the fault",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: false,
@@ -293,7 +293,7 @@ kinds! {
     SyncError {
         name: "sync-error",
         group: "disk",
-        does: "a node's syncs fail (EIO), so that it stops; its machine starts it again",
+        does: "fails a node's syncs (EIO), so that it stops and is restarted",
         proof: "a sync failed",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
@@ -302,7 +302,7 @@ kinds! {
     WriteError {
         name: "write-error",
         group: "disk",
-        does: "a node's writes fail (EIO), so that it stops; it is started again",
+        does: "fails a node's writes (EIO), so that it stops and is restarted",
         proof: "a write failed",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
@@ -311,8 +311,8 @@ kinds! {
     DiskFull {
         name: "disk-full",
         group: "disk",
-        does: "nothing more fits on a node's disk (ENOSPC)",
-        proof: "a write did not fit",
+        does: "fills a node's disk (ENOSPC)",
+        proof: "a write failed for lack of space",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: false,
@@ -320,7 +320,7 @@ kinds! {
     BitRot {
         name: "bit-rot",
         group: "disk",
-        does: "bits flip on a node's disk while it is down",
+        does: "flips bits on a node's disk while it is down",
         proof: "bits were flipped",
         worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
@@ -329,7 +329,7 @@ kinds! {
     LatentSector {
         name: "latent-sector",
         group: "disk",
-        does: "sectors of a node's disk cannot be read (EIO) until they are written or mended",
+        does: "makes sectors of a node's disk unreadable (EIO) until they are rewritten or repaired",
         proof: "a read failed",
         worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
@@ -338,8 +338,8 @@ kinds! {
     LyingSync {
         name: "lying-sync",
         group: "disk",
-        does: "a node's syncs answer and do nothing; then its machine loses its power and it is replaced",
-        proof: "a sync lied",
+        does: "makes a node's syncs succeed without syncing, then cuts its power and replaces it",
+        proof: "a sync was skipped",
         worlds: SIMULATED,
         needs: Needs::FaultyMinority,
         is_certain: false,
@@ -347,8 +347,8 @@ kinds! {
     WipedFolder {
         name: "wiped-folder",
         group: "folder",
-        does: "a node comes back with an empty data folder, as the member that it was",
-        proof: "its folder was emptied",
+        does: "restarts a node with an empty data directory, as the same member",
+        proof: "its data directory was emptied",
         worlds: SIMULATED,
         needs: Needs::FaultyMinority,
         is_certain: false,
@@ -356,7 +356,7 @@ kinds! {
     DeletedFiles {
         name: "deleted-files",
         group: "folder",
-        does: "a node comes back without its log, its snapshot or its identity",
+        does: "restarts a node without its log, its snapshot or its identity",
         proof: "files were deleted",
         worlds: SIMULATED,
         needs: Needs::FaultyMinority,
@@ -365,8 +365,8 @@ kinds! {
     CutFile {
         name: "cut-file",
         group: "folder",
-        does: "a node comes back with a file that is shorter than it was",
-        proof: "a file was cut",
+        does: "restarts a node with a truncated file",
+        proof: "a file was truncated",
         worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
         is_certain: false,
@@ -374,7 +374,7 @@ kinds! {
     OldFiles {
         name: "old-files",
         group: "folder",
-        does: "a node comes back with older copies of its log, its snapshot or its identity",
+        does: "restarts a node with older copies of its log, its snapshot or its identity",
         proof: "files were replaced",
         worlds: EVERYWHERE,
         needs: Needs::FaultyMinority,
@@ -383,8 +383,8 @@ kinds! {
     ClockDrift {
         name: "clock-drift",
         group: "clock",
-        does: "a node's clocks run fast or slow",
-        proof: "its clock gained or lost",
+        does: "makes a node's clocks run fast or slow",
+        proof: "its clock drifted",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
@@ -392,8 +392,8 @@ kinds! {
     ClockJump {
         name: "clock-jump",
         group: "clock",
-        does: "a node's clocks leap ahead",
-        proof: "its monotonic clock leapt",
+        does: "makes a node's clocks jump ahead",
+        proof: "its monotonic clock jumped",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
@@ -401,8 +401,8 @@ kinds! {
     WallJump {
         name: "wall-jump",
         group: "clock",
-        does: "a node's wall clock is set forward or back",
-        proof: "its wall clock moved and its monotonic one did not",
+        does: "sets a node's wall clock forward or back",
+        proof: "its wall clock moved and its monotonic clock did not",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: true,
@@ -411,7 +411,7 @@ kinds! {
         name: "member-replace",
         group: "membership",
         does: "removes a member, wipes it and adds a new one in its place",
-        proof: "the members in force have the new one and not the old one",
+        proof: "the current configuration has the new member and not the old one",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -420,7 +420,7 @@ kinds! {
         name: "member-grow",
         group: "membership",
         does: "adds a member",
-        proof: "the members in force have it",
+        proof: "the current configuration has the member",
         worlds: EVERYWHERE,
         needs: Needs::Spare,
         is_certain: false,
@@ -429,7 +429,7 @@ kinds! {
         name: "member-shrink",
         group: "membership",
         does: "removes a member",
-        proof: "the members in force do not have it",
+        proof: "the current configuration does not have the member",
         worlds: EVERYWHERE,
         needs: Needs::Removable,
         is_certain: false,
@@ -437,8 +437,8 @@ kinds! {
     TransferLeader {
         name: "transfer-leader",
         group: "maintenance",
-        does: "hands leadership to a node",
-        proof: "that node leads",
+        does: "transfers leadership to a node",
+        proof: "that node became the leader",
         worlds: EVERYWHERE,
         needs: Needs::AnotherNode,
         is_certain: false,
@@ -446,8 +446,8 @@ kinds! {
     Compact {
         name: "compact",
         group: "maintenance",
-        does: "a client compacts the history of revisions",
-        proof: "the compaction was answered",
+        does: "compacts the revision history",
+        proof: "the compaction succeeded",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: false,
@@ -455,8 +455,8 @@ kinds! {
     Snapshot {
         name: "snapshot",
         group: "maintenance",
-        does: "nodes take a snapshot now; also called `defragment`, which is what an etcd does then",
-        proof: "the node has a snapshot that it had not",
+        does: "makes nodes take a snapshot; also called `defragment`, which is the request sent to etcd",
+        proof: "the node has a new snapshot",
         worlds: EVERYWHERE,
         needs: Needs::Nothing,
         is_certain: false,
@@ -464,8 +464,8 @@ kinds! {
     CutClients {
         name: "cut-clients",
         group: "client",
-        does: "cuts a node off from its clients: their requests, its responses, or both wait",
-        proof: "connections of clients were held",
+        does: "partitions a node from its clients by holding requests, responses or both",
+        proof: "client connections were held",
         worlds: PROCESSES,
         needs: Needs::Nothing,
         is_certain: false,
@@ -474,8 +474,8 @@ kinds! {
     Recorded {
         name: "recorded",
         group: "recorded",
-        does: "what the nemesis of another tool did",
-        proof: "that tool said so",
+        does: "a fault injected by another tool",
+        proof: "that tool recorded it",
         worlds: &[],
         needs: Needs::AnotherTool,
         is_certain: false,
@@ -502,7 +502,7 @@ impl fmt::Display for FaultKind {
 
 /// Error for a name that no kind of fault has.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("no fault is called {0:?}")]
+#[error("{}", crate::names::UnknownName::new("fault", .0, FaultKind::ALL.map(FaultKind::name)).listed_as("faults"))]
 pub struct ParseFaultKind(String);
 
 impl FromStr for FaultKind {

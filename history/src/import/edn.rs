@@ -135,7 +135,7 @@ impl fmt::Display for Position {
 #[derive(Debug, thiserror::Error)]
 pub enum EdnError {
     /// The source could not be read.
-    #[error("cannot be read: {0}")]
+    #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
     /// The input is not EDN.
     #[error("{what}")]
@@ -245,7 +245,7 @@ impl<R: BufRead> Reader<R> {
             (None, Some((close, opened))) => syntax(
                 at,
                 format!(
-                    "the file ends before the {:?} that closes what was opened at {opened}",
+                    "unexpected end of file: expected {:?} to close the form opened at {opened}",
                     char::from(close)
                 ),
             ),
@@ -333,14 +333,17 @@ impl<R: BufRead> Reader<R> {
                 return match open.last() {
                     None if discarded => Ok(None),
                     None => syntax(at, "expected a value, found the end of the file"),
-                    Some(one) => syntax(at, format!("the file ends within what began at {}", one.at())),
+                    Some(one) => syntax(
+                        at,
+                        format!("unexpected end of file in the form that starts at {}", one.at()),
+                    ),
                 };
             };
             values += 1;
             if values > ROW_VALUES_MAX {
                 return syntax(
                     at,
-                    format!("more than {ROW_VALUES_MAX} values in what began at {begun}"),
+                    format!("the form that starts at {begun} has more than {ROW_VALUES_MAX} values"),
                 );
             }
             if open.is_empty() && discarded && self.around.is_some_and(|(close, _)| close == byte) {
@@ -456,10 +459,15 @@ impl<R: BufRead> Reader<R> {
         loop {
             self.take_while(&mut bytes, |byte| !matches!(byte, b'"' | b'\\' | b'\n'))?;
             if bytes.len() > TOKEN_BYTES_MAX {
-                return syntax(at, format!("a text of more than {TOKEN_BYTES_MAX} bytes"));
+                return syntax(at, format!("a string is longer than {TOKEN_BYTES_MAX} bytes"));
             }
             match self.next()? {
-                None => return syntax(self.at, format!("the file ends within the text that began at {at}")),
+                None => {
+                    return syntax(
+                        self.at,
+                        format!("unexpected end of file in the string that starts at {at}"),
+                    );
+                }
                 Some(b'"') => break,
                 Some(b'\\') => {
                     let escape = self.at;
@@ -476,12 +484,12 @@ impl<R: BufRead> Reader<R> {
                                 self.next()?;
                                 match self.next()? {
                                     Some(b'u') => units.push(self.unit(escape)?),
-                                    _ => return syntax(escape, "half of a letter, without the other half after it"),
+                                    _ => return syntax(escape, "unpaired UTF-16 surrogate"),
                                 }
                             }
                             let text = char::decode_utf16(units).collect::<Result<String, _>>();
                             let Ok(text) = text else {
-                                return syntax(escape, "half of a letter, without the other half after it");
+                                return syntax(escape, "unpaired UTF-16 surrogate");
                             };
                             bytes.extend_from_slice(text.as_bytes());
                         }
@@ -529,7 +537,7 @@ impl<R: BufRead> Reader<R> {
         let mut bytes: Vec<u8> = self.next()?.into_iter().collect();
         match self.next()? {
             Some(byte) => bytes.push(byte),
-            None => return syntax(at, "the file ends within a character"),
+            None => return syntax(at, "unexpected end of file in a character"),
         }
         while let Some(byte) = self.peek()?
             && !ends_token(byte)
@@ -548,7 +556,7 @@ impl<R: BufRead> Reader<R> {
         let is_json = self.is_json;
         self.take_while(&mut bytes, |byte| !(ends_token(byte) || is_json && byte == b':'))?;
         if bytes.len() > TOKEN_BYTES_MAX {
-            return syntax(at, format!("a name of more than {TOKEN_BYTES_MAX} bytes"));
+            return syntax(at, format!("a name is longer than {TOKEN_BYTES_MAX} bytes"));
         }
         utf8(bytes, at)
     }
@@ -657,24 +665,24 @@ fn close(open: &mut Vec<Open>, byte: u8, at: Position) -> Result<Edn, EdnError> 
         }),
         Some(Open::Map { items, at: begun }) if byte == b'}' => match plain::pairs(items.into_iter()) {
             Some(pairs) => Ok(Edn::Map(pairs)),
-            None => syntax(at, format!("the map that began at {begun} has a key without a value")),
+            None => syntax(at, format!("the map that starts at {begun} has a key without a value")),
         },
         Some(Open::List { close, at: begun, .. }) => {
             let expected = char::from(close);
             syntax(
                 at,
-                format!("expected {expected:?} for what began at {begun}, found {found:?}"),
+                format!("expected {expected:?} to close the form that starts at {begun}, found {found:?}"),
             )
         }
         Some(Open::Map { at: begun, .. }) => syntax(
             at,
-            format!("expected '}}' for the map that began at {begun}, found {found:?}"),
+            format!("expected '}}' to close the map that starts at {begun}, found {found:?}"),
         ),
         Some(Open::Discard { at: begun } | Open::Tag { at: begun }) => syntax(
             at,
-            format!("expected a form after what stands at {begun}, found {found:?}"),
+            format!("expected a form after the prefix at {begun}, found {found:?}"),
         ),
-        None => syntax(at, format!("found {found:?}, and nothing is open")),
+        None => syntax(at, format!("unmatched {found:?}")),
     }
 }
 

@@ -54,7 +54,7 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
     let mut rows = Taker::default().take(at, row)?.rows;
     match (rows.pop(), rows.is_empty()) {
         (Some((row, _)), true) => Ok(row),
-        (Some(_), false) => wrong(at, "expected the beginning or the end of an operation, found both"),
+        (Some(_), false) => wrong(at, "expected an invocation or a completion, found both in one row"),
         (None, _) => wrong(at, "expected an operation, found none"),
     }
 }

@@ -104,7 +104,7 @@ pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> R
             break;
         }
         if bytes.len() as u64 == LINE_BYTES_MAX {
-            let what = format!("a line of more than {LINE_BYTES_MAX} bytes");
+            let what = format!("the line is longer than {LINE_BYTES_MAX} bytes");
             return Err(RowError { at, what }.into());
         }
         let text = String::from_utf8_lossy(&bytes);

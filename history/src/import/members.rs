@@ -219,13 +219,13 @@ impl Unread {
             return wrong(
                 seen.first,
                 format!(
-                    "the member {name:?} is not known: if it names the object that an operation was on, call it \"key\"; if \
-                     the verdict does not depend on it, leave it out"
+                    "unknown field {name:?}: rename it to \"key\" if it names the object of the operation, or \
+                     remove it if it does not affect the verdict"
                 ),
             );
         }
         let names: Vec<String> = self.0.keys().map(|name| format!("{name:?}")).collect();
-        Ok((!names.is_empty()).then(|| format!("members that are not known and not read: {}", names.join(", "))))
+        Ok((!names.is_empty()).then(|| format!("ignored unknown fields: {}", names.join(", "))))
     }
 }
 

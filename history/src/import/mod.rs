@@ -87,7 +87,7 @@ pub struct Imported {
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The file cannot be opened or read.
-    #[error("{path} cannot be read: {source}", path = path.display())]
+    #[error("cannot read {path}: {source}", path = path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -104,10 +104,11 @@ pub enum ImportError {
     },
     /// The file is not a history in any known format.
     #[error(
-        "{path}:1: not a history: expected Tribunal's JSON Lines, which begin with \
-         {{\"format\":\"tribunal-history\",…}}, its binary form, Jepsen's rows in EDN such as \
-         {{:process 0, :type :invoke, :f :read, :value nil}} or as JSON, a Jepsen log, operations.json of etcd's \
-         robustness tests, a history of Porcupine, Plume or dbcop, or a table whose header names client, operation, key, value, start, end and result",
+        "{path}:1: not a history in a supported format: expected Tribunal's JSON Lines (starting with \
+         {{\"format\":\"tribunal-history\",…}}) or binary format, Jepsen operations in EDN or JSON such as \
+         {{:process 0, :type :invoke, :f :read, :value nil}}, a Jepsen log, operations.json from etcd's \
+         robustness tests, a Porcupine, Plume or dbcop history, or a table with the columns client, operation, \
+         key, value, start, end and result",
         path = path.display()
     )]
     Unknown {
@@ -480,7 +481,7 @@ mod tests {
         assert_eq!(
             causes.map(|cause| cause.text.as_str()).collect::<Vec<_>>(),
             [
-                "not said",
+                "no reason given",
                 "Command exited (status 1: \"no",
                 ":timed-out",
                 "#object[java.net.Socket 0x1"
@@ -504,7 +505,7 @@ mod tests {
         for (text, expected) in [
             (
                 format!("{invoke}{invoke}"),
-                "x:2:1: process 0 invokes while its operation of line 1 is open",
+                "x:2:1: process 0 invokes an operation while its operation on line 1 is still in progress",
             ),
             (
                 format!("{invoke}{0}{0}", "{:process 0, :type :ok, :f :read, :value 1}\n"),
@@ -512,12 +513,12 @@ mod tests {
             ),
             (
                 format!("{invoke}{{:process 0, :type :ok, :f :write, :value 1}}"),
-                "x:2:1: process 0 completes :write, but what it invoked at line 1 was :read",
+                "x:2:1: process 0 completes :write, but its invocation on line 1 was :read",
             ),
             (
                 "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 2}"
                     .to_owned(),
-                "x:2:1: the operation ends with 2, but what was invoked at line 1 carried 1",
+                "x:2:1: the operation completes with 2, but its invocation on line 1 had 1",
             ),
             (
                 "{:process 0, :f :read}".to_owned(),
@@ -533,7 +534,7 @@ mod tests {
             ),
             (
                 "{:type :ok, :f :read}".to_owned(),
-                "x:1:1: an operation without :process",
+                "x:1:1: the operation has no :process",
             ),
             (
                 "[{:process 0, :type :invoke, :f :cas, :value 3}]".to_owned(),
@@ -545,11 +546,11 @@ mod tests {
             ),
             (
                 "{:process 0, :type".to_owned(),
-                "x:1:19: the file ends within what began at 1:1",
+                "x:1:19: unexpected end of file in the form that starts at 1:1",
             ),
             (
                 "- 0\t:invoke\t:read\t[1\n".to_owned(),
-                "x:1:21: the file ends within what began at 1:19",
+                "x:1:21: unexpected end of file in the form that starts at 1:19",
             ),
             (
                 "- 0\t:invoke\t:read\n".to_owned(),
@@ -601,7 +602,7 @@ mod tests {
             bytes.truncate(cut.max(1));
             bytes.extend(garbage);
             if let Err(error) = imported(&bytes) {
-                proptest::prop_assert!(error.starts_with("x:") || error.starts_with("x cannot be read"), "{error}");
+                proptest::prop_assert!(error.starts_with("x:") || error.starts_with("cannot read x"), "{error}");
             }
         }
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::edn::{Edn, Position};
 use super::reading::{RowError, shortened, wrong};
 use crate::event::Ending;
+use crate::text::grouped;
 
 /// Meaning of a word for an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,8 +138,9 @@ impl Doubts {
             return wrong(
                 *at,
                 format!(
-                    "the outcome {word} is not known, and no {function} has a known successful outcome: replace it with ok if \
-                     the operation succeeded, with fail if it certainly did not happen, or with info if that is unknown"
+                    "unknown outcome {word}, and no {function} is known to have succeeded: replace it with ok if \
+                     the operation succeeded, fail if it definitely had no effect, or info if the outcome is \
+                     unknown"
                 ),
             );
         }
@@ -148,13 +150,15 @@ impl Doubts {
         };
         Ok(self.count.map(|(count, first)| match count {
             1 => format!(
-                "the operation in line {} does not say whether it ended ok, fail or info: it counts as indeterminate{words}",
+                "the operation on line {} has no outcome (ok, fail or info), so it is treated as \
+                 indeterminate{words}",
                 first.line
             ),
             _ => format!(
-                "{count} operations do not say whether they ended ok, fail or info, the first in line {}: they count as \
-                 indeterminate{words}",
-                first.line
+                "{count} operations have no outcome (ok, fail or info), the first on line {}; they are treated \
+                 as indeterminate{words}",
+                first.line,
+                count = grouped(count)
             ),
         }))
     }

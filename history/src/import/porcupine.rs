@@ -50,7 +50,7 @@ pub(super) fn flatten(at: Position, pairs: Pairs, names: &mut Names) -> Result<(
     let Some(index) = position(Role::Function).or_else(|| position(Role::Kind)) else {
         return wrong(
             at,
-            "the input does not name its function: add a member \"Op\", such as \"get\" or \"put\"",
+            "the input does not name its function: add an \"Op\" field, such as \"get\" or \"put\"",
         );
     };
     let (_, said) = input.remove(index);

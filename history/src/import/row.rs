@@ -14,6 +14,7 @@ use super::reading::{
     Row, RowError, Who, carries, gives, has_key, is_transaction, of_json, request, shortened, with_whole_steps, wrong,
 };
 use crate::event::Ending;
+use crate::text::grouped;
 
 /// Content of a file's row.
 #[derive(Debug, Default)]
@@ -123,9 +124,7 @@ impl Taker {
             if let Some(around) = members.around {
                 return wrong(
                     at,
-                    format!(
-                        "an object with the operations under {around}: judge that list alone, as a file of its own"
-                    ),
+                    format!("the operations are nested under {around}: save that list as a separate file and check it"),
                 );
             }
             self.nothing.get_or_insert((0, at)).0 += 1;
@@ -217,12 +216,12 @@ impl Taker {
         }
         self.look_at_pair(&end);
         let Some(begun) = members.begin else {
-            return wrong(at, "an operation without the time of its beginning");
+            return wrong(at, "the operation has no start time");
         };
         begin.time_ns = Some(begun.ns);
         let end = match (members.end, ending) {
             (Some(ended), _) if ended.clock == begun.clock && ended.ns < begun.ns => {
-                return wrong(at, "an operation that ends before it begins");
+                return wrong(at, "the operation ends before it starts");
             }
             (Some(ended), _) => {
                 end.time_ns = Some(ended.ns);
@@ -231,7 +230,7 @@ impl Taker {
             (None, Ending::Ok) => {
                 return wrong(
                     at,
-                    "an operation that ended ok, without the time of its end: add it as \"end\", beside \"start\"",
+                    "the operation succeeded, but has no end time: add an \"end\" field next to \"start\"",
                 );
             }
             (None, Ending::Fail) => {
@@ -310,8 +309,8 @@ impl Taker {
             return wrong(
                 at,
                 format!(
-                    "either this row or that of line {line} is a whole operation, with the time of its beginning, and the other \
-                     one is not: give each row both times, or leave it out"
+                    "only one of this row and line {line} is a complete operation with a start time: give every \
+                     row a start and an end time, or remove the row"
                 ),
             );
         }
@@ -353,23 +352,25 @@ impl Taker {
         if let Some((_, first)) = left_out.filter(|_| self.operations == 0) {
             return wrong(
                 first,
-                "no row of this file is an operation: expected members such as \"process\", \"type\", \"f\" and \"value\", or \
-                 \"client\", \"op\", \"value\", \"start\" and \"end\"",
+                "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
+                 \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"",
             );
         }
         let left_out = left_out.map(|(count, first)| match count {
-            1 => format!("line {} is no operation and is left out", first.line),
+            1 => format!("ignored line {}, which is not an operation", first.line),
             _ => format!(
-                "{count} rows are no operations and are left out, the first in line {}",
-                first.line
+                "ignored {count} rows that are not operations, the first on line {}",
+                first.line,
+                count = grouped(count)
             ),
         });
         if let (Some(at), Some(other)) = (self.result_is_value, self.result_is_outcome) {
             return wrong(
                 at,
                 format!(
-                    "\"result\" may be the value that this read returned, but in line {} it is the outcome: call it \"status\" if \
-                     it is the outcome, or \"output\" if it is the value",
+                    "\"result\" is ambiguous: it could be the value that this read returned, but on line {} it \
+                     is the outcome; rename it to \"status\" if it is the outcome, or \"output\" if it is the \
+                     value",
                     other.line
                 ),
             );
@@ -378,8 +379,8 @@ impl Taker {
         if let Some(at) = self.pairs.other.filter(|_| !self.pairs.has_others) {
             return wrong(
                 at,
-                "all values are pairs, and nobody can tell whether their first parts are keys: give those a member of their own, \
-                 \"key\"",
+                "all values are pairs, and it is unclear whether their first elements are keys: move the keys to \
+                 a separate \"key\" field",
             );
         }
         let unread = self.unread.finish(self.has_keys)?;
@@ -596,7 +597,7 @@ impl Members {
             return wrong(
                 row.at,
                 format!(
-                    "a read that asks for {}: if that names the object, call it \"key\"",
+                    "the read has the argument {}: if that names the object, put it in a \"key\" field",
                     shortened(input)
                 ),
             );
@@ -623,8 +624,8 @@ impl Members {
             Some((name, _)) if !has_value && row.who != Who::Nemesis => wrong(
                 row.at,
                 format!(
-                    "an operation without its value, and with the member {name:?}, which is not known: if that is the value, call \
-                     it \"value\"; if not, leave it out"
+                    "the operation has no value, but has the unknown field {name:?}: rename it to \"value\" if \
+                     it is the value, or remove it"
                 ),
             ),
             _ => Ok(()),

@@ -129,7 +129,7 @@ fn each_line(
         let read = (&mut source).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes);
         match read.map_err(EdnError::from)? {
             0 => break,
-            LINE_BYTES_MAX => wrong(at, format!("a line of more than {LINE_BYTES_MAX} bytes"))?,
+            LINE_BYTES_MAX => wrong(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?,
             _ => {}
         }
         let text = String::from_utf8_lossy(&bytes);
@@ -247,7 +247,7 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
         while !reader.take_bracket(b']')? {
             let at = reader.position();
             let Some(form) = reader.next_form()? else {
-                return Ok(wrong(at, "the file ends within a session")?);
+                return Ok(wrong(at, "unexpected end of file in a session")?);
             };
             let steps = match member(&form, "events") {
                 Some(Edn::List(events)) => events.iter().map(event).collect(),

@@ -87,7 +87,8 @@ impl Stream {
         let eventual = shape.eventual();
         remarks.notes.extend(eventual.map(|(name, strict)| {
             format!(
-                "it has :final? reads, so it is an eventually consistent {name}; to check that it is linearizable, use --spec {strict}"
+                "it has :final? reads, so it is checked as an eventually consistent {name}; to check \
+                 linearizability, use --spec {strict}"
             )
         }));
         Ok(Self {
@@ -219,7 +220,7 @@ pub(super) fn opened(
         match head.trim_ascii() {
             [] => ImportError::Unreadable {
                 path,
-                what: "nothing but spaces and empty lines: no history was ever written to it".to_owned(),
+                what: "the file contains only whitespace".to_owned(),
             },
             _ => ImportError::Unknown { path },
         }

@@ -91,7 +91,7 @@ pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Taken)) ->
         }
         if cells.len() < names.len() || cells[names.len()..].iter().any(|cell| !cell.is_empty()) {
             let what = format!(
-                "expected {} cells, as the header has, found {}",
+                "expected {} cells, as in the header, found {}",
                 names.len(),
                 cells.len()
             );

@@ -23,25 +23,31 @@ const LAYERS_MAX: usize = 4;
 const FOREIGN: [(&[u8], &str); 8] = [
     (
         b"JEPSEN",
-        "this is Jepsen's own binary file: judge history.edn or history.txt, which stands beside it",
+        "this is Jepsen's internal binary format: check history.edn or history.txt in the same directory instead",
     ),
     (
         b"\x28\xb5\x2f\xfd",
-        "this is compressed with zstd: unpack it with `zstd -d`",
+        "this file is compressed with zstd: decompress it with `zstd -d`",
     ),
-    (b"\xfd7zXZ\x00", "this is compressed with xz: unpack it with `xz -d`"),
-    (b"BZh", "this is compressed with bzip2: unpack it with `bzip2 -d`"),
+    (
+        b"\xfd7zXZ\x00",
+        "this file is compressed with xz: decompress it with `xz -d`",
+    ),
+    (
+        b"BZh",
+        "this file is compressed with bzip2: decompress it with `bzip2 -d`",
+    ),
     (
         b"PK\x03\x04",
-        "this is a zip archive: unpack it, and judge the history that is in it",
+        "this is a zip archive: extract it and check the history inside",
     ),
     (
         b"7z\xbc\xaf\x27\x1c",
-        "this is a 7z archive: unpack it, and judge the history that is in it",
+        "this is a 7z archive: extract it and check the history inside",
     ),
     (
         b"\x04\x22\x4d\x18",
-        "this is compressed with lz4: unpack it with `lz4 -d`",
+        "this file is compressed with lz4: decompress it with `lz4 -d`",
     ),
     (b"%PDF", "this is a PDF document, not a history"),
 ];
@@ -73,14 +79,14 @@ pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<So
         source.consume(taken);
     }
     if head.is_empty() {
-        return Err(unreadable("the file is empty: no history was ever written to it"));
+        return Err(unreadable("the file is empty"));
     }
     if let Some((_, what)) = FOREIGN.iter().find(|(begin, _)| head.starts_with(begin)) {
         return Err(unreadable(what));
     }
     if head.starts_with(b"\xff\xfe\x00\x00") || head.starts_with(b"\x00\x00\xfe\xff") {
         return Err(unreadable(
-            "this text is in UTF-32: save it as UTF-8, for example with `iconv -f utf-32 -t utf-8`",
+            "this file is encoded in UTF-32: convert it to UTF-8, for example with `iconv -f utf-32 -t utf-8`",
         ));
     }
     let (marks, is_little) = match *head.as_slice() {
@@ -164,7 +170,7 @@ impl<R: Read> Utf16<R> {
             if read == 0 {
                 return match self.raw.is_empty() {
                     true => Ok(()),
-                    false => Err(wrong("a text in UTF-16 that ends within a letter")),
+                    false => Err(wrong("the UTF-16 file ends in the middle of a character")),
                 };
             }
             self.raw.extend_from_slice(&chunk[..read]);
@@ -178,7 +184,7 @@ impl<R: Read> Utf16<R> {
             self.raw.drain(..2 * units.len());
             for decoded in char::decode_utf16(units) {
                 self.text
-                    .push(decoded.map_err(|_| wrong("half of a letter in a text in UTF-16"))?);
+                    .push(decoded.map_err(|_| wrong("unpaired surrogate in a UTF-16 file"))?);
             }
         }
         Ok(())
@@ -260,6 +266,6 @@ mod tests {
             let error = read(bytes).expect_err("cannot be read");
             assert!(error.starts_with(expected), "{error}");
         }
-        assert!(not_utf8(b"caf\xe9").starts_with("a byte that is not UTF-8 (0xe9): "));
+        assert!(not_utf8(b"caf\xe9").starts_with("invalid UTF-8 (0xe9): "));
     }
 }

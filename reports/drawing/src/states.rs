@@ -2,7 +2,7 @@
 
 use tribunal_history::Finding;
 
-use super::timeline::{LEFT, OPEN_END};
+use super::timeline::Layout;
 use super::{Canvas, text_width};
 use crate::words;
 
@@ -14,9 +14,9 @@ const STATE_CHARS_MAX: usize = 28;
 const STEPS_MAX: usize = 80;
 
 /// Draws the states from `top` on, each under the number of its operation if there is room, and otherwise in rows.
-/// `centres` has the position of each operation, by its index in the finding. Returns the lower end. Transactions have
+/// `centers` has the position of each operation, by its index in the finding. Returns the lower end. Transactions have
 /// no state.
-pub fn draw(canvas: &mut Canvas, finding: &Finding, centres: &[Option<[f64; 2]>], top: f64) -> f64 {
+pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[Option<[f64; 2]>], top: f64) -> f64 {
     if finding.longest_legal.is_empty() && finding.state_before.is_null() {
         return top;
     }
@@ -26,15 +26,16 @@ pub fn draw(canvas: &mut Canvas, finding: &Finding, centres: &[Option<[f64; 2]>]
         .map_or_else(String::new, |key| format!(" of {key}"));
     let name = words::clip(&words::visible(&format!("state{of}")), 16);
     canvas.text("name", [8.0, top + 16.0], &name);
-    let mut chips = vec![Chip::new(None, &finding.state_before.to_string(), LEFT)];
+    let top = top + layout.name_row * 1.2;
+    let mut chips = vec![Chip::new(None, &finding.state_before.to_string(), layout.left)];
     for (index, step) in finding.longest_legal.iter().enumerate().take(STEPS_MAX) {
-        let under = centres.get(step.operation).copied().flatten();
-        let x = under.map_or(LEFT, |[x, _]| x - 11.0);
+        let under = centers.get(step.operation).copied().flatten();
+        let x = under.map_or(layout.left, |[x, _]| x - 11.0);
         chips.push(Chip::new(Some(index + 1), &step.state.to_string(), x));
     }
     let mut y = top;
-    if chips.iter().map(|chip| chip.width + APART).sum::<f64>() <= OPEN_END - LEFT {
-        spread(&mut chips);
+    if chips.iter().map(|chip| chip.width + APART).sum::<f64>() <= layout.end - layout.left {
+        spread(&mut chips, layout);
         for pair in chips.windows(2) {
             arrow(canvas, pair[0].x + pair[0].width, pair[1].x, y);
         }
@@ -42,13 +43,13 @@ pub fn draw(canvas: &mut Canvas, finding: &Finding, centres: &[Option<[f64; 2]>]
             chip.draw(canvas, [chip.x, y]);
         }
     } else {
-        let mut x = LEFT;
+        let mut x = layout.left;
         for chip in &chips {
-            if x + chip.width > OPEN_END {
-                x = LEFT;
+            if x + chip.width > layout.end {
+                x = layout.left;
                 y += ROW;
             }
-            if x > LEFT {
+            if x > layout.left {
                 arrow(canvas, x - APART, x, y);
             }
             chip.draw(canvas, [x, y]);
@@ -108,13 +109,13 @@ impl Chip {
 
 /// Moves chips apart, in their order: first to the right, then back to the left if they are beyond the edge. There must
 /// be room for all of them.
-fn spread(chips: &mut [Chip]) {
-    let mut free_from = LEFT;
+fn spread(chips: &mut [Chip], layout: Layout) {
+    let mut free_from = layout.left;
     for chip in chips.iter_mut() {
         chip.x = chip.x.max(free_from);
         free_from = chip.x + chip.width + APART;
     }
-    let mut free_to = OPEN_END;
+    let mut free_to = layout.end;
     for chip in chips.iter_mut().rev() {
         chip.x = chip.x.min(free_to - chip.width);
         free_to = chip.x - APART;
@@ -124,6 +125,7 @@ fn spread(chips: &mut [Chip]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timeline::{LEFT, OPEN_END, WIDE};
 
     #[test]
     fn states_are_moved_apart_and_stay_within() {
@@ -131,7 +133,7 @@ mod tests {
             .into_iter()
             .map(|x| Chip::new(Some(1), "17", x))
             .collect();
-        spread(&mut chips);
+        spread(&mut chips, Layout::new(WIDE));
         assert!(chips[0].x >= LEFT);
         for pair in chips.windows(2) {
             assert!(pair[0].x + pair[0].width + APART <= pair[1].x + 0.001);

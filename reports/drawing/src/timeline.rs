@@ -3,11 +3,12 @@
 //! There is a lane for each client, with its node, and a bar for each operation, to scale, with gaps where nothing
 //! happens ([`Broken`]). Numbers show the longest legal order, with the state of the object after each step below; ✗
 //! marks an operation that cannot follow it, with the reason. Indeterminate operations are dashed and open at their
-//! end, failed ones are grey.
+//! end, failed ones are gray.
 //!
 //! Labels are above the bars and never inside them, since a bar is as long as its operation, however short. Labels that
 //! would overlap are put in different rows.
 
+use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Ending, Finding, NodeId, ProcessId};
@@ -17,24 +18,52 @@ use super::scale::{Broken, nice_step};
 use super::{Canvas, states, text_width};
 use crate::words;
 
-const WIDTH: f64 = 1180.0;
+/// Width of a drawing for a desktop screen.
+pub const WIDE: f64 = 1180.0;
 
-/// Left end of the time axis; the names of clients are to the left of it.
+/// Width of a drawing for a phone.
+pub const NARROW: f64 = 372.0;
+
+/// Left end of the time axis of a wide drawing; the names of clients are to the left of it.
 pub const LEFT: f64 = 150.0;
 
-/// Right end of the time axis; operations without an end extend a little further.
-const RIGHT: f64 = 1130.0;
+/// Right end of an operation without an end, in a wide drawing.
+pub const OPEN_END: f64 = WIDE - 12.0;
 
-/// Right end of an operation without an end.
-pub const OPEN_END: f64 = 1168.0;
+/// The horizontal layout of a drawing.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    /// Left end of the time axis.
+    pub left: f64,
+    /// Right end of an operation without an end; the time axis ends a little earlier.
+    pub end: f64,
+    /// Height of the line for the name of a lane; 0 if there is room for it on the left.
+    pub name_row: f64,
+}
+
+impl Layout {
+    pub fn new(width: f64) -> Self {
+        let is_narrow = width < 2.0 * NARROW;
+        Self {
+            left: if is_narrow { 8.0 } else { LEFT },
+            end: width.max(NARROW) - 12.0,
+            name_row: if is_narrow { ROW + 4.0 } else { 0.0 },
+        }
+    }
+
+    /// Returns the number of characters of a font size that fit on a line.
+    fn chars(self, size: f64, mono: bool) -> usize {
+        ((self.end - 8.0) / text_width("x", size, mono)) as usize
+    }
+}
 
 /// Minimum width of a visible bar.
 const BAR_WIDTH_MIN: f64 = 4.0;
 
 const BAR: f64 = 22.0;
 const ROW: f64 = 16.0;
-const LABEL_CHARS_MAX: usize = 60;
-const REASON_CHARS_MAX: usize = 130;
+const LABEL_CHARS_MAX: usize = 100;
+const REASON_CHARS_MAX: usize = 160;
 
 /// Maximum number of operations; a counterexample that could be minimized has far fewer.
 const OPERATIONS_MAX: usize = 80;
@@ -46,13 +75,18 @@ pub fn timeline_svg(finding: &Finding, faults: &[FaultSummary]) -> String {
 
 /// Like [`timeline_svg`], with the changes of leadership at the time.
 pub fn standalone(finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> String {
-    let (canvas, height) = draw("timeline", finding, faults, leaders);
+    let (canvas, height) = draw("timeline", finding, (faults, leaders), WIDE);
     canvas.standalone(height, &label(finding))
 }
 
 /// Returns the drawing of a finding for a page; the name must be unique on it.
 pub fn inline(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> String {
-    let (canvas, height) = draw(name, finding, faults, leaders);
+    inline_within(name, finding, (faults, leaders), WIDE)
+}
+
+/// Like [`inline`], at a width such as [`WIDE`] or [`NARROW`].
+pub fn inline_within(name: &str, finding: &Finding, run: (&[FaultSummary], &[LeaderSpan]), width: f64) -> String {
+    let (canvas, height) = draw(name, finding, run, width);
     canvas.inline(height, &label(finding))
 }
 
@@ -68,20 +102,20 @@ struct Lane<'a> {
 }
 
 /// A text next to a bar.
-struct Note<'a> {
+struct Note {
     index: usize,
     x: f64,
     width: f64,
     row: usize,
-    text: &'a str,
+    text: String,
     then: String,
 }
 
 /// Arranges the texts of a lane in rows, from the bar outwards. A text starts where its bar starts, or further left if
 /// it would not fit into the drawing.
-fn in_rows(mut notes: Vec<Note<'_>>) -> Vec<Note<'_>> {
+fn in_rows(mut notes: Vec<Note>, end: f64) -> Vec<Note> {
     for note in &mut notes {
-        note.x = note.x.min(OPEN_END - note.width).max(8.0);
+        note.x = note.x.min(end - note.width).max(8.0);
     }
     notes.sort_by(|a, b| a.x.total_cmp(&b.x));
     let mut rows = Rows::default();
@@ -91,7 +125,13 @@ fn in_rows(mut notes: Vec<Note<'_>>) -> Vec<Note<'_>> {
     notes
 }
 
-fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> (Canvas, f64) {
+fn draw(
+    name: &str,
+    finding: &Finding,
+    (faults, leaders): (&[FaultSummary], &[LeaderSpan]),
+    width: f64,
+) -> (Canvas, f64) {
+    let layout = Layout::new(width);
     let shown = &finding.operations[..finding.operations.len().min(OPERATIONS_MAX)];
     let intervals: Vec<(u64, Option<u64>)> = shown
         .iter()
@@ -102,12 +142,14 @@ fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[Leade
             )
         })
         .collect();
-    let axis = Broken::new(&intervals, LEFT + 12.0, RIGHT);
+    let axis = Broken::new(&intervals, layout.left + 12.0, layout.end - 38.0);
     let mut drawing = Drawing {
-        canvas: Canvas::new(name, WIDTH),
+        canvas: Canvas::new(name, width),
+        layout,
         finding,
+        culprits: finding.culprits(),
         axis,
-        centres: vec![None; finding.operations.len()],
+        centers: vec![None; finding.operations.len()],
     };
     let lanes = lanes(shown);
     let texts: Vec<Texts> = lanes.iter().map(|lane| drawing.texts(lane)).collect();
@@ -132,7 +174,7 @@ fn draw(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &[Leade
         drawing.draw_texts(lane, y, texts);
         y += texts.height();
     }
-    let mut height = states::draw(&mut drawing.canvas, finding, &drawing.centres, bottom + 34.0);
+    let mut height = states::draw(&mut drawing.canvas, layout, finding, &drawing.centers, bottom + 34.0);
     if let Some(more) = words::left_out(finding.operations.len(), OPERATIONS_MAX) {
         let text = format!("{more} in finding.json");
         drawing.canvas.text("quiet", [8.0, height + 12.0], &text);
@@ -158,19 +200,20 @@ fn lanes(operations: &[DrawnOperation]) -> Vec<Lane<'_>> {
 }
 
 /// The texts of a lane, arranged in rows.
-struct Texts<'a> {
-    labels: Vec<Note<'a>>,
-    reasons: Vec<Note<'a>>,
+struct Texts {
+    name_row: f64,
+    labels: Vec<Note>,
+    reasons: Vec<Note>,
 }
 
-impl Texts<'_> {
-    fn rows(notes: &[Note<'_>]) -> f64 {
+impl Texts {
+    fn rows(notes: &[Note]) -> f64 {
         notes.iter().map(|note| note.row + 1).max().unwrap_or(0) as f64
     }
 
     /// Returns the distance from the top of the lane to the top of its bars.
     fn bar_top(&self) -> f64 {
-        4.0 + ROW * Self::rows(&self.labels)
+        4.0 + self.name_row + ROW * Self::rows(&self.labels)
     }
 
     fn height(&self) -> f64 {
@@ -198,25 +241,30 @@ struct Change {
 
 struct Drawing<'a> {
     canvas: Canvas,
+    layout: Layout,
     finding: &'a Finding,
+    /// The indexes of the operations that are at fault.
+    culprits: Vec<usize>,
     axis: Broken,
     /// The position of each operation's number.
-    centres: Vec<Option<[f64; 2]>>,
+    centers: Vec<Option<[f64; 2]>>,
 }
 
 impl<'a> Drawing<'a> {
-    fn blocked(&self, index: usize) -> Option<&'a str> {
+    /// Returns why an operation is at fault. Cycles and watches have pictures of their own for that.
+    fn reason(&self, index: usize) -> Option<&'a str> {
         self.finding
             .blocked
             .iter()
             .find(|blocked| blocked.operation == index)
             .map(|blocked| blocked.why.as_str())
+            .filter(|why| Dependency::parse(why).is_none() && WatchViolation::parse(why).is_none())
     }
 
     /// Returns the position at which a span starts: the left edge if it began before the first operation.
     fn start(&self, ns: u64) -> f64 {
         match ns < self.axis.first_ns() {
-            true => LEFT,
+            true => self.layout.left,
             false => self.axis.x(ns),
         }
     }
@@ -226,13 +274,13 @@ impl<'a> Drawing<'a> {
         let left = self.axis.x(operation.invoked_ns);
         let right = match (operation.ending, operation.completed_ns) {
             (Ending::Ok | Ending::Fail, Some(ns)) => self.axis.x(ns.max(operation.invoked_ns)),
-            (Ending::Info, _) | (_, None) => OPEN_END,
+            (Ending::Info, _) | (_, None) => self.layout.end,
         };
         (left, right.max(left + BAR_WIDTH_MIN))
     }
 
     /// Arranges the labels and reasons of a lane.
-    fn texts(&self, lane: &Lane<'a>) -> Texts<'a> {
+    fn texts(&self, lane: &Lane<'a>) -> Texts {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
@@ -244,18 +292,24 @@ impl<'a> Drawing<'a> {
                 text,
                 then,
             };
+            let text = clean(&operation.label, LABEL_CHARS_MAX.min(self.layout.chars(13.0, true)));
+            let width = text_width(&text, 13.0, true);
             let then = meta(operation);
-            let text = operation.label.as_str();
-            let width = text_width(&clean(text, LABEL_CHARS_MAX), 13.0, true) + 8.0 + text_width(&then, 11.0, false);
-            labels.push(note(text, width, then));
-            if let Some(text) = self.blocked(*index) {
-                let width = text_width(&clean(text, REASON_CHARS_MAX), 12.5, false);
-                reasons.push(note(text, width, String::new()));
+            match width + 8.0 + text_width(&then, 11.0, false) {
+                both if both < self.layout.end => labels.push(note(text, both, then)),
+                _ => labels.push(note(text, width, String::new())),
+            }
+            if let Some(reason) = self.reason(*index) {
+                let lines = words::wrapped(&clean(reason, REASON_CHARS_MAX), self.layout.chars(12.5, false));
+                let widths = lines.iter().map(|line| text_width(line, 12.5, false));
+                let width = widths.fold(0.0, f64::max);
+                reasons.extend(lines.into_iter().map(|line| note(line, width, String::new())));
             }
         }
         Texts {
-            labels: in_rows(labels),
-            reasons: in_rows(reasons),
+            name_row: self.layout.name_row,
+            labels: in_rows(labels, self.layout.end),
+            reasons: in_rows(reasons, self.layout.end),
         }
     }
 
@@ -273,18 +327,17 @@ impl<'a> Drawing<'a> {
             let left = self.start(fault.start_ns);
             let right = match fault.stop_ns {
                 Some(stop) if stop <= to => self.axis.x(stop),
-                _ => OPEN_END,
+                _ => self.layout.end,
             };
-            let since = if fault.start_ns < from { "since" } else { "from" };
-            let mut text = format!("{} {since} {}", words::fault(fault), words::moment(fault.start_ns));
-            if let Some(stop) = fault.stop_ns {
-                text = format!("{text} to {}", words::moment(stop));
-            }
-            if !fault.effective {
-                text.push_str(" (effect not proved)");
-            }
+            let (name, start) = (words::fault(fault), words::moment(fault.start_ns));
+            let when = match fault.stop_ns {
+                Some(stop) => format!("from {start} to {}", words::moment(stop)),
+                None => format!("since {start}"),
+            };
+            let unconfirmed = if fault.effective { "" } else { " (effect not confirmed)" };
+            let text = words::clip(&format!("{name} {when}{unconfirmed}"), self.layout.chars(12.0, false));
             let width = text_width(&text, 12.0, false);
-            let text_x = left.min(OPEN_END - width).max(0.0);
+            let text_x = left.min(self.layout.end - width).max(0.0);
             bands.push(Band {
                 fault,
                 left,
@@ -321,11 +374,15 @@ impl<'a> Drawing<'a> {
         let (from, to) = (self.axis.first_ns(), self.axis.last_ns());
         let mut rows = Rows::default();
         let mut changes = Vec::new();
+        let has_terms = self.finding.operations.iter().any(|operation| operation.term.is_some());
         for span in leaders.iter().filter(|span| span.start_ns <= to && span.end_ns >= from) {
-            let text = format!("{} leads term {}", span.node, span.term);
+            let text = match has_terms {
+                true => format!("leader {} (term {})", span.node, span.term),
+                false => format!("leader {}", span.node),
+            };
             let width = text_width(&text, 12.0, false);
             let x = self.start(span.start_ns);
-            let text_x = (x + 4.0).min(OPEN_END - width);
+            let text_x = (x + 4.0).min(self.layout.end - width);
             changes.push(Change {
                 x,
                 text_x,
@@ -340,28 +397,30 @@ impl<'a> Drawing<'a> {
         for change in changes {
             let y = top + ROW * change.row as f64;
             self.canvas.line("leader", [change.x, y], [change.x, bottom]);
-            self.canvas.text("leader-name", [change.text_x, y + 11.0], &change.text);
+            self.canvas
+                .text("leader-change", [change.text_x, y + 11.0], &change.text);
         }
     }
 
-    fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts<'_>) {
+    fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts) {
         let top = y + texts.bar_top();
         let middle = top + BAR / 2.0;
         let mut nodes: Vec<_> = lane.operations.iter().map(|(_, operation)| operation.node).collect();
         nodes.dedup();
         nodes.retain(|node| *node != NodeId::UNKNOWN);
         let client = format!("client {}", lane.process);
+        let at = [8.0, if texts.name_row > 0.0 { y + ROW } else { middle + 4.0 }];
         if nodes.is_empty() {
-            self.canvas.text("name", [8.0, middle + 4.0], &client);
+            self.canvas.text("name", at, &client);
         } else {
-            let nodes = format!("→ {}", words::clip(&words::nodes(&nodes), 8));
-            self.canvas
-                .text_with("name", [8.0, middle + 4.0], &client, "quiet", &nodes);
+            let nodes = format!("on {}", words::clip(&words::nodes(&nodes), 8));
+            self.canvas.text_with("name", at, &client, "quiet", &nodes);
         }
-        self.canvas.line("lane", [LEFT, middle], [OPEN_END, middle]);
+        self.canvas
+            .line("lane", [self.layout.left, middle], [self.layout.end, middle]);
         for (index, operation) in &lane.operations {
             let (left, right) = self.bar(operation);
-            let blocked = self.blocked(*index).is_some();
+            let blocked = self.culprits.contains(index);
             let class = match operation.ending {
                 _ if blocked => "bar blocked",
                 Ending::Ok => "bar ok",
@@ -388,13 +447,14 @@ impl<'a> Drawing<'a> {
             } else {
                 (left + right) / 2.0
             };
-            self.centres[*index] = Some([x, middle]);
+            self.centers[*index] = Some([x, middle]);
         }
     }
 
     /// Draws the axis: gaps with their lengths, the start of each segment, and the scale.
     fn draw_axis(&mut self, top: f64, bottom: f64) {
-        self.canvas.line("axis", [LEFT, bottom], [OPEN_END, bottom]);
+        self.canvas
+            .line("axis", [self.layout.left, bottom], [self.layout.end, bottom]);
         let segments = self.axis.segments().to_vec();
         let mut free_from = 0.0;
         for segment in segments {
@@ -407,7 +467,7 @@ impl<'a> Drawing<'a> {
                 let middle = (left + right) / 2.0;
                 let half = text_width(&text, 11.0, true) / 2.0;
                 let named = middle - half > free_from;
-                self.canvas.titled(&format!("{length} are left out here"), |canvas| {
+                self.canvas.titled(&format!("{length} omitted"), |canvas| {
                     canvas.rect("gap", [left, top], [right - left, bottom - top + 1.0], 0.0);
                     for x in [left, right] {
                         canvas.line("gap-edge", [x, top], [x, bottom]);
@@ -426,7 +486,7 @@ impl<'a> Drawing<'a> {
                     .line("axis", [segment.left, bottom], [segment.left, bottom + 5.0]);
                 let text = words::moment(segment.from_ns);
                 let width = text_width(&text, 11.0, false);
-                // The text is centred at its tick.
+                // The text is centered at its tick.
                 let x = segment.left.max(free_from + width / 2.0);
                 if x + width / 2.0 < segment.right.max(segment.left + width) {
                     self.canvas.text("tick middle", [x, bottom + 22.0], &text);
@@ -436,15 +496,15 @@ impl<'a> Drawing<'a> {
         }
         let length_ns = nice_step((60.0 / self.axis.units_per_ns()) as u64);
         let length = length_ns as f64 * self.axis.units_per_ns();
-        let [l, r, y, up] = [OPEN_END - length, OPEN_END, bottom + 9.0, bottom + 5.0].map(super::number);
+        let [l, r, y, up] = [self.layout.end - length, self.layout.end, bottom + 9.0, bottom + 5.0].map(super::number);
         let text = format!(
-            "to scale: {}",
+            "scale: {}",
             words::length(self.axis.first_ns(), self.axis.first_ns() + length_ns)
         );
         let width = text_width(&text, 11.0, false).max(length);
-        if length < 400.0 && OPEN_END - width > free_from {
+        if is_time(self.axis.first_ns()) && length < 400.0 && self.layout.end - width > free_from {
             self.canvas.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
-            self.canvas.text("tick end", [OPEN_END, bottom + 22.0], &text);
+            self.canvas.text("tick end", [self.layout.end, bottom + 22.0], &text);
         }
     }
 
@@ -454,46 +514,45 @@ impl<'a> Drawing<'a> {
         let order: Vec<[f64; 2]> = finding
             .longest_legal
             .iter()
-            .filter_map(|step| self.centres.get(step.operation).copied().flatten())
+            .filter_map(|step| self.centers.get(step.operation).copied().flatten())
             .collect();
         if order.len() > 1 {
             self.canvas.polyline("order", order);
         }
         for (index, step) in finding.longest_legal.iter().enumerate() {
-            if let Some([x, y]) = self.centres.get(step.operation).copied().flatten() {
+            if let Some([x, y]) = self.centers.get(step.operation).copied().flatten() {
                 self.canvas.circle("placed", [x, y], 9.0);
                 self.canvas.text("sign middle", [x, y + 4.0], &(index + 1).to_string());
             }
         }
-        for blocked in &finding.blocked {
-            if let Some([x, y]) = self.centres.get(blocked.operation).copied().flatten() {
+        for culprit in &self.culprits {
+            if let Some([x, y]) = self.centers[*culprit] {
                 self.canvas.circle("crossed", [x, y], 9.0);
                 self.canvas.text("sign middle", [x, y + 4.5], "✗");
             }
         }
     }
 
-    fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts<'_>) {
+    fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts) {
         let bar_top = y + texts.bar_top();
         for note in &texts.labels {
             let y = bar_top - 5.0 - ROW * note.row as f64;
-            let class = if self.blocked(note.index).is_some() {
+            let class = if self.culprits.contains(&note.index) {
                 "label wrong"
             } else {
                 "label"
             };
-            let text = clean(note.text, LABEL_CHARS_MAX);
             let operation = lane.operations.iter().find(|(index, _)| *index == note.index);
             let title = operation.map_or_else(String::new, |(_, operation)| title(operation));
             self.canvas.titled(&title, |canvas| {
-                canvas.text_with(class, [note.x, y], &text, "meta", &note.then);
+                canvas.text_with(class, [note.x, y], &note.text, "meta", &note.then);
             });
         }
         for note in &texts.reasons {
             let y = bar_top + BAR + 14.0 + ROW * note.row as f64;
-            let text = clean(note.text, REASON_CHARS_MAX);
-            self.canvas.titled(&words::clip(note.text, 1_000), |canvas| {
-                canvas.text("reason", [note.x, y], &text);
+            let reason = self.reason(note.index).unwrap_or_default();
+            self.canvas.titled(&words::clip(reason, 1_000), |canvas| {
+                canvas.text("reason", [note.x, y], &note.text);
             });
         }
     }
@@ -513,25 +572,28 @@ fn meta(operation: &DrawnOperation) -> String {
         }
         (Ending::Fail, _) => format!("{from} · failed"),
         (Ending::Info, Some(to)) => {
-            format!("{from} · no answer for {}", words::length(operation.invoked_ns, to))
+            format!("{from} · no response after {}", words::length(operation.invoked_ns, to))
         }
-        (_, None) => format!("{from} · no answer"),
+        (_, None) => format!("{from} · no response"),
     }
 }
 
 /// Returns all details of an operation, for its tooltip.
 fn title(operation: &DrawnOperation) -> String {
+    let point = |seq, ns| match is_time(ns) {
+        true => format!("{} (event {seq})", words::moment(ns)),
+        false => words::moment(ns),
+    };
     let mut text = format!(
-        "{} · client {}{} · {} · event {} at {}",
+        "{} · client {}{} · {} · {}",
         words::clip(&operation.label, 1_000),
         operation.process,
         operation.node.on(),
         words::ending(operation.ending),
-        operation.invoked,
-        words::moment(operation.invoked_ns),
+        point(operation.invoked, operation.invoked_ns),
     );
     if let (Some(seq), Some(ns)) = (operation.completed, operation.completed_ns) {
-        text.push_str(&format!(" to event {seq} at {}", words::moment(ns)));
+        text.push_str(&format!(" to {}", point(seq, ns)));
     }
     if let Some(revision) = operation.revision {
         text.push_str(&format!(" · revision {revision}"));

@@ -62,20 +62,12 @@ fn tenths(ns: u64, unit_ns: f64, unit: &str) -> String {
 
 /// Formats a number with thousands separators: `12,345`.
 pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    tribunal_history::text::grouped(number)
 }
 
-/// Formats a number of things: `1 fault`, `3 faults`. The plural must end in a plain `s`.
+/// Formats a count with a regular noun: `1 fault`, `3 faults`.
 pub fn plural(number: u64, thing: &str) -> String {
-    format!("{} {thing}{}", grouped(number), if number == 1 { "" } else { "s" })
+    tribunal_history::text::plural(number, thing)
 }
 
 /// Returns how many items were left out of a list of which `shown` are shown; none if all are shown.
@@ -182,6 +174,18 @@ pub fn clip(text: &str, chars_max: usize) -> String {
     }
 }
 
+/// Breaks a text between words into lines of about `chars_max` characters. A longer word is shortened.
+pub fn wrapped(text: &str, chars_max: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < chars_max => *line += &format!(" {word}"),
+            _ => lines.push(clip(word, chars_max.max(1))),
+        }
+    }
+    lines
+}
+
 /// Shortens a text to `chars_max` characters by cutting its middle: append-only values differ at their end.
 pub fn ends(text: &str, chars_max: usize) -> String {
     let count = text.chars().count();
@@ -251,6 +255,12 @@ mod tests {
             (plural(1, "fault"), plural(0, "fault")),
             ("1 fault".into(), "0 faults".into())
         );
+    }
+
+    #[test]
+    fn a_text_breaks_between_words() {
+        assert_eq!(wrapped("n1 receives the entries", 12), ["n1 receives", "the entries"]);
+        assert_eq!(wrapped("", 10), [""]);
     }
 
     #[test]

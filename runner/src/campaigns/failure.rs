@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
+use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
 
 use super::file::plain;
@@ -99,6 +100,8 @@ fn shape(finding: &Finding) -> &'static str {
     let blocked = finding
         .blocked
         .first()
+        // Cycles and watches had their IDs before their findings marked an operation.
+        .filter(|blocked| Dependency::parse(&blocked.why).is_none() && WatchViolation::parse(&blocked.why).is_none())
         .and_then(|blocked| finding.operations.get(blocked.operation));
     match blocked.or(finding.operations.last()) {
         None => "",

@@ -95,7 +95,7 @@ impl Source {
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file cannot be read.
-    #[error("{path} cannot be read: {source}", path = path.display())]
+    #[error("cannot read {path}: {source}", path = path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -132,7 +132,7 @@ impl CampaignFile {
         let size = std::fs::metadata(path).map_err(failed)?.len();
         if size > FILE_BYTES_MAX {
             return Err(failed(std::io::Error::other(format!(
-                "it has {size} bytes, which no campaign file has"
+                "the file is too large for a campaign ({size} bytes)"
             ))));
         }
         let text = std::fs::read_to_string(path).map_err(failed)?;
@@ -188,8 +188,8 @@ impl CampaignFile {
                     return Err((
                         key.span(),
                         format!(
-                            "{other:?} is none of name, seeds, budget, jobs, [[runs]], [[accepted]]; a flag of `tribunal \
-                             run` belongs into [[runs]]"
+                            "unknown key {other:?}; expected name, seeds, budget, jobs, [[runs]] or \
+                             [[accepted]]; flags of `tribunal run` belong in [[runs]]"
                         ),
                     ));
                 }
@@ -198,7 +198,8 @@ impl CampaignFile {
         let Some(runs) = runs.filter(|runs| !runs.is_empty()) else {
             return Err((
                 0..0,
-                "nothing is to be run; add a table [[runs]] with flags of `tribunal run`, such as workload = \"register\""
+                "the campaign has no runs; add a [[runs]] table with flags of `tribunal run`, such as workload = \
+                 \"register\""
                     .to_owned(),
             ));
         };
@@ -240,11 +241,11 @@ fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result
         None => scalar(value).map(|text| vec![(text, value.span())]),
     }?;
     if values.is_empty() {
-        return Err((value.span(), format!("{flag} has no value, so nothing would be run")));
+        return Err((value.span(), format!("{flag} has no values, so nothing would run")));
     }
     for (index, (text, at)) in values.iter().enumerate() {
         if values[..index].iter().any(|(earlier, _)| earlier == text) {
-            return Err((at.clone(), format!("{text:?} is there already")));
+            return Err((at.clone(), format!("duplicate {text:?}")));
         }
     }
     Ok(Setting {
@@ -266,7 +267,7 @@ fn accepted(at: Range<usize>, table: &DeTable<'_>) -> Result<Accepted, Wrong> {
             other => {
                 return Err((
                     key.span(),
-                    format!("{other:?} is none of failure, system, reason, until"),
+                    format!("unknown key {other:?}; expected failure, system, reason or until"),
                 ));
             }
         }
@@ -278,7 +279,7 @@ fn accepted(at: Range<usize>, table: &DeTable<'_>) -> Result<Accepted, Wrong> {
     Ok(Accepted {
         failure: failure.ok_or_else(|| missing("failure", "\"linearizable/stale-read\""))?,
         system,
-        reason: reason.ok_or_else(|| missing("reason", "\"issue 123, mended in the next release\""))?,
+        reason: reason.ok_or_else(|| missing("reason", "\"issue 123, fixed in the next release\""))?,
         until: until.ok_or_else(|| missing("until", "2027-03-31"))?,
     })
 }
@@ -288,7 +289,7 @@ fn tables<'t, 'i>(
     value: &'t Spanned<DeValue<'i>>,
     called: &str,
 ) -> Result<Vec<(Range<usize>, &'t DeTable<'i>)>, Wrong> {
-    let expected = |at| (at, format!("expected tables, each of which begins with {called}"));
+    let expected = |at| (at, format!("expected tables that each start with {called}"));
     let array = value.get_ref().as_array().ok_or_else(|| expected(value.span()))?;
     array
         .iter()
@@ -306,11 +307,11 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
         DeValue::Integer(_) => Ok(integer(value)?.to_string()),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Boolean(true) => Ok(String::new()),
-        DeValue::Boolean(false) => Err((value.span(), "leave the line out: it is off by default".to_owned())),
+        DeValue::Boolean(false) => Err((value.span(), "remove this line: the flag is off by default".to_owned())),
         other => Err((
             value.span(),
             format!(
-                "expected a text, a number or a list of them, found {}",
+                "expected a string, a number or a list of them, found {}",
                 other.type_str()
             ),
         )),
@@ -321,10 +322,10 @@ fn string(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
     let found = value.get_ref();
     match found.as_str() {
         Some(text) if !text.trim().is_empty() => Ok(text.to_owned()),
-        Some(_) => Err((value.span(), "it is empty".to_owned())),
+        Some(_) => Err((value.span(), "it must not be empty".to_owned())),
         None => Err((
             value.span(),
-            format!("expected a text in quotes, found {}", found.type_str()),
+            format!("expected a quoted string, found {}", found.type_str()),
         )),
     }
 }
@@ -332,7 +333,7 @@ fn string(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
 fn integer(value: &Spanned<DeValue<'_>>) -> Result<u64, Wrong> {
     let number = value.get_ref().as_integer();
     let number = number.and_then(|number| u64::from_str_radix(number.as_str(), number.radix()).ok());
-    number.ok_or_else(|| (value.span(), "expected a whole number, not below 0".to_owned()))
+    number.ok_or_else(|| (value.span(), "expected a non-negative integer".to_owned()))
 }
 
 fn count(value: &Spanned<DeValue<'_>>, max: u64) -> Result<u64, Wrong> {
@@ -349,7 +350,7 @@ fn duration(value: &Spanned<DeValue<'_>>) -> Result<Duration, Wrong> {
     let text = string(value)?;
     match humantime::parse_duration(&text) {
         Ok(duration) if !duration.is_zero() => Ok(duration),
-        Ok(_) => Err((value.span(), "it must be longer than zero".to_owned())),
+        Ok(_) => Err((value.span(), "it must be greater than zero".to_owned())),
         Err(error) => Err((value.span(), format!("{error}; write it as \"15m\" or \"8h\""))),
     }
 }
@@ -363,7 +364,7 @@ fn day(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
     };
     match text.parse::<jiff::civil::Date>() {
         Ok(day) if day.to_string() == text => Ok(text),
-        _ => Err((value.span(), "expected a day, such as 2027-03-31".to_owned())),
+        _ => Err((value.span(), "expected a date, such as 2027-03-31".to_owned())),
     }
 }
 
@@ -432,22 +433,19 @@ mod tests {
     fn a_mistake_is_reported_with_its_place_and_the_remedy() {
         let begin = "[[runs]]\nworkload = \"register\"\n";
         for (text, expected) in [
-            ("", "nightly.toml:1:1: nothing is to be run; add a table [[runs]]"),
-            ("runs = []", "nightly.toml:1:1: nothing is to be run"),
+            ("", "nightly.toml:1:1: the campaign has no runs; add a [[runs]] table"),
+            ("runs = []", "nightly.toml:1:1: the campaign has no runs"),
             ("\nseeds = \n", "nightly.toml:2:"),
-            ("  sneeds = 3\n", "nightly.toml:1:3: \"sneeds\" is none of name, seeds"),
+            ("  sneeds = 3\n", "nightly.toml:1:3: unknown key \"sneeds\""),
             ("seeds = 0", "nightly.toml:1:9: expected a number from 1 to"),
-            ("seeds = \"3\"", "nightly.toml:1:9: expected a whole number"),
+            ("seeds = \"3\"", "nightly.toml:1:9: expected a non-negative integer"),
             (
                 "budget = 15",
-                "nightly.toml:1:10: expected a text in quotes, found integer",
+                "nightly.toml:1:10: expected a quoted string, found integer",
             ),
             ("budget = \"15\"", "write it as \"15m\""),
             ("name = \"a/b\"", "nightly.toml:1:8: expected letters, digits"),
-            (
-                "[runs]\nrate = 3",
-                "expected tables, each of which begins with [[runs]]",
-            ),
+            ("[runs]\nrate = 3", "expected tables that each start with [[runs]]"),
             ("[[runs]]\nrate = []", "nightly.toml:2:8: rate has no value"),
             ("[[runs]]\nrate = [1, 1]", "nightly.toml:2:12: \"1\" is there already"),
             ("[[runs]]\nrate = { a = 1 }", "found table"),
@@ -455,7 +453,7 @@ mod tests {
             (&format!("{begin}[[accepted]]\nuntil = 2027-02-31"), "nightly.toml:4:"),
             (
                 &format!("{begin}[[accepted]]\nuntil = \"soon\""),
-                "nightly.toml:4:9: expected a day, such as 2027-03-31",
+                "nightly.toml:4:9: expected a date, such as 2027-03-31",
             ),
         ] {
             let error = parse(text).expect_err(text);

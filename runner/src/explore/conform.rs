@@ -51,7 +51,7 @@ fn act(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State>) -> R
         Step::Vote { candidate, voter, .. } => store.vote(name(candidate), name(voter)),
         Step::Append { leader, follower, .. } => store.append(name(leader), name(follower)),
         Step::Crash { node, .. } => store.crash(name(node)),
-        step => Err(format!("{step} cannot be done on the store yet")),
+        step => Err(format!("{step} is not supported on the store yet")),
     }
 }
 
@@ -60,10 +60,10 @@ fn act(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State>) -> R
 fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
     let model = state.node(index);
     let name = format!("n{}", index + 1);
-    let leads = |leads: bool| if leads { "leads" } else { "does not lead" };
+    let leads = |leads: bool| if leads { "leads" } else { "is not the leader" };
     if seen.leads != model.leads() {
         return Some(format!(
-            "{name} {}, and in the model it {}",
+            "{name} {}, but in the model it {}",
             leads(seen.leads),
             leads(model.leads())
         ));
@@ -77,7 +77,7 @@ fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
     let durable: Vec<u64> = seen.terms.iter().skip(1).map(|term| term.0).collect();
     if durable != entries {
         return Some(format!(
-            "the disk of {name} has entries of the terms {durable:?}, and in the model they are of {entries:?}"
+            "the disk of {name} has entries with the terms {durable:?}, but the model has {entries:?}"
         ));
     }
     let term = u64::from(model.vote.term) + 1;
@@ -88,13 +88,13 @@ fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
             None => "no vote".to_owned(),
         };
         return Some(format!(
-            "the disk of {name} has {vote}, and in the model it has one for {candidate} in term {term}"
+            "the disk of {name} has {vote}, but the model has a vote for {candidate} in term {term}"
         ));
     }
     let known = u64::from(model.commit)..=u64::from(state.committed.last());
     if !known.contains(&seen.committed) {
         return Some(format!(
-            "{name} takes the entries up to {} as committed, and in the model up to {}",
+            "{name} has committed the entries up to {}, but in the model up to {}",
             seen.committed, model.commit
         ));
     }

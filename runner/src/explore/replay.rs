@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use tribunal_exploration::{Cover, Settings, Taken, cover};
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Outcome};
 use tribunal_store::defect::{Defect, Defects};
 
@@ -75,24 +76,19 @@ impl Replay {
 
         let is_covered = difference.is_none() && done == all;
         let [steps, done, all, transitions] = [steps, done, all, transitions].map(|count| grouped(count as u64));
-        let same = format!("{steps} steps on {done} traces without a difference");
+        let same = format!("the store matched the model in {steps} steps on {done} traces");
         let (verdict, detail) = match &difference {
             Some(difference) => (Outcome::Fail, difference.what.clone()),
             None if is_interrupted => (Outcome::Unknown, same),
             None => (Outcome::Pass, same),
         };
         let properties = vec![
-            safety(
-                "store-follows-model",
-                "The store does what the model does",
-                verdict,
-                detail,
-            ),
+            safety("store-follows-model", "The store matches the model", verdict, detail),
             coverage(
                 "transitions-taken",
                 "Every transition of the model was taken",
                 if is_covered { Outcome::Pass } else { Outcome::Vacuous },
-                format!("{done} of {all} traces, which together take all {transitions} transitions with {settings}"),
+                format!("{done} of {all} traces, which together cover all {transitions} transitions with {settings}"),
             ),
         ];
         let report = ReportWithoutHistory {
@@ -114,9 +110,13 @@ impl Replay {
 }
 
 fn finding(difference: &Difference) -> Finding {
-    let sentence = format!("After {} steps {}", difference.trace.len(), difference.what);
+    let sentence = format!(
+        "The store differs from the model after {}: {}",
+        plural(difference.trace.len(), "step"),
+        difference.what
+    );
     Finding {
-        context: format!("The trace: {}.", in_one_line(&difference.trace)),
+        context: format!("Trace: {}.", in_one_line(&difference.trace)),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }

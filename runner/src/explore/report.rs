@@ -9,6 +9,7 @@ use tribunal_exploration::{
     Counterexample, Defect, Explored, Invariant, Progress, Search, Settings, State, Step, Taken, explore, walk,
 };
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
+use tribunal_history::text::plural;
 use tribunal_history::{
     AnomalyClass, Finding, LogIndex, MemberId, NodeId, Outcome, Picture, Property, Sequence, SequenceStep, Term,
 };
@@ -21,13 +22,13 @@ use crate::report::ReportWithoutHistory;
 #[non_exhaustive]
 pub enum StopReason {
     /// The caller was interrupted.
-    #[error("it was interrupted")]
+    #[error("interrupted")]
     Interrupted,
     /// The time limit was reached.
-    #[error("the time was over; give more with --time-limit, or smaller bounds")]
+    #[error("the time limit was reached; raise --time-limit or use smaller bounds")]
     Time,
     /// The memory limit was reached.
-    #[error("the memory was used up; give more with --memory, or smaller bounds")]
+    #[error("the memory limit was reached; raise --memory or use smaller bounds")]
     Memory,
 }
 
@@ -159,12 +160,12 @@ impl Exploration {
         properties.extend(parts.iter().map(reached));
         let states = grouped(parts.iter().map(|part| part.explored.progress.distinct).sum());
         let headline = match violations.first() {
-            Some((_, first)) => format!("{} · {} steps lead there", first.invariant.title(), first.steps.len()),
+            Some((_, first)) => format!("{} (after {})", what_happened(first), plural(first.steps.len(), "step")),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
             None if parts.iter().all(Part::is_done) => {
                 format!("every invariant holds in all {states} states within the bounds")
             }
-            None => format!("no violation in {states} states, but there are more"),
+            None => format!("no violation in {states} states, but the search is incomplete"),
         };
         let (findings, traces) = violations
             .into_iter()
@@ -173,7 +174,7 @@ impl Exploration {
         ReportWithoutHistory {
             name: "explore",
             workload: parts.iter().map(|part| part.name).join(", "),
-            system: "the protocol's model".to_owned(),
+            system: "the protocol model".to_owned(),
             nodes: parts.iter().map(|part| part.settings.nodes).max().unwrap_or(0).into(),
             defect: self.defect.map(|defect| defect.name().to_owned()),
             started: self.started,
@@ -208,10 +209,14 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
         let steps = violation.steps.len();
         (
             Outcome::Fail,
-            format!("violated after {steps} steps, with {}", part.settings),
+            format!(
+                "violated after {steps}, with {}",
+                part.settings,
+                steps = plural(steps, "step")
+            ),
         )
     } else if about.is_empty() {
-        (Outcome::Vacuous, "it applies to no explored layer".to_owned())
+        (Outcome::Vacuous, "it does not apply to the explored layers".to_owned())
     } else if about.iter().all(|part| part.is_done()) {
         let what = if about.iter().any(|part| part.traces.is_some()) {
             format!("after each of {} random steps", grouped(states))
@@ -222,7 +227,7 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
     } else {
         (
             Outcome::Unknown,
-            format!("in {} states; there are more", grouped(states)),
+            format!("in {} states; the search is incomplete", grouped(states)),
         )
     };
     safety(invariant.id(), invariant.title(), verdict, detail)
@@ -240,12 +245,15 @@ fn reached(part: &Part) -> Property {
     let states = grouped(explored.progress.distinct);
     if let Some(traces) = part.traces {
         let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.settings);
-        return coverage("walked", "Random traces were followed", Outcome::Pass, detail);
+        return coverage("walked", "Random traces were explored", Outcome::Pass, detail);
     }
     let (verdict, detail) = if explored.is_complete && !never.is_empty() {
         (
             Outcome::Fail,
-            format!("these bounds are too small: never seen: {}", never.join("; ")),
+            format!(
+                "the bounds are too small; these situations never occurred: {}",
+                never.join("; ")
+            ),
         )
     } else if explored.is_complete {
         (
@@ -258,22 +266,35 @@ fn reached(part: &Part) -> Property {
     } else {
         let (verdict, why) = match part.stopped {
             Some(stopped) => (Outcome::Unknown, stopped.to_string()),
-            None => (Outcome::Vacuous, "a violation ended it".to_owned()),
+            None => (Outcome::Vacuous, "stopped at the first violation".to_owned()),
         };
         (verdict, format!("{states} states with {}: {why}", part.settings))
     };
-    let title = format!("The part {} was explored completely", part.name);
+    let title = format!("The {} layer was explored completely", part.name);
     coverage(&format!("explored-{}", part.name), &title, verdict, detail)
 }
 
+/// Describes a violation, and names the leader that lacks an entry if there is only one.
+fn what_happened(violation: &Counterexample) -> String {
+    let nodes = violation
+        .steps
+        .last()
+        .into_iter()
+        .flat_map(|last| (1..).zip(&last.state.nodes));
+    let leaders: Vec<u8> = nodes
+        .filter(|(_, node)| node.leads())
+        .map(|(number, _)| number)
+        .collect();
+    match (violation.invariant, leaders.as_slice()) {
+        (Invariant::LeaderHasAll, [only]) => violation.invariant.violation(&format!("n{only}")),
+        (invariant, _) => invariant.violation("a node"),
+    }
+}
+
 fn finding(settings: &Settings, violation: &Counterexample) -> Finding {
-    let sentence = format!(
-        "Violated in the model, with {}: {}",
-        settings,
-        violation.invariant.title()
-    );
+    let sentence = format!("In the model, {}. Bounds: {settings}.", what_happened(violation));
     Finding {
-        context: format!("The shortest trace: {}.", in_one_line(&violation.steps)),
+        context: format!("Shortest trace: {}.", in_one_line(&violation.steps)),
         picture: violation.steps.last().map(|last| picture(&last.state, settings.nodes)),
         ..Finding::new(violation.invariant.id(), AnomalyClass::BrokenPromise, sentence)
     }

@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context as _, bail};
 use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, strangers, validate};
 use tribunal_history::report::RunOutcome;
+use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
 
 use crate::evidence::{RunEvidence, read_folder};
@@ -54,7 +55,7 @@ impl<'a> Validation<'a> {
         for dir in directories.iter().take_while(|_| !self.is_interrupted()) {
             let name = dir.display().to_string();
             if !dir.is_dir() {
-                bail!("{name} is no run directory");
+                bail!("{name} is not a run directory");
             }
             let result = if dir.join(record::PLAN_FILE).exists() {
                 let plan = record::load_plan(dir).with_context(|| format!("{name} cannot be repeated"))?;
@@ -165,7 +166,7 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
 fn of_files(dir: &Path) -> RunResult {
     let folder = dir.join("evidence");
     if !folder.is_dir() {
-        return Err("there is no evidence; only the bundled store writes it".to_owned());
+        return Err("there is no evidence; only the bundled store records it".to_owned());
     }
     let RunEvidence { lives, cut } = read_folder(&folder)?;
     if let Some(name) = cut.first() {
@@ -177,7 +178,7 @@ fn of_files(dir: &Path) -> RunResult {
         .collect();
     if let Some(node) = strangers(&lives).first() {
         return Err(format!(
-            "the evidence of {node} is of another run: no other node knows its member"
+            "the evidence of {node} belongs to another run: no other node knows its member ID"
         ));
     }
     let validated = validate(&lives);
@@ -198,9 +199,9 @@ fn share(validated: &Validated) -> String {
         .collect();
     let all = Action::ALL.len();
     match never.as_slice() {
-        [] => format!("all {all} actions of the model taken"),
+        [] => format!("all {all} actions of the model were taken"),
         never => format!(
-            "{} of {all} actions of the model taken; never: {}",
+            "{} of {all} actions of the model were taken (missing: {})",
             all - never.len(),
             never.join(", ")
         ),
@@ -209,7 +210,7 @@ fn share(validated: &Validated) -> String {
 
 fn sentence(first: &Unexplained) -> String {
     format!(
-        "{} says in event {} of its incarnation {} that {}; no step of the model explains it: {}",
+        "{} reported a step that the model does not allow (event {} of incarnation {}): {}, but {}",
         first.node, first.place, first.incarnation, first.said, first.expected
     )
 }
@@ -245,16 +246,16 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &Validated, is_interrup
     let (verdict, detail) = match (first, unknown) {
         (Some((name, first)), _) => (Outcome::Fail, format!("{name}: {}", sentence(first))),
         (None, Some((name, why))) => (Outcome::Unknown, format!("{name} was not checked: {why}")),
-        (None, None) if is_interrupted => (Outcome::Unknown, format!("{} runs until then", results.len())),
-        (None, None) if all.events == 0 => (Outcome::Vacuous, "no node said anything".to_owned()),
+        (None, None) if is_interrupted => (
+            Outcome::Unknown,
+            format!("interrupted after {}", plural(results.len(), "run")),
+        ),
+        (None, None) if all.events == 0 => (Outcome::Vacuous, "no node recorded any event".to_owned()),
         (None, None) => {
             let runs = results.len();
             let lost = match all.perhaps {
                 0 => String::new(),
-                perhaps => format!(
-                    "; {} of them rest on what a crash kept from the evidence",
-                    grouped(perhaps)
-                ),
+                perhaps => format!("; {} of them assume events that were lost in a crash", grouped(perhaps)),
             };
             let events = grouped(all.events);
             let of = if runs == 1 {
@@ -264,13 +265,13 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &Validated, is_interrup
             };
             (
                 Outcome::Pass,
-                format!("every event of {of} is explained by the model, {events} in all{lost}"),
+                format!("the model explains all {events} events of {of}{lost}"),
             )
         }
     };
     safety(
         "evidence-explained",
-        "The model explains what the nodes said",
+        "The model explains every event that the nodes recorded",
         verdict,
         detail,
     )
@@ -294,7 +295,7 @@ fn taken(all: &Validated) -> Property {
 fn finding(name: &str, first: &Unexplained) -> Finding {
     let sentence = format!("{name}: {}", sentence(first));
     Finding {
-        context: format!("That was at {:.3} s.", first.at_ns as f64 / 1e9),
+        context: format!("The event was recorded at {:.3} s.", first.at_ns as f64 / 1e9),
         time_ns: first.at_ns,
         ..Finding::new("evidence-explained", AnomalyClass::BrokenPromise, sentence)
     }
@@ -411,13 +412,13 @@ mod tests {
         );
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&said(2, 7000)))]),
-            "the evidence of n1 is of another run: no other node knows its member"
+            "the evidence of n1 belongs to another run: no other node knows its member"
         );
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-1.bin", two)]),
             "n2-0.bin is missing"
         );
-        assert!(why(&[("n1-0.bin", b"something else".to_vec())]).contains("n1-0.bin: not a file of evidence"));
-        assert!(why(&[]).contains("no node left any evidence"));
+        assert!(why(&[("n1-0.bin", b"something else".to_vec())]).contains("n1-0.bin: not a supported evidence file"));
+        assert!(why(&[]).contains("no node recorded any evidence"));
     }
 }

@@ -90,11 +90,11 @@ impl Quorum {
             (first, last) => format!("{first} to {last} nodes"),
         };
         let headline = match outcome(&properties, ended.is_none()) {
-            RunOutcome::Pass if self.recall => format!("with {sizes} each majority alone knows what was acknowledged"),
-            RunOutcome::Interrupted => "interrupted; nothing was found until then".to_owned(),
-            _ if self.recall => "not every majority was shown to have all acknowledged writes".to_owned(),
-            RunOutcome::Pass => format!("with {sizes} a write needs a majority, and no more"),
-            _ => "a write needs another number of nodes than a majority".to_owned(),
+            RunOutcome::Pass if self.recall => format!("with {sizes}, every majority has all acknowledged writes"),
+            RunOutcome::Interrupted => "interrupted; no violation found so far".to_owned(),
+            _ if self.recall => "some majorities could not be shown to have all acknowledged writes".to_owned(),
+            RunOutcome::Pass => format!("with {sizes}, a write needs exactly a majority"),
+            _ => "the number of nodes that a write needs is not a majority".to_owned(),
         };
         Ok(ReportWithoutHistory {
             name: "quorum",
@@ -159,17 +159,27 @@ async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow
     target.heal().await?;
     cluster.shutdown().await?;
     let (too_few, needed) = (living.len(), living.len() + 1);
-    let silent = |time| format!("within {} by {too_few}", humantime::format_duration(time));
+    let silent = |time| format!("within {} with {too_few} running", humantime::format_duration(time));
     let (verdict, detail) = match needed.cmp(&usize::from(majority)) {
-        Ordering::Equal if nodes == 1 => (Outcome::Pass, "acknowledged by the only one".to_owned()),
+        Ordering::Equal if nodes == 1 => (Outcome::Pass, "acknowledged by the only node".to_owned()),
         Ordering::Equal => (
             Outcome::Pass,
-            format!("acknowledged by {needed}, and not {}", silent(quorum.silence)),
+            format!(
+                "acknowledged with {needed} running, but not {}",
+                silent(quorum.silence),
+                needed = plural(needed as u64, "node")
+            ),
         ),
-        Ordering::Less => (Outcome::Fail, format!("acknowledged by {needed} alone")),
+        Ordering::Less => (
+            Outcome::Fail,
+            format!(
+                "acknowledged with only {needed} running",
+                needed = plural(needed as u64, "node")
+            ),
+        ),
         Ordering::Greater => (Outcome::Fail, format!("not acknowledged {}", silent(SERVES_WITHIN))),
     };
-    let title = format!("With {} a write needs {majority}", plural(nodes.into(), "node"));
+    let title = format!("With {}, a write needs {majority}", plural(nodes.into(), "node"));
     Ok(safety(&format!("quorum-of-{nodes}"), &title, verdict, detail))
 }
 

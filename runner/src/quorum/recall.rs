@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
+use tribunal_history::text::plural;
 use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -68,7 +69,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
 
     let image = dir.join("image");
     for node in &nodes {
-        copy(&data(dir, *node), &image.join(node.to_string())).context("the nodes' data cannot be copied")?;
+        copy(&data(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
     }
     let size = nodes.len() / 2 + 1;
     let mut majorities = 0_u64;
@@ -78,7 +79,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
             let data = data(dir, *node);
             fs::remove_dir_all(&data)
                 .and_then(|()| copy(&image.join(node.to_string()), &data))
-                .context("the nodes' data cannot be put back")?;
+                .context("cannot restore the nodes' data")?;
         }
         target.stop(&all_of(&nodes), &majority).await?;
         failure = verify(&world, &majority, &written).await.err();
@@ -88,21 +89,25 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
         }
         majorities += 1;
     }
-    fs::remove_dir_all(&image).context("the copies cannot be removed")?;
-    let image = if loses_unsynced { "lost" } else { "kept by the system" };
+    fs::remove_dir_all(&image).context("cannot remove the copies")?;
+    let image = if loses_unsynced {
+        "lost"
+    } else {
+        "kept by the operating system"
+    };
     let (verdict, detail) = match failure {
         Some(failure) => failure,
         None if written.is_empty() => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         None => (
             Outcome::Pass,
             format!(
-                "each of {majorities} majorities alone knows all {} acknowledged writes; what was not synced was {image}",
+                "each of the {majorities} majorities has all {} acknowledged writes; unsynced data was {image}",
                 grouped(written.len() as u64)
             ),
         ),
     };
     let nodes = nodes.len();
-    let title = format!("With {nodes} nodes every {size} of them know what was acknowledged");
+    let title = format!("With {nodes} nodes, any {size} of them have all acknowledged writes");
     Ok(safety(&format!("majority-recall-of-{nodes}"), &title, verdict, detail))
 }
 
@@ -193,8 +198,10 @@ async fn verify(
             }
             if begun.elapsed() > SERVES_WITHIN {
                 let seconds = SERVES_WITHIN.as_secs();
-                let detail =
-                    format!("{names} alone did not serve within {seconds} s: no read through {node} was answered");
+                let detail = format!(
+                    "{names} did not serve requests without the other nodes: no read on {node} succeeded \
+                         within {seconds} s"
+                );
                 return Err((Outcome::Unknown, detail));
             }
             ToolRuntime::sleep(Duration::from_millis(50)).await;
@@ -205,9 +212,13 @@ async fn verify(
             .map(|(key, _)| key)
             .collect();
         if let Some(first) = lost.first() {
-            let [lost, all] = [lost.len(), written.len()].map(|count| grouped(count as u64));
-            let detail =
-                format!("{names} alone lack {lost} of {all} acknowledged writes, first {first}, read through {node}");
+            let [lost, all] = [lost.len(), written.len()].map(|count| count as u64);
+            let detail = format!(
+                "without the other nodes, {names} are missing {lost} of {all}, starting with {first} (read \
+                     on {node})",
+                lost = grouped(lost),
+                all = plural(all, "acknowledged write")
+            );
             return Err((Outcome::Fail, detail));
         }
     }

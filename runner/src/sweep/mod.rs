@@ -231,7 +231,7 @@ impl Execution<'_> {
             }
             Err(why) => {
                 failing.confirmed = Some(false);
-                failing.headline = format!("{}; a process of its own failed: {why}", failing.headline);
+                failing.headline = format!("{}; rerunning it in a separate process failed: {why}", failing.headline);
             }
         }
         Some(failing)

@@ -45,10 +45,10 @@ impl<'a> Worker<'a> {
         let one_at_a_time = lock(&ONE_AT_A_TIME);
         let spawned = command.spawn();
         drop(one_at_a_time);
-        let mut child = spawned.map_err(|error| format!("no process can be started: {error}"))?;
+        let mut child = spawned.map_err(|error| format!("cannot start a worker process: {error}"))?;
         lock(&sweep.processes).insert(child.id());
         let pipes = child.stdin.take().zip(child.stdout.take());
-        let (to, from) = pipes.ok_or("the process has no input or no output")?;
+        let (to, from) = pipes.ok_or("the worker process has no standard input or output")?;
         Ok(Self {
             sweep,
             child,
@@ -62,13 +62,12 @@ impl<'a> Worker<'a> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {
-            return SeedOutcome::from_json(&line)
-                .map_err(|error| format!("the result of a job cannot be read: {error}"));
+            return SeedOutcome::from_json(&line).map_err(|error| format!("cannot read the result of a job: {error}"));
         }
         lock(&self.sweep.processes).remove(&self.child.id());
         Err(match self.child.wait() {
-            Ok(status) => format!("the process that ran it ended: {status}"),
-            Err(error) => format!("the process that ran it is gone: {error}"),
+            Ok(status) => format!("the worker process exited: {status}"),
+            Err(error) => format!("lost contact with the worker process: {error}"),
         })
     }
 }

@@ -19,7 +19,7 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
     let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
     let (outcome, headline, ran) = match restored::run(seed, defect.into_iter().collect()) {
         Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),
-        Ok(ran) if ran.agrees() => (RunOutcome::Pass, "all nodes that answer agree".to_owned(), ran),
+        Ok(ran) if ran.agrees() => (RunOutcome::Pass, "all responding nodes agree".to_owned(), ran),
         Ok(ran) => (RunOutcome::Violation, disagreement(&ran), ran),
         Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
     };
@@ -49,7 +49,8 @@ fn disagreement(ran: &Outcome) -> String {
     let answers: Vec<String> = ran.answers.iter().map(count).collect();
     let restored: Vec<String> = ran.restored.iter().map(ToString::to_string).collect();
     format!(
-        "nodes answer linearizable reads differently after older copies of {} took their place: {}",
+        "nodes returned different results for linearizable reads after {} restarted from older copies of their \
+         data: {}",
         restored.join(", "),
         answers.join(", ")
     )

@@ -65,7 +65,7 @@ impl Totals {
         }
         if is_broken {
             sums.undecided.push(FailingSeed {
-                headline: "a process of its own did not come to the same end".to_owned(),
+                headline: "a separate process produced a different result".to_owned(),
                 ..failing.clone()
             });
         }

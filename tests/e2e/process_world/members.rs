@@ -146,7 +146,7 @@ async fn the_last_member_is_not_removed() {
     let shrink = Fault::MemberShrink { select: select.clone() };
     let replace = Fault::MemberReplace { select };
     for (fault, why) in [
-        (shrink, "there are 1 members, which is the least"),
+        (shrink, "the cluster is already at its minimum of 1 member"),
         (replace, "n1 is the only member"),
     ] {
         target.start(&fault, &nodes(&[1])).await.expect("it is asked for");

@@ -14,7 +14,7 @@ const SHOWN_MAX: usize = 120;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLine {
     /// The line is too long; nothing of it was kept.
-    #[error("a line of more than {max} bytes")]
+    #[error("a line longer than {max} bytes")]
     TooLong {
         /// The limit in bytes.
         max: usize,
@@ -32,7 +32,7 @@ pub enum BadLine {
         shown: String,
     },
     /// The line is JSON, but not a message.
-    #[error("a line that is not a message, since {reason}: {shown}")]
+    #[error("a line that is not a message, because {reason}: {shown}")]
     NotMessage {
         /// The error in it.
         reason: &'static str,
@@ -216,9 +216,9 @@ mod tests {
             [
                 "a line that is not JSON: hello",
                 "a line that is not UTF-8: \u{fffd}\u{fffd}",
-                "a line that is not a message, since it is not an object: [1]",
-                "a line that is not a message, since it has no string `dest`: {\"src\":\"n1\",\"dest\":3}",
-                "a line of more than 200 bytes",
+                "a line that is not a message, because it is not an object: [1]",
+                "a line that is not a message, because it has no string `dest`: {\"src\":\"n1\",\"dest\":3}",
+                "a line longer than 200 bytes",
                 &good.to_line(),
                 "the output ended in the middle of a line: {\"src\"",
             ]

@@ -34,7 +34,7 @@ named_enum! {
         /// Messages that must reach all nodes.
         Broadcast = "broadcast" => "Broadcast messages to all nodes",
         /// Requests that must come back unchanged.
-        Echo = "echo" => "Return each request as it was sent",
+        Echo = "echo" => "Return each request unchanged",
         /// A counter that only grows.
         GCounter = "g-counter" => "A counter that only grows, eventually consistent",
         /// A set that only grows.
@@ -50,7 +50,7 @@ named_enum! {
         /// Transactions over registers.
         TxnRwRegister = "txn-rw-register" => "Transactions that write registers and read them",
         /// An id generator.
-        UniqueIds = "unique-ids" => "Ids that are never given out twice",
+        UniqueIds = "unique-ids" => "Generate unique IDs",
     }
 }
 
@@ -160,7 +160,7 @@ impl Workload for MaelstromWorkload {
     fn summary(&self, _: &str, _: u32) -> Option<String> {
         let words = match self.kind {
             Kind::Echo => "echoed",
-            Kind::UniqueIds => "with unique ids",
+            Kind::UniqueIds => "with unique IDs",
             Kind::Kafka => "on logs that kept every message in order",
             kind if kind.is_eventually_consistent() => "on nodes that converged",
             _ => return None,

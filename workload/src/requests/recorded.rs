@@ -17,6 +17,7 @@
 
 use bytes::Bytes;
 use tribunal_history::Value;
+use tribunal_history::text::plural;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use tribunal_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -275,9 +276,9 @@ fn txn_answer(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Va
     };
     if branch.len() != response.responses.len() {
         return Err(BadReply(format!(
-            "a branch of {} operations has {} answers",
-            branch.len(),
-            response.responses.len()
+            "a branch with {} returned {}",
+            plural(branch.len(), "operation"),
+            plural(response.responses.len(), "result")
         )));
     }
     let answer = |(operation, part): (&pb::RequestOp, &pb::ResponseOp)| match (&operation.request, &part.response) {
@@ -287,9 +288,7 @@ fn txn_answer(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Va
             Ok(delete_answer(response))
         }
         (Some(Request::RequestTxn(request)), Some(Part::ResponseTxn(response))) => txn_answer(request, response),
-        _ => Err(BadReply(
-            "a part of the answer is of another kind than its request".to_owned(),
-        )),
+        _ => Err(BadReply("the type of a result does not match its request".to_owned())),
     };
     let answers: Vec<Value> = branch
         .iter()

@@ -91,7 +91,7 @@ pub async fn listen<E: Env>(env: &E, stream: &mut impl WatchStream, watching: Wa
 fn reason(failure: Failure) -> String {
     match failure {
         Failure::NotSent(why) | Failure::Broken(why) => why,
-        Failure::Deadline => "no answer in time".to_owned(),
+        Failure::Deadline => "timed out".to_owned(),
         Failure::Status { message, .. } => message,
         Failure::Indefinite { text, .. } => text,
     }

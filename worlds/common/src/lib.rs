@@ -51,5 +51,5 @@ pub trait World {
 
 /// The error for a task of ours that panicked or was cancelled, and so has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a client of the tool panicked; its message is on standard error")]
+#[error("one of Tribunal's clients panicked; see standard error for its message")]
 pub struct TaskLost;

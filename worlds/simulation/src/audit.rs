@@ -167,7 +167,7 @@ impl Audit {
 /// wipe.
 fn lies(counters: DiskCounters, wiped: Option<&DiskCounters>) -> Option<String> {
     let before = wiped.map_or(0, |before| before.lying_syncs);
-    (counters.lying_syncs > before).then(|| "its disk has lied about a sync".to_owned())
+    (counters.lying_syncs > before).then(|| "its disk skipped a sync".to_owned())
 }
 
 /// Returns whether the contents of a disk can be relied on.

@@ -110,7 +110,7 @@ impl SimClient {
                 M::decode(message).map_err(|error| local(format!("failed to decode Protobuf message: {error}")))
             }
             Some(Err(error)) => Err(refused(error)),
-            None => Err(local("protocol error: no answer can be read".to_owned())),
+            None => Err(local("protocol error: cannot read the response".to_owned())),
         }
     }
 
@@ -182,7 +182,9 @@ impl Client for SimClient {
                 .await
                 .map(Response::DeleteRange),
             Call::Txn(request) => self.write(method::TXN, request, within).await.map(Response::Txn),
-            Call::Message(_) => Err(Failure::NotSent("the bundled store knows no messages".to_owned())),
+            Call::Message(_) => Err(Failure::NotSent(
+                "the bundled store does not support the message protocol".to_owned(),
+            )),
         };
         // A node that answers with an error of its own is still connected.
         self.is_connected = matches!(answer, Ok(_) | Err(Failure::Status { local: false, .. }));

@@ -206,7 +206,7 @@ impl SimulationWorld {
             if self.simulator.now() >= limit {
                 let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
                 let what = match names.as_slice() {
-                    [] => "nobody leads".to_owned(),
+                    [] => "there is no leader".to_owned(),
                     names => format!("not ready: {}", names.join(" ")),
                 };
                 return Err(format!("{what}, {} s after the start", START_WITHIN.as_secs()));

@@ -189,7 +189,7 @@ impl Lifecycles {
         if self.goes_down(node, incarnation, true) {
             self.give_up_damaged(node);
             self.count("starts-refused");
-            let detail = format!("{why}; its folder was damaged, so that is right");
+            let detail = format!("{why}; this is expected, because its data directory was damaged");
             self.recorder.node(node, incarnation, NodeState::Exited, &detail);
         }
     }
@@ -392,11 +392,11 @@ impl Lifecycles {
         }
         if is_excused {
             *self.lock().ends.entry("ends-of-failed-disks".to_owned()).or_default() += 1;
-            let detail = format!("{why}; its disk fails, so that is right");
+            let detail = format!("{why}; this is expected, because its disk is failing");
             self.recorder.node(node, incarnation, NodeState::Exited, &detail);
             return;
         }
-        self.lock().exits.push(format!("{node} ended by itself: {why}"));
+        self.lock().exits.push(format!("{node} exited unexpectedly: {why}"));
         self.recorder.node(node, incarnation, NodeState::Exited, why);
     }
 

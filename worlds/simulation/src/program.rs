@@ -19,11 +19,11 @@ pub(super) async fn live(env: SimEnv, node: NodeId, settings: NodeSettings, life
     let member = match Node::start(env.clone(), settings).await {
         Ok(member) => member,
         Err(error @ StartError::Folder { .. }) => {
-            lifecycles.refused(node, incarnation, &format!("it cannot start: {error}"));
+            lifecycles.refused(node, incarnation, &format!("it failed to start: {error}"));
             return;
         }
         Err(error) => {
-            lifecycles.ended(node, incarnation, &format!("it cannot start: {error}"));
+            lifecycles.ended(node, incarnation, &format!("it failed to start: {error}"));
             return;
         }
     };
@@ -70,7 +70,7 @@ async fn serve_client(env: &SimEnv, member: &Node<SimEnv>, method: &str, body: B
             };
             dispatch(member, context, method, request.message).await
         }
-        None => Err(ApiError::new(Code::Internal, "the request is cut short")),
+        None => Err(ApiError::new(Code::Internal, "the request is truncated")),
     };
     wire::encode_answer(answer)
 }

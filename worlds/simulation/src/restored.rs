@@ -123,7 +123,11 @@ async fn scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outco
     // Mostly a majority, in the order of the copies, so that the other nodes have data that the majority lacks.
     let least = if rng.random_ratio(1, 4) { 1 } else { nodes.len() / 2 + 1 };
     let restored: Vec<NodeId> = nodes[..rng.random_range(least..=nodes.len())].to_vec();
-    let kill = |node: NodeId| world.lifecycles.crash(node, Crash::PROCESS, "its folder is replaced");
+    let kill = |node: NodeId| {
+        world
+            .lifecycles
+            .crash(node, Crash::PROCESS, "its data directory was replaced")
+    };
     if rng.random_ratio(3, 4) {
         for &node in &nodes {
             kill(node);

@@ -216,7 +216,7 @@ impl Scripted {
     /// Returns the state of a node.
     pub fn look(&mut self, node: NodeId) -> Result<Seen, String> {
         let answer = self.tell(node, LOOK)?;
-        let (head, committed) = answer.split_first().ok_or("a node answered nothing")?;
+        let (head, committed) = answer.split_first().ok_or("a node did not respond")?;
         let committed = committed.try_into().map(u64::from_le_bytes);
         let log = self.log(node);
         let end = log.end().map_or(0, |end| end.index.0 + 1);
@@ -231,7 +231,7 @@ impl Scripted {
             vote,
             terms,
             leads: *head != 0,
-            committed: committed.map_err(|_| "a node answered something else")?,
+            committed: committed.map_err(|_| "a node sent an unexpected response")?,
         })
     }
 
@@ -279,7 +279,7 @@ impl Scripted {
     }
 
     fn tell(&mut self, node: NodeId, what: Method) -> Result<Bytes, String> {
-        let env = self.world.env(Host::Harness).ok_or("the harness is gone")?;
+        let env = self.world.env(Host::Harness).ok_or("the harness has stopped")?;
         let call = async move { env.transport().call(member(node), what, Bytes::new(), STEP).await };
         let answer = self
             .simulation
@@ -288,8 +288,8 @@ impl Scripted {
         answer.map_err(|error| {
             let ended = lock(&self.ended);
             match ended.get(&node) {
-                Some(why) => format!("{node} has ended: {why}"),
-                None => format!("{node} does not answer: {error}"),
+                Some(why) => format!("{node} exited: {why}"),
+                None => format!("{node} does not respond: {error}"),
             }
         })
     }
@@ -318,7 +318,7 @@ fn rule(open: &Open, from: Host, to: Host, method: Method) -> Ruling {
 async fn live(env: SimEnv, settings: NodeSettings) -> String {
     let node = match Node::start(env.clone(), settings).await {
         Ok(node) => node,
-        Err(error) => return format!("it cannot start: {error}"),
+        Err(error) => return format!("it failed to start: {error}"),
     };
     node.stop_timers();
     let peers = PeerHandler::new(node.clone());

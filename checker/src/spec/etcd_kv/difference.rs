@@ -1,6 +1,7 @@
 //! Explains to people why an answer is wrong.
 
 use std::fmt;
+use tribunal_history::text::{grouped, plural};
 
 use super::{Answer, EtcdKv, Kv, Op, Refusal, Request, Ret, Txn, TxnRet};
 
@@ -14,7 +15,7 @@ impl EtcdKv {
             (_, Some(refusal)) => Some(self.should_refuse(txn, refusal)),
             (Some(txn_now), _) => txn_difference(txn, txn_now, seen).or_else(|| {
                 let (now, seen) = (now.revision?, ret.revision?);
-                (now != seen).then(|| format!("the revision would be {now}, not {seen}"))
+                (now != seen).then(|| format!("the revision should be {now}, not {seen}"))
             }),
             _ => None,
         }
@@ -27,7 +28,7 @@ impl EtcdKv {
                 why = format!("lease {lease} does not exist");
             }
             (Refusal::NoKey, Request::Edit { key, .. }) if self.at(key, self.revision).is_none() => {
-                why = format!("{key} is absent, so there is nothing to keep");
+                why = format!("{key} does not exist, so its value or lease cannot be kept");
             }
             (Refusal::Future, request) => {
                 if let Some(revision) = request.revision().filter(|revision| *revision > self.revision) {
@@ -47,7 +48,9 @@ fn txn_difference(txn: &Txn, now: &TxnRet, seen: &TxnRet) -> Option<String> {
         } else {
             ["hold", "else"]
         };
-        return Some(format!("its conditions {hold}, and it took the branch `{taken}`"));
+        return Some(format!(
+            "the transaction's conditions {hold}, but it took the `{taken}` branch"
+        ));
     }
     let answers = now.answers.iter().zip(&seen.answers);
     let mut parts = txn.branch(now.succeeded).iter().zip(answers);
@@ -59,17 +62,19 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
         (Answer::Range { kvs, count }, Answer::Range { .. }) => {
             kvs_difference(request, kvs, seen.shown()).or_else(|| {
                 let (now, seen) = count.zip(seen.count())?;
-                (now != seen).then(|| format!("it counts {seen} keys where there were {now}"))
+                (now != seen).then(|| {
+                    format!(
+                        "it reports {seen}, but there were {now}",
+                        seen = plural(seen, "key"),
+                        now = grouped(now)
+                    )
+                })
             })
         }
         (Answer::Put { prev: Some(prev) }, Answer::Put { prev: Some(seen) }) => match (prev, seen) {
-            (Some(now), None) => Some(format!(
-                "{} was {}, and it says that it was absent",
-                now.key,
-                Shown(now)
-            )),
+            (Some(now), None) => Some(format!("{} was {}, but it is reported as absent", now.key, Shown(now))),
             (None, Some(seen)) => Some(format!(
-                "{} was absent, and it says that it was {}",
+                "{} was absent, but it is reported as {}",
                 seen.key,
                 Shown(seen)
             )),
@@ -84,15 +89,19 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
             },
         ) => match deleted == seen_deleted {
             true => kvs_difference(request, prev.as_ref()?, seen.as_ref()?),
-            false => Some(format!("it deleted {seen_deleted} keys where there were {deleted}")),
+            false => Some(format!(
+                "it reports {seen_deleted}, but there were {deleted}",
+                seen_deleted = plural(seen_deleted, "deleted key"),
+                deleted = grouped(deleted)
+            )),
         },
         (Answer::Txn(now), Answer::Txn(seen)) => match request {
             Request::Txn(txn) => txn_difference(txn, now, seen),
             // The answer to a [`Select`] uses `succeeded` for whether there are more keys.
             _ => difference(request, now.answers.first()?, seen.answers.first()?).or_else(|| {
                 let there = match now.succeeded {
-                    true => "more keys, and it says that there are none",
-                    false => "no more keys, and it says that there are",
+                    true => "more keys, but it reports that there are none",
+                    false => "no more keys, but it reports that there are",
                 };
                 (now.succeeded != seen.succeeded).then(|| format!("there are {there}"))
             }),
@@ -112,26 +121,36 @@ fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> 
                         if select.is_cut_first() && select.by.is_some() && select.range.limit > 0 =>
                     {
                         format!(
-                            "{} is not among the first {} keys of the range, and without an order only those are sorted",
+                            "{} is not among the first {} keys of the range, and only those are sorted when the \
+                             request has no sort order",
                             kv.key,
                             select.range.limit + 1
                         )
                     }
-                    _ if now.len() >= seen.len() => format!("it shows {} where {} belongs", kv.key, now[0].key),
-                    _ => format!("{} was absent, and is shown as {}", kv.key, Shown(kv)),
+                    _ if now.len() >= seen.len() => format!("it returns {} in place of {}", kv.key, now[0].key),
+                    _ => format!("{} was absent, but it is returned as {}", kv.key, Shown(kv)),
                 });
             }
         }
     }
     if let Some(missing) = now.iter().find(|kv| seen.iter().all(|seen| seen.key != kv.key)) {
-        return Some(format!("{} was {}, and is not shown", missing.key, Shown(missing)));
+        return Some(format!(
+            "{} was {}, but it is missing from the result",
+            missing.key,
+            Shown(missing)
+        ));
     }
     let swapped = now.iter().zip(seen).find(|(now, seen)| now.key != seen.key);
-    swapped.map(|(now, seen)| format!("{} comes before {}, against the order", seen.key, now.key))
+    swapped.map(|(now, seen)| {
+        format!(
+            "{} is returned before {}, which violates the sort order",
+            seen.key, now.key
+        )
+    })
 }
 
 fn kv_difference(now: &Kv, seen: &Kv) -> Option<String> {
-    (!now.shows(seen)).then(|| format!("{} was {}, and is shown as {}", now.key, Shown(now), Shown(seen)))
+    (!now.shows(seen)).then(|| format!("{} was {}, but it is returned as {}", now.key, Shown(now), Shown(seen)))
 }
 
 /// Formats a key for people: `17 (revision 9, version 2)`.

@@ -11,12 +11,12 @@ const DEPTH_MAX: usize = 16;
 
 impl Recorded for EtcdKv {
     const NAME: &'static str = "etcd-kv";
-    const SUMMARY: &'static str = "all keys of an etcd, with its revisions: range, put, delete, txn, leases";
+    const SUMMARY: &'static str = "an etcd key space with revisions: range, put, delete, txn, leases";
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
         let input = &operation.input;
-        let asks = || fields.wrong_input("a request on keys as the specification etcd-kv describes it");
+        let asks = || fields.wrong_input("a key-value request in the format of the etcd-kv specification");
         let txn = match operation.function.as_str() {
             "range" | "read" => Txn::one(Request::Range(range(input).ok_or_else(asks)?)),
             "put" | "write" => Txn::one(put(input).ok_or_else(asks)?),
@@ -59,7 +59,7 @@ impl Recorded for EtcdKv {
             "txn" => txn_answer(&txn, &operation.output),
             _ => answer(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
         };
-        let unreadable = || fields.wrong_output("an answer as the specification etcd-kv describes it");
+        let unreadable = || fields.wrong_output("a response in the format of the etcd-kv specification");
         let ret = Ret {
             revision: operation.revision.and_then(|revision| u64::try_from(revision.0).ok()),
             txn: Some(answered.ok_or_else(unreadable)?),
@@ -107,7 +107,7 @@ impl Recorded for EtcdKv {
             "delete" | "range" => format!("{} {keys}", operation.function),
             "txn" if is_done => {
                 let held = operation.output.get("succeeded").and_then(Value::as_bool) == Some(true);
-                format!("txn, its compares {}", if held { "held" } else { "did not hold" })
+                format!("txn, conditions {}", if held { "held" } else { "did not hold" })
             }
             _ => label(operation),
         }
@@ -116,7 +116,7 @@ impl Recorded for EtcdKv {
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         let fits = self.clone().is_valid_step(op, ret);
         let why = || self.difference(op, ret);
-        (!fits).then(|| why().unwrap_or_else(|| "the keys do not hold what it was answered".to_owned()))
+        (!fits).then(|| why().unwrap_or_else(|| "the response does not match the contents of the store".to_owned()))
     }
 }
 

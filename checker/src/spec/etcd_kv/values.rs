@@ -241,13 +241,13 @@ impl<const LOCAL: bool> Spec for Values<LOCAL> {
 
 impl<const LOCAL: bool> Recorded for Values<LOCAL> {
     const NAME: &'static str = "etcd-kv";
-    const SUMMARY: &'static str = "the values under an etcd's keys, without revisions";
+    const SUMMARY: &'static str = "the values of etcd's keys, without revisions";
 
     fn parse(operation: &Operation) -> Result<(Txn, Option<TxnRet>), ParseOperation> {
         let (op, ret) = EtcdKv::parse(operation)?;
         if !can_be_erased(&op, ret.as_ref()) {
             return Err(
-                Fields::of::<Self>(operation).wrong_function("an operation that says something without revisions")
+                Fields::of::<Self>(operation).wrong_function("an operation that can be checked without revisions")
             );
         }
         Ok(erase(op, ret))
@@ -266,8 +266,8 @@ impl<const LOCAL: bool> Recorded for Values<LOCAL> {
             return None;
         }
         match only_key(op) {
-            Some(key) => Some(format!("{key} is {}", self.0.get(key).cloned().unwrap_or_default())),
-            None => Some("the keys do not hold what it was answered".to_owned()),
+            Some(key) => Some(format!("{key} was {}", self.0.get(key).cloned().unwrap_or_default())),
+            None => Some("the response does not match the contents of the store".to_owned()),
         }
     }
 }

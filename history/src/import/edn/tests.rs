@@ -89,28 +89,28 @@ fn what_is_wrong_is_named_with_line_and_column() {
     for (text, expected) in [
         (
             "[{:a 1}\n {:b 2)",
-            "2:7: expected '}' for the map that began at 2:2, found ')'",
+            "2:7: expected '}' to close the map that starts at 2:2, found ')'",
         ),
         (
             "[{:a 1}",
-            "1:8: the file ends before the ']' that closes what was opened at 1:1",
+            "1:8: unexpected end of file: expected ']' to close the form opened at 1:1",
         ),
-        ("{:a", "1:4: the file ends within what began at 1:1"),
-        ("{:a}", "1:4: the map that began at 1:1 has a key without a value"),
-        ("{:a \"x", "1:7: the file ends within the text that began at 1:5"),
+        ("{:a", "1:4: unexpected end of file in the form that starts at 1:1"),
+        ("{:a}", "1:4: the map that starts at 1:1 has a key without a value"),
+        (
+            "{:a \"x",
+            "1:7: unexpected end of file in the string that starts at 1:5",
+        ),
         ("[1] 2", "1:5: expected the end of the file after the list of all rows"),
         (
             "{:a \"\\uZZZZ\"}",
             "1:7: expected four hexadecimal digits, found \"ZZZZ\"",
         ),
-        ("}", "1:1: found '}', and nothing is open"),
-        (
-            "{:a \"\\ud83d!\"}",
-            "1:7: half of a letter, without the other half after it",
-        ),
+        ("}", "1:1: unmatched '}'"),
+        ("{:a \"\\ud83d!\"}", "1:7: unpaired UTF-16 surrogate"),
         ("{:a : }", "1:5: a keyword without a name"),
         ("{:a # 1}", "1:5: expected a tag, a set or a discarded form after #"),
-        ("{:a #_ }", "1:8: expected a form after what stands at 1:5, found '}'"),
+        ("{:a #_ }", "1:8: expected a form after the prefix at 1:5, found '}'"),
     ] {
         assert_eq!(rows(text), Err(expected.to_owned()), "{text}");
     }
@@ -128,7 +128,7 @@ fn hostile_nesting_and_length_are_refused() {
     let long = format!("{{:a {}}}", "1 ".repeat(ROW_VALUES_MAX + 1));
     assert!(rows(&long).expect_err("too many").contains("more than 1048576 values"));
     let long = format!("{{:a \"{}\"}}", "x".repeat(TOKEN_BYTES_MAX + 2));
-    assert!(rows(&long).expect_err("too long").contains("a text of more than"));
+    assert!(rows(&long).expect_err("too long").contains("a string is longer than"));
 }
 
 proptest::proptest! {

@@ -19,6 +19,7 @@ use super::{ImportError, text};
 use crate::event::Event;
 use crate::fields::Fields;
 use crate::file::within;
+use crate::text::plural;
 use crate::value::Value;
 
 mod objects;
@@ -166,8 +167,8 @@ fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Ope
             .map_err(|source| ImportError::io(path, source))?;
         let begun = match found {
             Found::Object(line) => line,
-            Found::Other(line) => return Err(foreign(path, line, 1, "expected an object of JSON")),
-            Found::TooLong(line) => return Err(foreign(path, line, 1, "an object that is too long")),
+            Found::Other(line) => return Err(foreign(path, line, 1, "expected a JSON object")),
+            Found::TooLong(line) => return Err(foreign(path, line, 1, "the object is too large")),
             Found::End => return Ok(()),
         };
         let line: Line = serde_json::from_slice(&text).map_err(|error| {
@@ -183,7 +184,7 @@ fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Ope
                 path,
                 line,
                 error.column().max(1),
-                format!("not an operation of etcd: {what}"),
+                format!("not an etcd operation: {what}"),
             )
         })?;
         one(line, watches, recorded).map_err(|what| foreign(path, begun, 1, what))?;
@@ -217,7 +218,7 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
     let ended = if !output.error.is_empty() {
         Ended::Info(output.error)
     } else if output.partial_response || output.persisted {
-        Ended::Info("it took effect, but its answer was not recorded".to_owned())
+        Ended::Info("it took effect, but its response was not recorded".to_owned())
     } else if !output.client_error.is_empty() {
         Ended::Fail(output.client_error)
     } else {
@@ -233,7 +234,7 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
     };
     if matches!(ended, Ended::Ok { .. }) && line.r#return < line.call {
         return Err(format!(
-            "the operation ends at {} and begins at {}",
+            "the operation ends at {}, before it starts at {}",
             line.r#return, line.call
         ));
     }
@@ -296,7 +297,7 @@ type Branches = [Vec<RequestKind>; 2];
 
 /// Returns function, input, and the kinds of requests in both branches; `None` if there is nothing to check.
 fn request(request: Request) -> Result<Option<(&'static str, Value, Branches)>, String> {
-    let missing = || format!("a request of type {:?} without its content", request.r#type);
+    let missing = || format!("a request of type {:?} has no content", request.r#type);
     let no_branches = [Vec::new(), Vec::new()];
     Ok(Some(match request.r#type.as_str() {
         "range" => {
@@ -474,19 +475,19 @@ fn content(content: Content) -> Value {
 fn answer(function: &str, requests: &Branches, answer: Answer) -> Result<Value, String> {
     Ok(match function {
         "range" => {
-            let range = answer.range.ok_or("a range without its answer")?;
+            let range = answer.range.ok_or("a range request has no response")?;
             let keys_only = matches!(requests[0][..], [RequestKind::Range { keys_only: true }]);
             ranged(range.kvs, range.count, keys_only)
         }
         "put" | "delete" | "txn" => {
-            let txn = answer.txn.ok_or("a txn without its answer")?;
+            let txn = answer.txn.ok_or("a txn request has no response")?;
             let kinds = &requests[usize::from(txn.failure)];
             let results = txn.results.unwrap_or_default();
             if results.len() != kinds.len() {
                 return Err(format!(
-                    "a txn of {} operations with {} results",
-                    kinds.len(),
-                    results.len()
+                    "a txn has {}, but {}",
+                    plural(kinds.len(), "operation"),
+                    plural(results.len(), "result")
                 ));
             }
             let mut responses: Vec<Value> = kinds

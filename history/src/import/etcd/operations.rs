@@ -118,7 +118,7 @@ impl Operations {
             };
             each(event)?;
             if clients.free == u32::MAX {
-                return Err("more clients than can be numbered".to_owned());
+                return Err("too many clients".to_owned());
             }
         }
         Ok(())

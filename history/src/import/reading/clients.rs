@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::super::edn::Edn;
 use super::rows::{Party, Rows};
 use crate::event::Ending;
+use crate::text::grouped;
 
 /// The process that a row belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +81,7 @@ impl Clients {
             .collect();
         let more = match self.named.len().saturating_sub(SHOWN_MAX) {
             0 => String::new(),
-            more => format!(", and {more} more have names"),
+            more => format!(", and {more} more", more = grouped(more)),
         };
         (!shown.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
     }

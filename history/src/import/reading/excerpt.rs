@@ -199,8 +199,8 @@ impl Earlier {
         if has("append") || has("add") && self.has_numbers {
             return wrong(
                 at,
-                "the history begins in the middle, and what its counters or texts held then is a part of all that was read later: \
-                 put a row before it that adds or writes that",
+                "the history starts in the middle of a run, and later reads depend on the initial value of its \
+                 counters or strings: add a first row that writes that value",
             );
         }
         let first = |names: &[&'static str]| names.iter().copied().find(|name| has(name));

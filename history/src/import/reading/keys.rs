@@ -13,6 +13,7 @@ use super::rows::{Party, Rows};
 use super::values::{carries, gives, is_transaction};
 use super::{Row, RowError, Who, shortened, wrong};
 use crate::event::Ending;
+use crate::text::plural;
 
 /// Certainty that the value of an invocation is a pair of key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +94,8 @@ impl Keys {
     pub fn note(&self) -> Option<String> {
         (self.left_out > 0).then(|| {
             format!(
-                "{} of the operations name no key, as all others do, and had no effect: they are left out",
-                self.left_out
+                "ignored {} that had no key and no effect",
+                plural(self.left_out, "operation")
             )
         })
     }
@@ -117,8 +118,8 @@ impl Keys {
                 return wrong(
                     row.at,
                     format!(
-                        "expected [key value] as :value, as other operations have it, found {}: nobody can tell which \
-                         object this was on",
+                        "expected [key value] as :value, like the other operations, found {}: the key of this \
+                         operation is unknown",
                         shortened(&row.value)
                     ),
                 );
@@ -144,7 +145,7 @@ impl Keys {
                 return wrong(
                     row.at,
                     format!(
-                        "expected [{key} value] as :value, as it was invoked, found {}",
+                        "expected [{key} value] as :value, as in the invocation, found {}",
                         shortened(other)
                     ),
                 );

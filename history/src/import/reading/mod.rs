@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use super::edn::{Edn, Position};
 use crate::event::{Ending, Event};
 use crate::id::{NodeId, Seq};
+use crate::text::plural;
 
 mod clients;
 mod excerpt;
@@ -138,7 +139,8 @@ pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Remarks,
             seq.0 += 1;
         }
         note = Some(format!(
-            "it begins in the middle, with {cut} operations going on: what was there before counts as written at some time"
+            "the history starts in the middle of a run, with {cut} in progress; any initial value is accepted",
+            cut = plural(cut, "operation")
         ));
     }
     let mut keys = keys::Keys::of(&rows);

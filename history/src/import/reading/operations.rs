@@ -41,7 +41,7 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<
             head.who = all;
         }
     } else if let Some(at) = nobodys {
-        return wrong(at, "an operation without :process");
+        return wrong(at, "the operation has no :process");
     }
     // The last row of each client, after which its next operation began.
     let mut last: BTreeMap<Party, usize> = BTreeMap::new();
@@ -163,7 +163,10 @@ impl Together<'_> {
                 let line = before.line;
                 return wrong(
                     row.at,
-                    format!("process {client} invokes while its operation of line {line} is open"),
+                    format!(
+                        "process {client} invokes an operation while its operation on line {line} is still in \
+                         progress"
+                    ),
                 );
             }
             let invocation = Event::Invoke(Invocation {
@@ -187,7 +190,7 @@ impl Together<'_> {
             return wrong(
                 row.at,
                 format!(
-                    "process {client} completes :{}, but what it invoked at line {} was :{}",
+                    "process {client} completes :{}, but its invocation on line {} was :{}",
                     row.function, begun.line, begun.function
                 ),
             );
@@ -198,7 +201,7 @@ impl Together<'_> {
         } else {
             completion.cause = Some(Cause {
                 code: CauseCode::Unknown,
-                text: row.error.unwrap_or_else(|| "not said".to_owned()),
+                text: row.error.unwrap_or_else(|| "no reason given".to_owned()),
             });
         }
         Ok(vec![ended(ending, completion)])

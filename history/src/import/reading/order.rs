@@ -144,8 +144,8 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
             return wrong(
                 rows.row(head).at,
                 format!(
-                    "by :time this began before the operation of line {end} ended, by :index after it: leave out the one \
-                     that does not tell the order of the whole history"
+                    ":time and :index disagree about whether this operation started before the one on line {end} \
+                     completed: remove the field that does not give the order of the whole history"
                 ),
             );
         }

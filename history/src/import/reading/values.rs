@@ -183,7 +183,7 @@ pub(super) fn output(begun: &Begun, end: &Row) -> Result<Value, RowError> {
         return wrong(
             end.at,
             format!(
-                "the operation ends with {}, but what was invoked at line {} carried {}",
+                "the operation completes with {}, but its invocation on line {} had {}",
                 shortened(&end.value),
                 begun.line,
                 shortened(&begun.value)

@@ -144,7 +144,8 @@ impl<H: AdminApi> Operator<H> {
                 let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let within = within.as_secs();
                 return Err(FaultError(format!(
-                    "a change of members had not ended {within} s after everything else was undone: {why}"
+                    "a membership change was still in progress {within} s after all other faults were healed: \
+                     {why}"
                 )));
             }
             self.admin.sleep(PAUSE).await;
@@ -170,12 +171,12 @@ impl<H: AdminApi> Work<'_, H> {
     async fn change(&self, change: Change, node: NodeId) -> Result<String, GivenUp> {
         let membership = self.admin.membership();
         if self.order.is_over() && change != Change::ReplaceLost {
-            return Err(GivenUp("earlier changes took all of its time".to_owned()));
+            return Err(GivenUp("earlier membership changes used up its time".to_owned()));
         }
         match change {
             Change::Grow => {
                 if membership.member(node).is_some() {
-                    return Err(GivenUp(format!("{node} is a member already")));
+                    return Err(GivenUp(format!("{node} is already a member")));
                 }
                 let member = self.add(node, true).await?;
                 Ok(format!("{node} is member {member}; {}", self.members_text()))
@@ -183,17 +184,20 @@ impl<H: AdminApi> Work<'_, H> {
             Change::Shrink => {
                 let least = self.admin.members_min();
                 if membership.members().len() <= least {
-                    return Err(GivenUp(format!("there are {least} members, which is the least")));
+                    return Err(GivenUp(format!(
+                        "the cluster is already at its minimum of {}",
+                        tribunal_history::text::plural(least, "member")
+                    )));
                 }
                 let gone = self.remove(node).await?;
-                Ok(format!("{node} is member {gone} no more; {}", self.members_text()))
+                Ok(format!("{node} is no longer member {gone}; {}", self.members_text()))
             }
-            Change::ReplaceLost if !self.admin.is_lost(node) => Err(GivenUp(format!("{node} was replaced already"))),
+            Change::ReplaceLost if !self.admin.is_lost(node) => Err(GivenUp(format!("{node} was already replaced"))),
             Change::Replace | Change::ReplaceLost => {
                 let gone = self.remove(node).await?;
                 let member = self.add(node, false).await?;
                 let members = self.members_text();
-                Ok(format!("{node} is member {member} in place of {gone}; {members}"))
+                Ok(format!("{node} is member {member}, replacing {gone}; {members}"))
             }
         }
     }
@@ -207,7 +211,7 @@ impl<H: AdminApi> Work<'_, H> {
     async fn remove(&self, node: NodeId) -> Result<MemberId, GivenUp> {
         let admin = self.admin;
         let Some(member) = admin.membership().member(node) else {
-            return Err(GivenUp(format!("{node} is no member")));
+            return Err(GivenUp(format!("{node} is not a member")));
         };
         loop {
             match admin.may_leave(node) {
@@ -241,7 +245,7 @@ impl<H: AdminApi> Work<'_, H> {
         admin.membership().remove(node);
         admin.count("members-removed");
         while let Err(why) = admin.wipe(node, member).await {
-            self.pause("the data of a removed member", &why, true).await?;
+            self.pause("wiping the data of a removed member", &why, true).await?;
         }
         Ok(member)
     }
@@ -266,7 +270,7 @@ impl<H: AdminApi> Work<'_, H> {
                     Err(refusal) => refusal,
                 }
             } else {
-                Refusal::from("the leader gave it no vote yet".to_owned())
+                Refusal::from("the leader has not promoted it yet".to_owned())
             };
             if !is_learner || refusal.is(&ApiError::member_not_learner()) {
                 let members = self.list(attempt).await.unwrap_or_default();
@@ -274,7 +278,7 @@ impl<H: AdminApi> Work<'_, H> {
                     break;
                 }
             }
-            self.pause("the vote of the new member", &refusal, true).await?;
+            self.pause("the promotion of the new member", &refusal, true).await?;
         }
         admin.membership().promote(node);
         admin.count("members-promoted");
@@ -296,7 +300,7 @@ impl<H: AdminApi> Work<'_, H> {
                 Ok(MemberAddResponse {
                     member: Some(added), ..
                 }) => return Ok(MemberId(added.id)),
-                Ok(_) => Refusal::from("the answer names no member".to_owned()),
+                Ok(_) => Refusal::from("the response names no member".to_owned()),
                 Err(refusal) => refusal,
             };
             if refusal.is(&ApiError::peer_url_exists()) {
@@ -338,7 +342,7 @@ impl<H: AdminApi> Work<'_, H> {
         let next = members.iter().nth(attempt as usize % members.len().max(1));
         let target = leader.and_then(|leader| members.get_key_value(&leader)).or(next);
         let Some((node, member)) = target else {
-            return Err(Refusal::from("there is no member to ask".to_owned()));
+            return Err(Refusal::from("there is no member to send the request to".to_owned()));
         };
         self.admin.ask((*node, *member), method, request).await
     }

@@ -39,7 +39,7 @@ impl<H: AdminApi> Operator<H> {
                     .copied()
                     .collect();
                 let Some(first) = nodes.first().copied() else {
-                    reported.set(Effect::NotYet(format!("no member is among {}", names(&wanted))));
+                    reported.set(Effect::NotYet(format!("none of {} is a member", names(&wanted))));
                     admin.sleep(PAUSE).await;
                     continue;
                 };
@@ -90,20 +90,23 @@ async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result
 
 async fn transfer(admin: &impl AdminApi, wanted: NodeId, members: &[(NodeId, MemberId)]) -> Result<String, Refusal> {
     let leader = admin.leader().await;
-    let leader = leader.ok_or_else(|| Refusal::from("nobody leads".to_owned()))?;
+    let leader = leader.ok_or_else(|| Refusal::from("there is no leader".to_owned()))?;
     let index = |node| members.iter().position(|(known, _)| *known == node);
     let (Some(from), Some(mut to)) = (index(leader), index(wanted)) else {
-        return Err(Refusal::from("the leader is no member".to_owned()));
+        return Err(Refusal::from("the leader is not a member".to_owned()));
     };
     if from == to {
         to = (to + 1) % members.len();
     }
     if from == to {
-        return Err(Refusal::from("there is one member only".to_owned()));
+        return Err(Refusal::from("there is only one member".to_owned()));
     }
     let request = MoveLeaderRequest {
         target_id: members[to].1.0,
     };
     let _: MoveLeaderResponse = admin.ask(members[from], method::MOVE_LEADER, request).await?;
-    Ok(format!("{} handed leadership to {}", members[from].0, members[to].0))
+    Ok(format!(
+        "{} transferred leadership to {}",
+        members[from].0, members[to].0
+    ))
 }

@@ -44,7 +44,7 @@ impl WatchStream for SimWatches {
                 .map(Some)
                 .map_err(|error| local(format!("failed to decode Protobuf message: {error}"))),
             Some(Err(error)) => Err(refused(error)),
-            None => Err(local("protocol error: no answer can be read".to_owned())),
+            None => Err(local("protocol error: cannot read the response".to_owned())),
         }
     }
 }

@@ -73,7 +73,7 @@ impl AdminApi for SimAdmin {
         match wire::decode_answer(answer) {
             Some(Ok(message)) => M::decode(message).map_err(|error| Refusal::from(error.to_string())),
             Some(Err(error)) => Err(Refusal::from(error.text)),
-            None => Err(Refusal::from("the answer cannot be read".to_owned())),
+            None => Err(Refusal::from("cannot read the response".to_owned())),
         }
     }
 
@@ -116,7 +116,7 @@ impl AdminApi for SimAdmin {
         let lost = members.keys().filter(|node| self.lifecycles.is_lost(**node)).count();
         if members.is_empty() || lost * 2 >= members.len() {
             return Departure::Never(format!(
-                "without {node} there would be {} members, {lost} of them lost",
+                "without {node} there would be {} members, {lost} of which have lost their data",
                 members.len()
             ));
         }

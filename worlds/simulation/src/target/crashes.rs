@@ -45,7 +45,7 @@ impl SimTarget {
             Moment::Point { point, passes } => {
                 let known = points::ALL.iter().find(|known| known.name == *point);
                 let Some(known) = known else {
-                    return Err(FaultError(format!("the store has no point {point:?}")));
+                    return Err(FaultError(format!("the store has no crash point {point:?}")));
                 };
                 // Existing members seldom reach a rare point such as the installation of a snapshot; new members do.
                 let newcomers = if known.is_rare {
@@ -74,7 +74,7 @@ impl SimTarget {
             self.lifecycles.crash(
                 node,
                 Crash::MACHINE,
-                "its power was cut, to fail again while it recovers",
+                "its power was cut, and will be cut again during recovery",
             );
         }
         self.restart(nodes);

@@ -55,13 +55,13 @@ fn share(percent: u32) -> f64 {
 /// Returns the effect of a disk fault, from the counters of the disks.
 pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect) -> Effect {
     let (count, what): (fn(&DiskCounters) -> u64, &str) = match effect {
-        DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "syncs ended"),
+        DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "syncs completed"),
         DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "syncs failed"),
         DiskEffect::WriteError { .. } => (|disk| disk.write_errors, "writes failed"),
-        DiskEffect::Full => (|disk| disk.full, "writes did not fit"),
+        DiskEffect::Full => (|disk| disk.full, "writes ran out of space"),
         DiskEffect::BitRot { .. } => (|disk| disk.bits_flipped, "bits were flipped"),
         DiskEffect::LatentSector { .. } => (|disk| disk.read_errors, "reads failed"),
-        DiskEffect::LyingSync { .. } => (|disk| disk.lying_syncs, "syncs lied"),
+        DiskEffect::LyingSync { .. } => (|disk| disk.lying_syncs, "syncs were skipped"),
     };
     let sum: u64 = active
         .disks
@@ -93,7 +93,7 @@ impl SimTarget {
             };
             if !self
                 .lifecycles
-                .crash(node, Crash::REBOOT, "its power was cut, and its disk is damaged")
+                .crash(node, Crash::REBOOT, "its power was cut, and its disk was damaged")
             {
                 self.done(Effect::NotYet(format!("{node} was down")));
                 continue;

@@ -30,7 +30,7 @@ impl SimTarget {
             // Its machine may have lost the last records of how far the log was durable. A start writes them again, and
             // until then the store cannot notice that its log was removed.
             let is_ready = !self.lifecycles.not_ready().contains(&node);
-            let why = "its process was killed, and its folder is changed";
+            let why = "its process was killed, and its data directory was modified";
             if !is_ready || !self.lifecycles.crash(node, Crash::PROCESS, why) {
                 self.done(Effect::NotYet(format!("{node} was not ready")));
                 continue;
@@ -79,7 +79,7 @@ fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>)
     match effect {
         FolderEffect::Wiped => {
             *image = DiskImage::default();
-            Ok("its folder is empty".to_owned())
+            Ok("its data directory is empty".to_owned())
         }
         FolderEffect::Deleted { part } => {
             let gone = files(image, part);
@@ -95,7 +95,7 @@ fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>)
             some(&last, "cut", part)
         }
         FolderEffect::Restored { part } => {
-            let copy = copy.ok_or("there is no older copy of it")?;
+            let copy = copy.ok_or("there is no older copy")?;
             let gone = files(image, part);
             gone.iter().for_each(|path| image.remove(path));
             let old = files(copy, part);

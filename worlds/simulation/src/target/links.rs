@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::text::plural;
 use tribunal_history::{Direction, Fault, LinkEffect};
 use tribunal_nemesis::Effect;
 use tribunal_nemesis::links::Pair;
@@ -120,28 +121,28 @@ pub(super) fn effect(simulator: &Simulator, active: &InForce) -> Effect {
                 ];
                 for (way, is_cut, stopped) in ways {
                     if is_cut && stopped == 0 {
-                        return Effect::NotYet(format!("nothing was sent {way} {node} that could be stopped"));
+                        return Effect::NotYet(format!("no message was sent {way} {node} during the fault"));
                     }
                     if is_cut {
-                        proofs.push(format!("{stopped} messages {way} {node}"));
+                        proofs.push(format!("{stopped} {way} {node}", stopped = plural(stopped, "message")));
                     }
                 }
             }
-            return Effect::Proved(format!("stopped {}", proofs.join(", ")));
+            return Effect::Proved(format!("blocked {}", proofs.join(", ")));
         }
         Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => match effect {
             LinkEffect::Delay { .. } | LinkEffect::Slow { .. } => (|link| link.sent, "sent"),
-            LinkEffect::Loss { .. } => (|link| link.lost, "lost"),
-            LinkEffect::Duplicate { .. } => (|link| link.duplicated, "doubled"),
-            LinkEffect::Reorder { .. } => (|link| link.reordered, "made late"),
+            LinkEffect::Loss { .. } => (|link| link.lost, "dropped"),
+            LinkEffect::Duplicate { .. } => (|link| link.duplicated, "duplicated"),
+            LinkEffect::Reorder { .. } => (|link| link.reordered, "reordered"),
             LinkEffect::Hold => (|link| link.held, "held"),
-            LinkEffect::Refuse => (|link| link.cut, "refused"),
+            LinkEffect::Refuse => (|link| link.cut, "rejected"),
         },
-        _ => (|link| link.cut, "stopped"),
+        _ => (|link| link.cut, "blocked"),
     };
     match sum(&all, count) {
         0 => Effect::NotYet(format!("no message was {what} on its links")),
-        messages => Effect::Proved(format!("{messages} messages were {what}")),
+        messages => Effect::Proved(format!("{messages} {what}", messages = plural(messages, "message"))),
     }
 }
 

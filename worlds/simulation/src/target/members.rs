@@ -17,7 +17,7 @@ impl SimTarget {
         let Some(node) = nodes.first() else { return };
         if self.is_one_lost() {
             self.done(Effect::NotYet(
-                "a member that is lost is to be replaced first".to_owned(),
+                "a member that lost its data must be replaced first".to_owned(),
             ));
             return;
         }
@@ -52,10 +52,10 @@ impl SimTarget {
             self.lifecycles.give_up_damaged(node);
             if self.lifecycles.is_lost(node) {
                 let (why, count) = if self.lifecycles.has_lied(node) {
-                    ("its power was cut, and its disk had lied", "liars-replaced")
+                    ("its power was cut after its disk had skipped syncs", "liars-replaced")
                 } else {
                     (
-                        "its power was cut, and its folder was damaged",
+                        "its power was cut, and its data directory was damaged",
                         "damaged-members-replaced",
                     )
                 };

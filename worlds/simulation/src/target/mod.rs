@@ -159,8 +159,8 @@ impl SimTarget {
 
     fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
         match nodes.iter().find(|node| !self.lifecycles.is_paused(**node)) {
-            Some(node) => Effect::NotYet(format!("{node} is not stopped")),
-            None => Effect::Proved(format!("stopped: {}", names(nodes))),
+            Some(node) => Effect::NotYet(format!("{node} is not paused")),
+            None => Effect::Proved(format!("paused: {}", names(nodes))),
         }
     }
 
@@ -252,10 +252,10 @@ impl SimTarget {
                 ClockEffect::WallJump { .. } => now.1 != wall.saturating_add(shown),
             };
             if !is_off {
-                return Effect::NotYet(format!("the clock of {node} runs as before"));
+                return Effect::NotYet(format!("the clock of {node} is unchanged"));
             }
             proofs.push(format!(
-                "on {node} {} ms passed in {} ms, and its wall clock went from {} to {} ms",
+                "on {node}, {} ms passed in {} ms of real time, and the wall clock went from {} to {} ms",
                 shown.as_millis(),
                 passed.as_millis(),
                 wall.as_millis(),
@@ -290,7 +290,7 @@ impl Target for SimTarget {
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         if may_lose_durable_data(fault) && !self.may_be_lost(nodes) {
             let why = format!(
-                "members change, or too many nodes could lose durable data, with {}",
+                "skipped during a membership change, or because too many nodes could lose durable data: {}",
                 names(nodes)
             );
             return Err(FaultError(why));
@@ -334,7 +334,7 @@ impl Target for SimTarget {
 
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let Some(index) = self.find(fault, nodes) else {
-            return Effect::NotYet("it is not in force".to_owned());
+            return Effect::NotYet("it is not in effect".to_owned());
         };
         let active = &self.in_force[index];
         if let Some(done) = &active.done {

@@ -1,0 +1,111 @@
+//! Reasons in [`Blocked::why`](crate::Blocked) from which a report draws a picture.
+//!
+//! A finding stores each reason as a sentence. These types write such sentences and read them back, so the checker and
+//! the reports share one definition of their form.
+
+use std::fmt;
+
+/// An edge of a dependency cycle: `T1 must precede T2 (write-read on k3): T2 read …`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Dependency {
+    /// Number of the earlier transaction, from 1.
+    pub from: usize,
+    /// Number of the later transaction.
+    pub to: usize,
+    /// Kind of the dependency, such as `write-read` or `real time`.
+    pub kind: String,
+    /// The key, unless the edge comes from the order of a client or from real time.
+    pub key: Option<String>,
+    /// The observations that prove the edge, as the end of a sentence.
+    pub evidence: String,
+}
+
+impl Dependency {
+    /// Creates an edge.
+    pub fn new([from, to]: [usize; 2], kind: &str, key: Option<String>, evidence: String) -> Self {
+        Self {
+            from,
+            to,
+            kind: kind.to_owned(),
+            key,
+            evidence,
+        }
+    }
+
+    /// Reads a sentence that this type wrote.
+    pub fn parse(why: &str) -> Option<Self> {
+        let (from, rest) = why.strip_prefix('T')?.split_once(" must precede T")?;
+        let (to, rest) = rest.split_once(" (")?;
+        let (edge, evidence) = rest.split_once("): ")?;
+        let (kind, key) = edge
+            .split_once(" on ")
+            .map_or((edge, None), |(kind, key)| (kind, Some(key.to_owned())));
+        let ends = [from.parse().ok()?, to.parse().ok()?];
+        Some(Self::new(ends, kind, key, evidence.strip_suffix('.')?.to_owned()))
+    }
+}
+
+impl fmt::Display for Dependency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "T{} must precede T{} ({}", self.from, self.to, self.kind)?;
+        if let Some(key) = &self.key {
+            write!(f, " on {key}")?;
+        }
+        write!(f, "): {}.", self.evidence)
+    }
+}
+
+/// The place at which a watch went wrong: `at revision 7, watch 2 of this stream never received …`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WatchViolation {
+    /// ID of the watch in its stream, from 1.
+    pub watch: i64,
+    /// The revision that was missed or delivered incorrectly.
+    pub revision: i64,
+    /// What the watch did, as the end of a sentence.
+    pub what: String,
+}
+
+impl WatchViolation {
+    /// Creates a violation.
+    pub fn new(watch: i64, revision: i64, what: String) -> Self {
+        Self { watch, revision, what }
+    }
+
+    /// Reads a sentence that this type wrote.
+    pub fn parse(why: &str) -> Option<Self> {
+        let (revision, rest) = why.strip_prefix("at revision ")?.split_once(", watch ")?;
+        let (watch, what) = rest.split_once(" of this stream ")?;
+        Some(Self::new(watch.parse().ok()?, revision.parse().ok()?, what.to_owned()))
+    }
+}
+
+impl fmt::Display for WatchViolation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { watch, revision, what } = self;
+        write!(f, "at revision {revision}, watch {watch} of this stream {what}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_are_read_back() {
+        for key in [None, Some("k3"), Some("a on b (c")] {
+            let evidence = "T2 read x (twice): [1 2]".to_owned();
+            let edge = Dependency::new([11, 2], "write-read", key.map(str::to_owned), evidence);
+            assert_eq!(Dependency::parse(&edge.to_string()), Some(edge));
+        }
+        let missed = WatchViolation::new(2, 7, "never received k = , watch 1 of this stream x".to_owned());
+        let why = missed.to_string();
+        assert_eq!(WatchViolation::parse(&why), Some(missed));
+        for end in 0..why.find("never").unwrap() {
+            assert_eq!(WatchViolation::parse(&why[..end]), None);
+            assert_eq!(Dependency::parse(&why[..end]), None);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Orders the findings of a run, and says in one line what the first one shows.
+
+use tribunal_checker::{Consistency, ConsistencyModel};
+use tribunal_history::{AnomalyClass, Finding};
+
+/// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
+/// that clients saw. Findings with operations follow in the checker's order, which is the simplest first.
+pub(crate) fn cause_first(findings: &mut [Finding]) {
+    let seen_by_clients = findings.iter().filter(|finding| !finding.operations.is_empty());
+    let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
+    findings.sort_by_key(|finding| match (finding.operations.is_empty(), finding.class) {
+        (true, AnomalyClass::BrokenPromise) if first_seen_ns.is_none_or(|ns| finding.time_ns <= ns) => 0,
+        (false, _) => 1,
+        (true, AnomalyClass::BrokenPromise) => 2,
+        (true, _) => 3,
+    });
+}
+
+/// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
+pub(crate) fn of_finding(finding: &Finding) -> String {
+    let title = finding.class.title();
+    let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
+    let key = finding.key.as_ref().map(|key| format!("key {key}"));
+    match (model.map(ConsistencyModel::violated), finding.class) {
+        (_, AnomalyClass::BrokenPromise) | (None, AnomalyClass::WrongAnswer | AnomalyClass::NotLinearizable) => {
+            let first = finding.sentence.split(". ").next().unwrap_or_default();
+            first.trim_end_matches('.').to_owned()
+        }
+        (Some(violated), _) if violated == title => key.map_or(violated, |key| format!("{title} · {key}")),
+        (Some(violated), _) => match key {
+            Some(key) => format!("{violated} · {key}: {title}"),
+            None => format!("{violated} · {title}"),
+        },
+        (None, _) => key.map_or_else(|| title.to_owned(), |key| format!("{title} on {key}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::operation::pair;
+    use tribunal_history::{Event, NodeId, ProcessId, Seq, Value, event::Invocation};
+
+    use super::*;
+
+    fn finding(property: &str, class: AnomalyClass, time_ns: u64) -> Finding {
+        Finding {
+            time_ns,
+            key: Some("k5".to_owned()),
+            ..Finding::new(property, class, "Two clients held k5 at 1.5 s. More follows.")
+        }
+    }
+
+    #[test]
+    fn a_headline_says_what_happened() {
+        use AnomalyClass::{BrokenPromise, MembersDiffer, NotLinearizable, StaleRead, WrongAnswer};
+        for (property, class, expected) in [
+            ("linearizable", StaleRead, "not linearizable · key k5: stale read"),
+            ("linearizable", NotLinearizable, "not linearizable · key k5"),
+            ("members-agree", MembersDiffer, "replicas diverged on key k5"),
+            ("lock", WrongAnswer, "Two clients held k5 at 1.5 s"),
+            ("committed-once", BrokenPromise, "Two clients held k5 at 1.5 s"),
+        ] {
+            assert_eq!(of_finding(&finding(property, class, 0)), expected);
+        }
+    }
+
+    #[test]
+    fn an_invariant_leads_only_if_it_was_violated_before_clients_noticed() {
+        let invocation = Event::Invoke(Invocation {
+            seq: Seq(0),
+            time_ns: 0,
+            process: ProcessId(0),
+            node: NodeId(1),
+            function: "read".to_owned(),
+            input: Value::Null,
+        });
+        let read = tribunal_checker::explain::labelled(&pair(&[invocation]).unwrap()[0], String::new());
+        let mut findings = [
+            finding("diverged", AnomalyClass::MembersDiffer, 1),
+            finding("late", AnomalyClass::BrokenPromise, 40),
+            finding("symptom", AnomalyClass::LostWrite, 37),
+            finding("cause", AnomalyClass::BrokenPromise, 7),
+        ];
+        findings[2].operations.push(read);
+        cause_first(&mut findings);
+        assert_eq!(
+            findings.map(|one| one.property),
+            ["cause", "symptom", "late", "diverged"]
+        );
+    }
+}
