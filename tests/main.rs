@@ -6,6 +6,7 @@ mod ci_examples;
 mod cli;
 mod conformance;
 mod durable;
+mod findings;
 mod foreign;
 mod manual;
 mod model;

@@ -190,7 +190,7 @@ fn check_report(run: &Path, path: &Path, texts: &[&str]) {
         .arg(run.join("findings/1/repro.sh"))
         .env("PATH", path_variable)
         .output();
-    let expected = format!("check\0--spec\0register\0{}\0", path.display());
+    let expected = format!("rerun\0{}/findings/1/../..\0--trust\0", run.display());
     assert_eq!(said(&output.expect("a shell")), [expected, String::new()]);
 }
 

@@ -30,13 +30,14 @@ mod write;
 use tribunal_drawing::words;
 
 pub use collect::{Counting, fault_summaries, function_counts, leader_spans};
+pub use findings::finding_lines;
 pub use html::{Annotate, Annotation, brief, html, html_with};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};
-pub use svg::messages::{SentMessage, messages_svg};
+pub use svg::messages::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};
 pub use svg::timeline::timeline_svg;
 pub use terminal::{Verbosity, closing_lines, last_lines};
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
-pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};
 pub use words::{failure, grouped, plural, run_outcome, verdict};
+pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};

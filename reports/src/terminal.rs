@@ -52,7 +52,8 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     if let Some(finding) = report.findings.first().filter(|_| explains)
         && !headline.contains(&finding.sentence)
     {
-        lines.extend([String::new(), finding.sentence.clone()]);
+        lines.push(String::new());
+        lines.extend(crate::finding_lines(finding));
     }
     if !lines.is_empty() {
         lines.push(String::new());

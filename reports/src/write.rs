@@ -208,14 +208,13 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the commands as a script.
+/// Returns a script that repeats the run. It passes `--trust`, because running the script already trusts the directory.
 fn repro(report: &Report) -> String {
-    let mut text = "#!/bin/sh\n# Runs and judges it again. To be started where the run was started.\n".to_owned();
-    for command in &report.commands {
-        text.push_str(command);
-        text.push('\n');
-    }
-    text
+    let program = crate::html::commands::program(report.commands.first().map_or("", String::as_str));
+    format!(
+        "#!/bin/sh\n# Repeats this run. Start it from the directory in which the run was started.\n\
+         exec {program} rerun \"$(dirname \"$0\")/../..\" --trust \"$@\"\n"
+    )
 }
 
 /// Returns the operations of a finding as a history that can be checked again.

@@ -50,7 +50,7 @@ fn what_is_named_is_written_and_nothing_else() {
     let mode = fs::metadata(&script).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o100, 0o100, "it can be started");
     let script = fs::read_to_string(script).expect("reads");
-    assert!(script.starts_with("#!/bin/sh\n") && script.ends_with(&format!("{}\n", report.commands[1])));
+    assert!(script.starts_with("#!/bin/sh\n") && script.lines().last().is_some_and(|line| line.contains(" rerun ")));
 }
 
 #[test]

@@ -309,6 +309,7 @@ impl Agreement {
             (None, _) if nodes < 2 => (Outcome::Vacuous, "there is only one member".to_owned()),
             (None, Some(trouble)) => (Outcome::Unknown, trouble.clone()),
             (None, None) if self.compared == 0 => (Outcome::Vacuous, "no two members could be compared".to_owned()),
+            (None, None) if self.revision <= 1 => (Outcome::Vacuous, "the members have no data".to_owned()),
             (None, None) => {
                 let when = if self.at_rest {
                     ", the last after all writes had stopped"

@@ -84,6 +84,9 @@ impl Holdings {
             (Some(trouble), _) => (Outcome::Unknown, trouble.clone()),
             (None, Some(difference)) => (Outcome::Fail, difference),
             (None, None) if self.held.len() < 2 => (Outcome::Vacuous, "there is only one node".to_owned()),
+            (None, None) if self.held.values().all(BTreeSet::is_empty) => {
+                (Outcome::Vacuous, "no node printed any data".to_owned())
+            }
             (None, None) => {
                 let lines = self.held.values().next().map_or(0, BTreeSet::len);
                 (Outcome::Pass, format!("{} on each node", counted(lines, "entry")))

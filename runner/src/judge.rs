@@ -7,7 +7,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_checker::raft::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
-use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
+use tribunal_history::report::{FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
 use tribunal_history::{
     AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
     Value,
@@ -198,7 +198,10 @@ impl Test {
         properties.push(coverage.property_with(&self.fault_names(), events));
         properties.extend(seen.snapshots.map(Snapshots::property));
         let has_leaders = !self.backend.is_maelstrom();
-        properties.extend(has_leaders.then(|| leader_change(self, schedule, draft.leaders.len())));
+        // Without terms, a primary that restarts is seen as a new leader, but nothing was elected.
+        let is_change = |pair: &&[LeaderSpan]| self.backend.file().is_none() || pair[0].node != pair[1].node;
+        let changes = draft.leaders.windows(2).filter(is_change).count();
+        properties.extend(has_leaders.then(|| leader_change(self, schedule, changes)));
         properties.push(tested(ok, plan.ok_min));
         properties.extend(not_exercised);
         if seen.started && self.backend.system().is_some() {
@@ -235,10 +238,7 @@ impl Test {
                 summary.unwrap_or_default(),
                 counted(effective, "fault"),
                 match has_leaders {
-                    true => format!(
-                        " and {}",
-                        counted(draft.leaders.len().saturating_sub(1), "leader change")
-                    ),
+                    true => format!(" and {}", counted(changes, "leader change")),
                     false => String::new(),
                 },
                 untried(&draft.not_tried)
@@ -488,9 +488,8 @@ fn no_panic(found: &[FaultyCode]) -> Property {
 
 /// Returns the property that leadership changed, which is required if a fault was long enough to depose a leader. A
 /// leader that only receives nothing may go on leading, since its followers still hear it.
-fn leader_change(test: &Test, schedule: &Schedule, leaders: usize) -> Property {
+fn leader_change(test: &Test, schedule: &Schedule, changes: usize) -> Property {
     let plan = &test.plan;
-    let changes = leaders.saturating_sub(1);
     let deposing = |step: &Step| {
         let aimed = !matches!(step.fault.select(), Select::Nodes { .. });
         let long = Duration::from_millis(step.duration_ms) > plan.election * 4;

@@ -1,147 +1,159 @@
-//! Presents a finding on the page: its sentences and its picture.
+//! The part of the page that explains one finding: its sentence, its circumstances and its picture.
+//!
+//! Every finding with operations gets a timeline of them. Some kinds have a better picture, which comes first:
+//!
+//! | finding | picture |
+//! |---|---|
+//! | dependency cycle | [`cycle`]: the transactions as a graph, with one line of evidence per edge |
+//! | watch | [`watch`]: the responses of the watch on a revision axis |
+//! | missing set elements | [`set`]: the acknowledged elements of each node over time |
+//! | lock | [`lock`]: the holders over time |
+//!
+//! Pictures are drawn from the finding and the history, so they also appear when a report is rebuilt. Those with a time
+//! or revision axis are drawn at two widths, and the style sheet shows the one that fits the screen.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use minijinja::{Value as Page, context};
-use tribunal_history::{AnomalyClass, Event, Finding, Picture, Report, Seq, Sequence};
+use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
-use crate::svg::{sequence, timeline};
+use crate::svg::{messages, sequence, timeline};
 use crate::{picture, words};
 
-/// The style of findings.
-pub const STYLE: &str =
-    "@media screen and (max-width: 900px) { .drawn { overflow-x: auto; } .drawn svg { min-width: 900px; } }\n";
+mod chart;
+mod cycle;
+mod lock;
+mod prose;
+mod set;
+mod watch;
 
-/// Maximum number of findings with a drawing; further ones only have a sentence.
-const FINDINGS_DRAWN_MAX: usize = 20;
+pub use prose::finding_lines;
 
-/// What a picture can show in addition to the report and the history.
-pub struct Extras<'a> {
+/// The style sheet of the findings, for the page that contains them.
+pub(crate) const STYLE: &str = include_str!("style.css");
+
+const TEMPLATE: &str = include_str!("finding.html");
+
+/// Maximum number of findings with pictures; later ones have only text.
+const DRAWN_MAX: usize = 20;
+
+/// Maximum length of a text, in characters.
+const TEXT_CHARS_MAX: usize = 4_000;
+
+/// Files of the run that add to a finding.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extras<'a> {
+    /// The steps of the model that led to the finding.
     pub trace: Option<&'a Sequence>,
-    #[expect(dead_code, reason = "no picture needs the files of the run")]
+    /// The run directory, which has the messages of a Maelstrom test.
     pub dir: Option<&'a Path>,
 }
 
-/// A finding for the page.
-pub struct Presented {
+/// A finding, ready for the page.
+pub(crate) struct Presented {
+    /// One short line of plain text, for a folded finding.
     pub summary: String,
+    /// The explanation as HTML, with all text escaped.
     pub body: String,
+    /// The times of its first invocation and of the violation.
     pub range_ns: (u64, u64),
+    /// The invocations of the operations that are at fault.
     pub guilty: Vec<Seq>,
+    /// The keys that it concerns.
     pub keys: Vec<String>,
 }
 
-/// Presents the finding at `index`.
-pub fn present(report: &Report, _: &[Event], index: usize, Extras { trace, .. }: Extras<'_>) -> Presented {
+/// Explains the finding of `report` with this index.
+pub(crate) fn present(report: &Report, events: &[Event], index: usize, extras: Extras<'_>) -> Presented {
     let finding = &report.findings[index];
-    let is_drawn = index < FINDINGS_DRAWN_MAX && (trace.is_some() || !finding.operations.is_empty());
     let name = format!("drawing-{}", index + 1);
-    let drawing = is_drawn.then(|| match trace {
-        Some(trace) => sequence::inline(&name, trace),
-        None => timeline::inline(&name, finding, &report.faults, &report.leaders),
+    let edges = cycle::edges(finding);
+    let is_drawn = index < DRAWN_MAX;
+    let figure = is_drawn.then(|| match extras.trace {
+        Some(trace) => Some(Figure {
+            html: at_both_widths(&name, |name, width| sequence::inline(name, trace, width)),
+            caption: "The shortest sequence of steps that leads to the violation. Green marks a leader.".to_owned(),
+        }),
+        None => cycle::draw(&name, finding, &edges)
+            .or_else(|| watch::draw(&name, finding))
+            .or_else(|| set::draw(&name, finding, report, events))
+            .or_else(|| lock::draw(&name, finding, report, events)),
     });
+    let operations = (is_drawn && !finding.operations.is_empty()).then(|| {
+        at_both_widths(&format!("{name}-operations"), |name, width| {
+            timeline::inline_within(name, finding, (&report.faults, &report.leaders), width)
+        })
+    });
+    let messages = extras.dir.filter(|_| index == 0).and_then(messages::inline);
     let data = context! {
-        sentence => clean(&finding.sentence),
-        context => trace.is_none().then(|| clean(&format!("{} {}", finding.context, answered(finding, report)))),
-        drawing => drawing.map(Page::from_safe_string),
+        sentence => clean(prose::lead(finding)),
+        context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
+        figure => figure.flatten().map(|figure| context! {
+            html => Page::from_safe_string(figure.html),
+            caption => clean(&figure.caption),
+        }),
+        edges => Page::from_iter(edges.iter().take(cycle::EDGES_MAX).map(|(_, edge)| context! {
+            from => edge.from,
+            to => edge.to,
+            kind => clean(&cycle::label(edge)),
+            evidence => clean(&edge.evidence),
+        })),
+        operations => operations.map(Page::from_safe_string),
+        legend => prose::legend(finding),
         table => finding.picture.as_ref().map(table),
-        footnote => match trace {
-            Some(_) => "Steps have an order and no times. Green: the leader.".to_owned(),
-            None => footnote(finding),
-        },
+        messages => messages.map(Page::from_safe_string),
+        footnote => extras.trace.is_none().then(|| clean(&prose::footnote(finding))),
     };
-    let blocked = finding
-        .blocked
-        .iter()
-        .filter_map(|one| finding.operations.get(one.operation));
+    let culprits = finding.culprits().into_iter().map(|index| &finding.operations[index]);
+    let keys = edges.iter().filter_map(|(_, edge)| edge.key.clone());
     Presented {
-        summary: format!("{}{}", finding.class.title(), on_key(finding)),
-        body: crate::html::render(include_str!("finding.html"), data),
-        range_ns: (finding.time_ns, finding.time_ns),
-        guilty: blocked.map(|one| one.invoked).collect(),
-        keys: finding.key.iter().cloned().collect(),
+        summary: clean(&prose::summary(finding)),
+        body: crate::html::render(TEMPLATE, data),
+        range_ns: range_ns(finding),
+        guilty: culprits.map(|operation| operation.invoked).collect(),
+        keys: Vec::from_iter(keys.chain(finding.key.clone()).collect::<BTreeSet<_>>()),
     }
 }
 
-fn on_key(finding: &Finding) -> String {
-    let key = finding.key.as_ref();
-    key.map_or_else(String::new, |key| format!(" on {}", words::clip(key, 60)))
+/// A picture with its caption.
+struct Figure {
+    html: String,
+    caption: String,
 }
 
-/// Names the leader of the term in the response that cannot be linearized, even if another node led by then.
-fn answered(finding: &Finding, report: &Report) -> String {
-    let blocked = finding
-        .blocked
-        .iter()
-        .find_map(|blocked| finding.operations.get(blocked.operation));
-    let Some((one, term)) = blocked.and_then(|one| Some((one, one.term?))) else {
-        return String::new();
-    };
-    let leader = report.leaders.iter().find(|span| span.term == term.0);
-    let leader = leader.map_or_else(
-        || "of which no leader was seen".to_owned(),
-        |span| format!("led by {}", span.node),
-    );
+/// Draws a picture for wide screens and for phones. `draw` gets a unique name and the width.
+fn at_both_widths(name: &str, draw: impl Fn(&str, f64) -> String) -> String {
     format!(
-        "The answer of {} to client {} is of term {term}, {leader}.",
-        one.node, one.process
+        r#"<div class="f-wide">{}</div><div class="f-narrow">{}</div>"#,
+        draw(name, timeline::WIDE),
+        draw(&format!("{name}-narrow"), timeline::NARROW)
     )
 }
 
-fn table(drawn: &Picture) -> Page {
-    let rows = drawn.members.iter().take(picture::MEMBERS_MAX).map(|member| {
+fn range_ns(finding: &Finding) -> (u64, u64) {
+    let operations = finding.operations.iter();
+    let times = operations.flat_map(|operation| [Some(operation.invoked_ns), operation.completed_ns]);
+    let times: BTreeSet<u64> = times.flatten().collect();
+    let or_violation = |time: Option<&u64>| time.copied().unwrap_or(finding.time_ns);
+    (or_violation(times.first()), or_violation(times.last()))
+}
+
+fn table(state: &Picture) -> Page {
+    let rows = state.members.iter().take(picture::MEMBERS_MAX).map(|member| {
         context! {
             cells => picture::row(member).map(|cell| clean(&cell)),
             tone => picture::tone(member.holds),
         }
     });
     context! {
-        caption => clean(&picture::caption(drawn)),
+        caption => clean(&picture::caption(state)),
         heads => picture::HEADS.to_vec(),
         rows => Page::from_iter(rows),
     }
 }
 
-fn footnote(finding: &Finding) -> String {
-    // A user's check names its operations itself, so there was no search to describe.
-    if finding.minimised.from == 0 && !finding.operations.is_empty() {
-        return format!("Seen at {}.", words::moment(finding.time_ns));
-    }
-    if finding.operations.is_empty() {
-        let how = match finding.class {
-            AnomalyClass::BrokenPromise => ", at the step that broke it",
-            AnomalyClass::MembersDiffer => ", when the members were compared",
-            _ => "",
-        };
-        return format!("Seen at {}{how}.", words::moment(finding.time_ns));
-    }
-    let on = on_key(finding);
-    let minimised = &finding.minimised;
-    let proved = if minimised.proved_again {
-        "; proved again by another search"
-    } else {
-        "; not proved again by another search"
-    };
-    let dashed = if finding
-        .operations
-        .iter()
-        .any(|operation| operation.ending == tribunal_history::Ending::Info)
-    {
-        " Dashed: nobody knows whether it took effect."
-    } else {
-        ""
-    };
-    let order = match finding.longest_legal.as_slice() {
-        [] => "",
-        _ => " Numbers: the longest legal order. ✗: fits nowhere after it.",
-    };
-    clean(&format!(
-        "Smallest explanation: {} of {}{on}{proved}.{order}{dashed}",
-        words::grouped(minimised.to as u64),
-        words::plural(minimised.from as u64, "operation"),
-    ))
-}
-
+/// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.
 fn clean(text: &str) -> String {
-    words::visible(&words::clip(text, 4_000))
+    words::visible(&words::clip(text, TEXT_CHARS_MAX))
 }

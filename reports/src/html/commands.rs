@@ -47,7 +47,7 @@ pub fn groups(report: &Report) -> Vec<Page> {
 
 /// Returns the program of one of Tribunal's commands. A relative path is replaced by `tribunal`, since it would not
 /// work in the run directory.
-fn program(command: &str) -> &str {
+pub(crate) fn program(command: &str) -> &str {
     let called = match command.split_once(" -- ") {
         Some((cargo, _)) if cargo.starts_with("cargo run") => return &command[..cargo.len() + " --".len()],
         _ if command.starts_with('\'') => command[1..].find('\'').map_or("", |end| &command[..end + 2]),

@@ -13,7 +13,7 @@ use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
 use sha2::{Digest as _, Sha256};
 use tribunal_history::{Event, Report, Sequence};
 
-mod commands;
+pub(crate) mod commands;
 mod context;
 mod lanes;
 mod log_text;

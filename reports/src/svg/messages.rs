@@ -1,6 +1,12 @@
 //! A diagram of the messages between nodes: a vertical line for each node, with time downwards. Each sending and each
 //! arrival has a row of its own, so distances show the order and not the duration; the times are given at the side.
 
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use tribunal_history::file::within;
+
 use super::{Canvas, number};
 use crate::words::clip;
 
@@ -23,11 +29,23 @@ pub struct SentMessage {
     pub is_marked: bool,
 }
 
+/// Name of the file in a run directory from which the report draws the messages of the first finding.
+pub const MESSAGES_FILE: &str = "messages.json";
+
+/// Maximum size of that file.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Number of messages that the report shows before the first one of the finding.
+const BEFORE: usize = 6;
+
+/// A message in that file: sender, receiver, type, text, times of sending and arrival, and whether it is marked.
+type Stored = (String, String, String, String, u64, Option<u64>, bool);
+
 /// Maximum number of messages; the earliest are left out.
 const MESSAGES_MAX: usize = 400;
 
 /// Distance between the lines of two nodes.
-const LANE: f64 = 130.0;
+const LANE: f64 = 110.0;
 
 /// Position of the first line.
 const LEFT: f64 = 130.0;
@@ -41,18 +59,77 @@ const NAME_CHARS_MAX: usize = 18;
 
 /// Returns the drawing as a separate file, with a heading that describes the part of the run.
 pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
+    let (canvas, [_, height]) = draw(heading, messages, 640.0);
+    canvas.standalone(height, LABEL)
+}
+
+/// Returns the content of [`MESSAGES_FILE`]: the messages of the clients in the finding, and those between the nodes.
+pub fn messages_json(messages: &[SentMessage]) -> String {
+    let is_client = |name: &str| {
+        name.strip_prefix('c')
+            .is_some_and(|number| number.parse::<u64>().is_ok())
+    };
+    let has_no_client = |message: &SentMessage| !is_client(&message.from) && !is_client(&message.to);
+    let kept: Vec<_> = messages
+        .iter()
+        .filter(|message| message.is_marked || has_no_client(message))
+        .collect();
+    let first = kept.iter().position(|message| message.is_marked);
+    let kept = first.map_or(&[][..], |first| &kept[first.saturating_sub(BEFORE)..]);
+    let stored = kept.iter().map(|one| {
+        serde_json::json!([
+            one.from,
+            one.to,
+            one.kind,
+            one.text,
+            one.sent_ns,
+            one.received_ns,
+            one.is_marked
+        ])
+    });
+    serde_json::Value::from_iter(stored).to_string()
+}
+
+/// Returns the drawing of the [`MESSAGES_FILE`] in `dir` for a page, if there is one. The page does not embed the
+/// drawing that is stored next to it, because a run directory may come from anywhere.
+pub(crate) fn inline(dir: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    let file = File::open(within(dir, MESSAGES_FILE).ok()??).ok()?;
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    let stored: Vec<Stored> = serde_json::from_slice(&bytes).ok()?;
+    let messages = stored
+        .into_iter()
+        .map(|(from, to, kind, text, sent_ns, received_ns, is_marked)| SentMessage {
+            from,
+            to,
+            kind,
+            text,
+            sent_ns,
+            received_ns,
+            is_marked,
+        });
+    let messages: Vec<SentMessage> = messages.collect();
+    let (canvas, [width, height]) = draw("", &messages, 0.0);
+    let sized = format!("<svg width=\"{}\" ", number(width));
+    (!messages.is_empty()).then(|| canvas.inline(height, LABEL).replacen("<svg ", &sized, 1))
+}
+
+const LABEL: &str = "Messages between the nodes";
+
+/// Returns the drawing with its width and height.
+fn draw(heading: &str, messages: &[SentMessage], width_min: f64) -> (Canvas, [f64; 2]) {
     let shown = &messages[messages.len().saturating_sub(MESSAGES_MAX)..];
     let names = names(shown);
-    let width = (LEFT + LANE * names.len() as f64).max(640.0);
+    let width = (LEFT + LANE * names.len() as f64).max(width_min);
     let mut canvas = Canvas::new("messages", width);
     let lane = |name: &str| names.iter().position(|known| *known == name).unwrap_or_default();
     let x = |name: &str| LEFT + LANE * lane(name) as f64;
 
-    // The two ends of each message, in order of time; at equal times, sendings come before arrivals.
-    let mut ends: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * shown.len());
+    // The two ends of each message, in order of time; at equal times, a message arrives before the next one is sent.
+    let mut ends: Vec<(u64, usize, bool)> = Vec::with_capacity(2 * shown.len());
     for (index, message) in shown.iter().enumerate() {
-        ends.push((message.sent_ns, false, index));
-        ends.extend(message.received_ns.map(|ns| (ns.max(message.sent_ns), true, index)));
+        ends.push((message.sent_ns, index, false));
+        ends.extend(message.received_ns.map(|ns| (ns.max(message.sent_ns), index, true)));
     }
     ends.sort_unstable();
     let bottom = HEAD + ROW * (ends.len() as f64 + 1.0);
@@ -63,7 +140,7 @@ pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
     }
     let mut rows = vec![[None; 2]; shown.len()];
     let mut shown_us = None;
-    for (row, (ns, is_arrival, index)) in ends.iter().enumerate() {
+    for (row, (ns, index, is_arrival)) in ends.iter().enumerate() {
         let y = HEAD + ROW * (row as f64 + 0.5);
         rows[*index][usize::from(*is_arrival)] = Some(y);
         // Times are shown in microseconds, the precision of a pipe.
@@ -89,7 +166,7 @@ pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
             canvas.text(class, [from[0] + beside, from_y - 2.0], &kind);
         });
     }
-    canvas.standalone(bottom + 10.0, "Messages between the nodes")
+    (canvas, [width, bottom + 10.0])
 }
 
 /// Returns the names of clients, nodes and services, in this order, each by number.
@@ -157,6 +234,37 @@ mod tests {
             message("c2", "n2", 4, Some(5)),
         ];
         assert_eq!(names(&messages), ["c2", "c11", "n2", "n10", "lin-kv"]);
+    }
+
+    #[test]
+    fn a_response_leaves_after_its_request_has_arrived() {
+        let drawn = messages_svg(
+            "",
+            &[message("n1", "seq-kv", 5, Some(5)), message("seq-kv", "n1", 5, Some(5))],
+        );
+        let starts: Vec<&str> = drawn.split("<line class=\"message\"").skip(1).collect();
+        let row = |index: f64| format!("y1=\"{}\"", number(HEAD + ROW * (index + 0.5)));
+        assert!(
+            starts[0].contains(&row(0.0)) && starts[1].contains(&row(2.0)),
+            "{drawn}"
+        );
+    }
+
+    #[test]
+    fn the_page_shows_the_messages_of_the_finding_and_of_the_nodes() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(inline(dir.path()), None);
+        let mut messages = [("c1", "n1"), ("n1", "n2"), ("c2", "n2")].map(|(from, to)| message(from, to, 1, Some(2)));
+        messages[0].is_marked = true;
+        std::fs::write(dir.path().join(MESSAGES_FILE), messages_json(&messages)).unwrap();
+        let drawn = inline(dir.path()).unwrap();
+        let has = |text| drawn.contains(text);
+        assert!(
+            has("message wrong") && has(">n2<") && !has(">c2<") && !has("<script"),
+            "{drawn}"
+        );
+        std::fs::write(dir.path().join(MESSAGES_FILE), "[[1]]").unwrap();
+        assert_eq!(inline(dir.path()), None);
     }
 
     #[test]

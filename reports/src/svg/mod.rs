@@ -3,4 +3,4 @@
 pub mod messages;
 pub mod sequence;
 
-pub use tribunal_drawing::{Canvas, STYLE, number, text_width, timeline};
+pub use tribunal_drawing::{Canvas, STYLE, number, rows, scale, text_width, timeline};

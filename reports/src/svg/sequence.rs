@@ -3,16 +3,15 @@
 
 use tribunal_history::{NodeId, Sequence};
 
+use super::timeline::WIDE;
 use super::{Canvas, text_width};
 use crate::words;
 
-const WIDTH: f64 = 1180.0;
-
-/// Distance between the lines of two nodes.
+/// Maximum distance between the lines of two nodes.
 const LANE: f64 = 74.0;
 
 /// Position of the first line.
-const LEFT: f64 = 70.0;
+const LEFT: f64 = 46.0;
 
 const HEAD: f64 = 30.0;
 const ROW: f64 = 26.0;
@@ -32,30 +31,33 @@ const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns the drawing as a separate file.
 pub fn standalone(sequence: &Sequence) -> String {
-    let (canvas, height) = draw("sequence", sequence);
+    let (canvas, height) = draw("sequence", sequence, WIDE);
     canvas.standalone(height, LABEL)
 }
 
 /// Returns the drawing for a page; the name must be unique on it.
-pub fn inline(name: &str, sequence: &Sequence) -> String {
-    let (canvas, height) = draw(name, sequence);
+pub fn inline(name: &str, sequence: &Sequence, width: f64) -> String {
+    let (canvas, height) = draw(name, sequence, width);
     canvas.inline(height, LABEL)
 }
 
-const LABEL: &str = "What the nodes did, step after step";
+const LABEL: &str = "Sequence diagram of the steps that lead to the violation";
 
-fn draw(name: &str, sequence: &Sequence) -> (Canvas, f64) {
-    let mut canvas = Canvas::new(name, WIDTH);
+fn draw(name: &str, sequence: &Sequence, width: f64) -> (Canvas, f64) {
+    let mut canvas = Canvas::new(name, width);
     let nodes = &sequence.nodes[..sequence.nodes.len().min(NODES_MAX)];
+    // The lines of the nodes take at most a third of the width.
+    let apart = LANE.min(width / 3.0 / nodes.len().max(1) as f64);
     let lane = |node: NodeId| {
         let index = nodes.iter().position(|known| *known == node)?;
-        Some(LEFT + LANE * index as f64)
+        Some(LEFT + apart * index as f64)
     };
-    let beside = LEFT + LANE * nodes.len() as f64 - LANE / 3.0;
+    let beside = LEFT + apart * (nodes.len() as f64 - 0.5);
+    let chars = ((width - beside) / text_width("x", FONT, false)) as usize;
     let shown = &sequence.steps[..sequence.steps.len().min(STEPS_MAX)];
     let texts: Vec<Vec<String>> = shown
         .iter()
-        .map(|step| wrapped(&words::clip(&step.text, TEXT_CHARS_MAX), WIDTH - beside - 12.0))
+        .map(|step| words::wrapped(&words::clip(&step.text, TEXT_CHARS_MAX), chars))
         .collect();
     let heights: Vec<f64> = texts
         .iter()
@@ -109,35 +111,4 @@ fn arrow(canvas: &mut Canvas, tone: &str, [from, to]: [f64; 2], y: f64) {
     canvas.line(&format!("message{tone}"), [from, y], [to + back, y]);
     let head = format!("M{to} {y}L{0} {1}V{2}Z", to + back, y - 4.0, y + 4.0);
     canvas.path(&format!("at{tone}"), &head);
-}
-
-/// Breaks a text into lines between words.
-fn wrapped(text: &str, width: f64) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let last = lines.len() - 1;
-        let longer = format!("{} {word}", lines[last]);
-        if lines[last].is_empty() {
-            word.clone_into(&mut lines[last]);
-        } else if text_width(&longer, FONT, false) <= width {
-            lines[last] = longer;
-        } else {
-            lines.push(word.to_owned());
-        }
-    }
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_text_breaks_between_words_and_loses_none() {
-        let text = "n1 gets the entries up to 3 from n2, which leads term 4";
-        let lines = wrapped(text, 120.0);
-        assert!(lines.len() > 2, "{lines:?}");
-        assert_eq!(lines.join(" "), text);
-        assert_eq!(wrapped("", 10.0), [""]);
-    }
 }

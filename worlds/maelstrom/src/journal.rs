@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tribunal_history::{DrawnOperation, file, jsonl};
 use tribunal_maelstrom::Message;
-use tribunal_reports::{SentMessage, messages_svg};
+use tribunal_reports::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};
 
 /// Name of the file in the run directory.
 const FILE: &str = "messages.jsonl";
@@ -124,13 +124,16 @@ pub fn finish(dir: &Path, clients: u32, marked: &[DrawnOperation]) -> io::Result
     let end = marked.iter().filter_map(|operation| operation.completed_ns).max();
     let (span, heading) = match begin.zip(end) {
         Some((begin, end)) => {
-            let heading = "Messages before and during the operations of the finding, which are red";
+            let heading = "Messages around the first finding; those of its operations are red";
             (begin..=end, heading.to_owned())
         }
         None => (0..=u64::MAX, format!("The first {DRAWN} messages and the last {DRAWN}")),
     };
-    let drawing = messages_svg(&heading, &around(dir, span, DRAWN, clients, marked)?);
-    file::replace(&dir.join(DRAWING), drawing.as_bytes())?;
+    let messages = around(dir, span, DRAWN, clients, marked)?;
+    file::replace(&dir.join(DRAWING), messages_svg(&heading, &messages).as_bytes())?;
+    if !marked.is_empty() {
+        file::replace(&dir.join(MESSAGES_FILE), messages_json(&messages).as_bytes())?;
+    }
     jsonl::compress(&dir.join(FILE))?;
     std::fs::remove_file(dir.join(FILE))
 }

@@ -1,0 +1,114 @@
+//! The sentences around the picture of a finding.
+
+use tribunal_history::text::{grouped, plural};
+use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Finding, NodeId, Report};
+
+use super::cycle;
+use crate::words;
+
+/// Maximum length of the line of a folded finding, in characters.
+const SUMMARY_CHARS_MAX: usize = 110;
+
+/// Returns the sentence of a finding as lines: one, or for a dependency cycle one more for each edge.
+pub fn finding_lines(finding: &Finding) -> Vec<String> {
+    let edges = cycle::edges(finding).into_iter().map(|(_, edge)| edge.to_string());
+    let edges = edges.filter(|_| lead(finding).len() < finding.sentence.len());
+    [lead(finding).to_owned()].into_iter().chain(edges).collect()
+}
+
+/// Returns the sentence without the edges of a cycle, which are listed separately.
+pub(super) fn lead(finding: &Finding) -> &str {
+    let edges = finding.sentence.find(" T1 must precede T");
+    let edges = edges.filter(|_| !cycle::edges(finding).is_empty());
+    &finding.sentence[..edges.unwrap_or(finding.sentence.len())]
+}
+
+/// Returns the line of a folded finding: `lost update on k3 at 2.104 s (2 operations)`.
+pub(super) fn summary(finding: &Finding) -> String {
+    let mut line = match (finding.class, &finding.key) {
+        // The names of these classes do not say what happened.
+        (AnomalyClass::BrokenPromise | AnomalyClass::WrongAnswer, _) => {
+            let first = finding.sentence.split(". ").next().unwrap_or_default();
+            return words::clip(first.trim_end_matches('.'), SUMMARY_CHARS_MAX);
+        }
+        (class, Some(key)) => format!("{} on key {}", class.title(), words::clip(key, 40)),
+        (class, None) => class.title().to_owned(),
+    };
+    if finding.time_ns > 0 {
+        line += &format!(" at {}", words::moment(finding.time_ns));
+    }
+    if !finding.operations.is_empty() {
+        line += &format!(", {}", plural(finding.operations.len(), "operation"));
+    }
+    line
+}
+
+/// Returns the faults and the leaders at the time. If the responses came from different terms, or from a term that was
+/// already over, it also names the leader of each, which often is the cause.
+pub(super) fn context(finding: &Finding, report: &Report) -> String {
+    let culprits = finding.culprits();
+    let term = |operation: &DrawnOperation| operation.term.map(|term| term.0).filter(|term| *term > 0);
+    let Some(culprit) = culprits.first().map(|index| &finding.operations[*index]) else {
+        return finding.context.clone();
+    };
+    let in_term = |operation: &DrawnOperation| {
+        let term = term(operation).filter(|_| operation.node != NodeId::UNKNOWN)?;
+        let leader = report.leaders.iter().find(|span| span.term == term);
+        let role = match leader.map(|span| span.node) {
+            Some(leader) if leader == operation.node => format!("as the leader of term {term}"),
+            Some(leader) => format!("as a follower of {leader} in term {term}"),
+            None => format!("in term {term}"),
+        };
+        let DrawnOperation {
+            node,
+            process,
+            function,
+            ..
+        } = operation;
+        Some(format!("{node} served the {function} of client {process} {role}"))
+    };
+    let is_other_term = |other: &&DrawnOperation| term(other).is_some() && term(other) != term(culprit);
+    let other = finding.operations.iter().rfind(is_other_term);
+    let is_newer = |term| {
+        let mut spans = report.leaders.iter();
+        spans.any(|span| span.term > term && span.start_ns < culprit.invoked_ns)
+    };
+    let responses = match (other.and_then(in_term), in_term(culprit)) {
+        (Some(other), Some(culprit)) => format!(" {other}, but {culprit}."),
+        (None, Some(served)) if term(culprit).is_some_and(is_newer) => format!(" {served}, which was already over."),
+        _ => String::new(),
+    };
+    format!("{}{responses}", finding.context).trim_start().to_owned()
+}
+
+/// Explains the marks in the timeline of the operations.
+pub(super) fn legend(finding: &Finding) -> String {
+    let mut legend = match finding.longest_legal.as_slice() {
+        [] => "Each bar is an operation, from request to response. Red marks the operations at fault.",
+        _ => "The numbers show the longest legal order. The red operation (✗) cannot follow it.",
+    }
+    .to_owned();
+    if finding.operations.iter().any(|one| one.ending == Ending::Info) {
+        legend += " A dashed operation is indeterminate: it may or may not have taken effect.";
+    }
+    legend
+}
+
+/// Says how the finding was detected or reduced.
+pub(super) fn footnote(finding: &Finding) -> String {
+    let (from, to) = (finding.minimised.from, finding.minimised.to);
+    let detected = format!("Detected at {}", words::moment(finding.time_ns));
+    match finding.class {
+        // Its context says how it was reduced.
+        AnomalyClass::MembersDiffer if from > 0 => String::new(),
+        AnomalyClass::MembersDiffer => format!("{detected}, when the replicas were compared."),
+        // A user's check names its operations itself, so there was no search.
+        _ if from == 0 || finding.operations.is_empty() => format!("{detected}."),
+        _ if finding.minimised.proved_again => format!(
+            "Reduced from {} to {}, and confirmed by a second check.",
+            plural(from, "operation"),
+            grouped(to)
+        ),
+        _ => format!("Showing {} of {}.", grouped(to), plural(from, "operation")),
+    }
+}

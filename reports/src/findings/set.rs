@@ -1,0 +1,96 @@
+//! The elements that a read of a set is missing, over time: a row for each node, with a tick for each element that the
+//! node acknowledged. Lost elements usually cluster on one node during one fault, which shows the cause.
+
+use std::collections::{BTreeMap, HashSet};
+
+use tribunal_history::event::{Completion, Invocation};
+use tribunal_history::text::{grouped, plural};
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Report, Value};
+
+use super::chart::{Chart, succeeded, with_margins};
+use super::{Figure, at_both_widths};
+use crate::words;
+
+/// The functions that add an element.
+const ADDS: [&str; 3] = ["add", "broadcast", "insert"];
+
+/// Maximum number of nodes with a row.
+const NODES_MAX: usize = 25;
+
+pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Event]) -> Option<Figure> {
+    let is_about_elements = [AnomalyClass::LostWrite, AnomalyClass::StaleRead].contains(&finding.class);
+    let read = finding
+        .operations
+        .iter()
+        .rfind(|operation| operation.function == "read");
+    let read =
+        read.filter(|read| is_about_elements && (read.output.is_null() || read.output.as_elements().is_some()))?;
+    let key = read.input.get("key");
+    let on_key = || succeeded(events).filter(|(request, _)| request.input.get("key") == key);
+    let present = elements(&read.output);
+    let mut adds: BTreeMap<NodeId, Vec<(&Value, &Completion)>> = BTreeMap::new();
+    for (request, response) in on_key().filter(|(request, _)| ADDS.contains(&request.function.as_str())) {
+        adds.entry(request.node)
+            .or_default()
+            .push((request.input.get("value")?, response));
+    }
+    let is_missing = |(element, ack): &&(&Value, &Completion)| ack.seq < read.invoked && !present.contains(element);
+    let missing: Vec<_> = adds.values().flatten().filter(is_missing).collect();
+    let first_ns = missing.iter().map(|(_, ack)| ack.time_ns).min()?;
+    let range = with_margins((first_ns, read.invoked_ns), events)?;
+
+    // Another read is wrong in the same way if it also lacks one of these elements after its acknowledgment.
+    let lacks_one = |(request, response): &(&Invocation, &Completion)| {
+        let present = elements(&response.output);
+        let mut due = missing.iter().filter(|(_, ack)| ack.seq < request.seq);
+        due.any(|(element, _)| !present.contains(element))
+    };
+    let reads =
+        on_key().filter(|(request, _)| request.function == "read" && (range.0..=range.1).contains(&request.time_ns));
+    let (incomplete, complete): (Vec<_>, Vec<_>) = reads.partition(lacks_one);
+
+    let row_name = |node: &NodeId| format!("adds{}", node.on());
+    let names: Vec<String> = adds
+        .keys()
+        .take(NODES_MAX)
+        .map(row_name)
+        .chain(["reads".to_owned()])
+        .collect();
+    let label = format!("this read is missing {}", plural(missing.len(), "element"));
+    let picture = |name: &str, width| {
+        let mut chart = Chart::new(name, width, range, report, &names);
+        for (row, adds) in adds.values().take(NODES_MAX).enumerate() {
+            let (seen, unseen): (Vec<_>, Vec<_>) = adds.iter().partition(|(element, _)| present.contains(element));
+            let time = |(_, ack): &(&Value, &Completion)| ack.time_ns;
+            chart.ticks("f-tick other", row, unseen.iter().copied().map(time));
+            chart.ticks("f-tick", row, seen.into_iter().map(time));
+            chart.ticks("f-tick wrong", row, unseen.into_iter().filter(is_missing).map(time));
+        }
+        for (class, reads) in [("f-tick", &complete), ("f-tick wrong", &incomplete)] {
+            chart.ticks(class, names.len() - 1, reads.iter().map(|(request, _)| request.time_ns));
+        }
+        chart.finish((read.invoked_ns, read.invoked_ns), &label)
+    };
+    let by_node = adds.iter().filter(|(node, _)| **node != NodeId::UNKNOWN);
+    let by_node = by_node.map(|(node, adds)| (node, adds.iter().filter(is_missing).count()));
+    let by_node = by_node.filter(|(_, count)| *count > 0).take(NODES_MAX);
+    let by_node: Vec<String> = by_node
+        .map(|(node, count)| format!("{} by {node}", grouped(count)))
+        .collect();
+    Some(Figure {
+        html: at_both_widths(name, picture),
+        caption: format!(
+            "Each tick is an acknowledged add. Blue elements are in the read at {}, red ones are missing from it{}, \
+             and gray ones were added later. Red reads are missing at least one of the red elements.",
+            words::moment(read.invoked_ns),
+            match by_node.is_empty() {
+                true => String::new(),
+                false => format!(" (acknowledged: {})", by_node.join(", ")),
+            }
+        ),
+    })
+}
+
+fn elements(output: &Value) -> HashSet<&Value> {
+    output.as_elements().unwrap_or_default().iter().collect()
+}
