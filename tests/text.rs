@@ -158,11 +158,11 @@ fn check_commands(texts: &[&str]) {
         said.iter().for_each(|text| check_log(text));
         assert!(!said.concat().is_empty(), "{words:?}");
     }
-    check_report(&folder.path().join("runs/check/latest"), &path, texts);
+    check_report(&folder.path().join("runs/check/latest"), texts);
 }
 
-/// Checks the report on the history at `path`, in all its formats.
-fn check_report(run: &Path, path: &Path, texts: &[&str]) {
+/// Checks the report of a run, in all its formats.
+fn check_report(run: &Path, texts: &[&str]) {
     let read = |name: &str| fs::read_to_string(run.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
     let report = Report::load(&run.join("report.json")).expect("a report");
     let keys: Vec<&str> = report
@@ -179,7 +179,7 @@ fn check_report(run: &Path, path: &Path, texts: &[&str]) {
             "{name}"
         );
     }
-    // The script must start the tool with the unchanged path, and do nothing else.
+    // The script must start the tool on the run directory, and do nothing else.
     let bin = run.join("bin");
     fs::create_dir(&bin).expect("makes a folder");
     let tool = bin.join("tribunal");

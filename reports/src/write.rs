@@ -210,7 +210,7 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
 
 /// Returns a script that repeats the run. It passes `--trust`, because running the script already trusts the directory.
 fn repro(report: &Report) -> String {
-    let program = crate::html::commands::program(report.commands.first().map_or("", String::as_str));
+    let program = html::commands::program(report.commands.first().map_or("", String::as_str));
     format!(
         "#!/bin/sh\n# Repeats this run. Start it from the directory in which the run was started.\n\
          exec {program} rerun \"$(dirname \"$0\")/../..\" --trust \"$@\"\n"
