@@ -25,7 +25,6 @@ tools=(actionlint=1.7.12 cargo-deny=0.19.0 mdbook=0.5.2 shellcheck=0.11.0)
 declare -A tests_that_need=(
   [etcd]="against_etcd:: every_answer_to_every_user_is_etcds a_snapshot_of_an_etcd process_world::cluster:: an_unmodified_etcd"
   [etcd-3.7.4]="rights::"
-  [chromium]="browser::"
   [python3]="network::faults:: network::link_ network::a_ workloads:: models:: extensions::a_ extensions::log_lines extensions::doctor work_in_python own_store::"
   [go]="models:: work_in_go a_toy_in_go"
   [fuse]="process_world::disks:: a_node_with_a_bad_disk on_a_disk_that_forgets"
@@ -82,7 +81,7 @@ find_missing_peers() {
   local name filter
   skip=()
   export TRIBUNAL_MISSING=
-  for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse tun histories port-2379; do
+  for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" biome tsc etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse tun histories port-2379; do
     has "$name" && continue
     TRIBUNAL_MISSING+=" $name"
     for filter in ${tests_that_need[$name]:-}; do skip+=(--skip "$filter"); done

@@ -192,6 +192,11 @@ test("a huge log is cut around findings and faults, and the page says so", async
   const page = await visit(file, { fragment: "#from=1.2&to=1.8" });
   assert.match(await page.textContent("#timeline .note"), /of 60,004 lines that are closest/);
   assert.deepEqual(await rows(page), []);
+  await page.goto(`${page.url().split("#")[0]}#from=2&to=3`);
+  await page
+    .locator("#list .entry", { hasText: /after [\d,]+ omitted lines/ })
+    .first()
+    .waitFor();
   await page.getByText("Show in context").first().click();
   assert.ok((await rows(page)).some((row) => row.includes("became leader")));
   assert.ok(statSync(file).size < 1e6);

@@ -31,7 +31,7 @@ use tribunal_drawing::words;
 
 pub use collect::{Counting, fault_summaries, function_counts, leader_spans};
 pub use findings::finding_lines;
-pub use html::{Annotate, Annotation, brief, html, html_with};
+pub use html::{Annotate, Annotation, ORIGIN_FILE, brief, html, html_with};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};
 pub use svg::messages::{MESSAGES_FILE, SentMessage, messages_json, messages_svg};

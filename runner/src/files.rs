@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use tribunal_checker::Judgement;
 use tribunal_history::file::replace;
@@ -46,6 +47,13 @@ pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, Digests), RunError
         record.save(&path).map_err(RunError::write(path))?;
     }
     Ok((dir, schedule, digests))
+}
+
+/// Records the wall-clock time at which the run's clock started, for lining the run up with logs from elsewhere.
+pub(super) fn write_origin(dir: &RunDir, elapsed: Duration) -> Result<(), RunError> {
+    let origin = format!("{:.6}\n", jiff::Timestamp::now() - elapsed);
+    let path = dir.path().join(tribunal_reports::ORIGIN_FILE);
+    replace(&path, origin.as_bytes()).map_err(RunError::write(path))
 }
 
 /// Computes the digests of the programs for the manifest. That takes a second or two, so it happens during the run.

@@ -67,6 +67,7 @@ async fn run_test(
     let env = ToolEnv::new(plan.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
+    files::write_origin(&dir, recorder.elapsed())?;
     let history_clock = recorder.clone();
     let logs = LogCapture::start(dir.path(), move || history_clock.elapsed());
     // Online checkers decide linearizability, which would accuse a system that guarantees less.

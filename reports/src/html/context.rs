@@ -1,13 +1,15 @@
 //! Places the findings of a report in their run: their operations in the history, and the log lines around them.
 
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use tribunal_history::operation::{PairError, pair};
 use tribunal_history::time::is_time;
-use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequence};
+use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequence, Value, file};
 
-use super::lanes;
 use super::logs::Logs;
+use super::{ORIGIN_FILE, lanes, operations};
 use crate::findings::{self, Extras, Presented};
 
 /// Maximum number of findings on the page.
@@ -21,6 +23,9 @@ const LINES_MARKED_MAX: usize = 12;
 
 /// Maximum distance of a change of leader that belongs to a finding's context.
 const LEADER_NEAR_NS: u64 = 3_000_000_000;
+
+/// Time after a violation in which its cause may still be recorded: leaders are polled, and logs can be late.
+const RECORDING_DELAY_NS: u64 = 250_000_000;
 
 /// Minimum margin around a finding in the timeline.
 const MARGIN_NS: u64 = 50_000_000;
@@ -37,6 +42,8 @@ pub struct Run<'a> {
     pub lane_count: usize,
     pub findings: Vec<Context>,
     pub logs: Logs,
+    /// The wall-clock time at which the run's clock started, if it was recorded.
+    pub origin: Option<String>,
 }
 
 /// A finding in its run.
@@ -61,7 +68,7 @@ impl<'a> Run<'a> {
             Ok(operations) => (operations, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let (lanes, lane_count) = lanes::assign(&operations);
+        let (lanes, lane_count) = lanes::assign(&operations, report.run.clients);
         let mut run = Self {
             report,
             events,
@@ -71,6 +78,7 @@ impl<'a> Run<'a> {
             lane_count,
             findings: Vec::new(),
             logs: Logs::default(),
+            origin: dir.and_then(origin),
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);
@@ -91,17 +99,31 @@ impl<'a> Run<'a> {
             .filter(|index| self.operations[*index].invoked_ns == drawn.invoked_ns)
     }
 
-    /// Like [`Run::find`], but for a request that was repeated on another cluster, returns the original.
+    /// Like [`Run::find`], but for a transaction that was reduced and repeated on another cluster, returns the
+    /// original: the last one before the violation that has its writes, whose values are unique, or else all its steps.
     fn find_original(&self, drawn: &DrawnOperation, before_ns: u64) -> Option<usize> {
-        let is_same =
-            |one: &Operation| one.invoked_ns <= before_ns && one.function == drawn.function && one.input == drawn.input;
-        self.find(drawn).or_else(|| self.operations.iter().rposition(is_same))
+        self.find(drawn).or_else(|| {
+            let mut steps = operations::keyed_requests(&drawn.input);
+            if steps.iter().any(|step| step.get("value").is_some()) {
+                steps.retain(|step| step.get("value").is_some());
+            }
+            let has_steps = |input: &Value| {
+                let own = operations::keyed_requests(input);
+                steps.iter().all(|step| own.contains(step))
+            };
+            let is_original = |one: &Operation| {
+                one.invoked_ns <= before_ns && one.function == drawn.function && has_steps(&one.input)
+            };
+            (drawn.function == "txn" && !steps.is_empty()).then(|| self.operations.iter().rposition(is_original))?
+        })
     }
 
     fn context(&self, finding: &Finding, presented: Presented) -> Context {
         let found = finding.operations.iter().filter_map(|drawn| {
             let index = self.find_original(drawn, finding.time_ns)?;
-            Some((index, presented.guilty.contains(&drawn.invoked)))
+            // Only the request at fault is repeated on another cluster.
+            let is_repeated = self.find(drawn).is_none();
+            Some((index, is_repeated || presented.guilty.contains(&drawn.invoked)))
         });
         let found: Vec<(usize, bool)> = found.collect();
         let operations = found.iter().map(|(index, _)| &self.operations[*index]);
@@ -110,6 +132,7 @@ impl<'a> Run<'a> {
         let mut moments_ns: Vec<u64> = times.filter(|ns| is_time(*ns) == is_time(finding.time_ns)).collect();
         let first_ns = moments_ns.iter().copied().min().unwrap_or(finding.time_ns);
         let changes = self.report.leaders.iter().skip(1).map(|leader| leader.start_ns);
+        let changes = changes.filter(|ns| *ns <= finding.time_ns.saturating_add(RECORDING_DELAY_NS));
         let change = changes.min_by_key(|ns| ns.abs_diff(first_ns));
         moments_ns.extend(change.filter(|ns| ns.abs_diff(first_ns) <= LEADER_NEAR_NS));
         Context {
@@ -135,14 +158,24 @@ impl<'a> Run<'a> {
             .operations
             .iter()
             .map(|one| one.completed_ns.unwrap_or(one.invoked_ns));
-        let workload_ns = self.operations.first().map_or(0, |one| one.invoked_ns)..=ends.max().unwrap_or(u64::MAX);
+        let (start_ns, end_ns) = (self.operations.first().map_or(0, |one| one.invoked_ns), ends.max());
         for finding in findings {
-            finding.lines = self.logs.notable(&finding.moments_ns, &workload_ns);
+            // Every line of a node's first start and of its shutdown is rare, and lines after a violation are no cause.
+            let end_ns = finding
+                .time_ns
+                .saturating_add(RECORDING_DELAY_NS)
+                .min(end_ns.unwrap_or(u64::MAX));
+            finding.lines = self.logs.notable(&finding.moments_ns, &(start_ns..=end_ns));
             finding.lines.truncate(LINES_MARKED_MAX);
             let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);
             finding.range_ns = around(finding.moments_ns.iter().copied().chain(top));
         }
     }
+}
+
+fn origin(dir: &Path) -> Option<String> {
+    let file = File::open(file::within(dir, ORIGIN_FILE).ok()??).ok()?;
+    Some(io::read_to_string(file.take(40)).ok()?.trim().to_owned())
 }
 
 /// Returns a range with a margin around these times.

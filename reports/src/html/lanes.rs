@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{Ending, NodeId, Operation, ProcessId, Seq};
 
-/// Number of lanes from which a new process also takes over the lane of a process that ended normally.
+/// Number of lanes from which the lane of any finished process is reused, however many clients there were.
 const CROWDED: usize = 48;
 
 /// Returns the lane of each operation, and the number of lanes. Lanes are in the order of their first processes.
-pub fn assign(operations: &[Operation]) -> (Vec<usize>, usize) {
+///
+/// Once there are as many lanes as `clients`, further processes, such as those of the final reads, also take over the
+/// lanes of processes that ended normally.
+pub fn assign(operations: &[Operation], clients: usize) -> (Vec<usize>, usize) {
     let last: BTreeMap<ProcessId, &Operation> = operations.iter().map(|one| (one.process, one)).collect();
     // The first process of each lane.
     let mut firsts: Vec<ProcessId> = Vec::new();
@@ -30,7 +33,7 @@ pub fn assign(operations: &[Operation]) -> (Vec<usize>, usize) {
                 .or(before.next())?;
             free.take(&found).map(|(.., lane)| lane)
         };
-        let free = take(&mut retired).or_else(|| (firsts.len() >= CROWDED).then(|| take(&mut ended))?);
+        let free = take(&mut retired).or_else(|| (firsts.len() >= clients.min(CROWDED)).then(|| take(&mut ended))?);
         let lane = free.unwrap_or_else(|| {
             firsts.push(one.process);
             firsts.len() - 1

@@ -131,9 +131,9 @@ impl Logs {
         Some((index, is_new))
     }
 
-    /// Returns the indexes of the rare lines near `moments_ns`, one of each kind, the most notable first. Lines outside
-    /// `workload_ns` are not notable: every line of a node's first start and of its shutdown is rare.
-    pub fn notable(&self, moments_ns: &[u64], workload_ns: &RangeInclusive<u64>) -> Vec<usize> {
+    /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
+    /// notable first.
+    pub fn notable(&self, moments_ns: &[u64], period_ns: &RangeInclusive<u64>) -> Vec<usize> {
         let moments = Moments::new(moments_ns.iter().copied());
         let mut best: BTreeMap<usize, (f64, usize)> = BTreeMap::new();
         for (index, line) in self.lines.iter().enumerate() {
@@ -141,7 +141,7 @@ impl Logs {
                 continue;
             };
             let seconds = self.seconds[kind].len();
-            if seconds > self.common_seconds || distance > NEAR_NS || !workload_ns.contains(&line.time_ns) {
+            if seconds > self.common_seconds || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
                 continue;
             }
             let score = weight(&line.text) / (seconds as f64).sqrt() / (0.5 + distance as f64 / 1e9);

@@ -25,6 +25,9 @@ mod view;
 pub use operations::{Annotation, brief};
 pub use timeline::Annotate;
 
+/// The file in a run directory with the wall-clock time at which the run's clock started, in RFC 3339 format.
+pub const ORIGIN_FILE: &str = "started.txt";
+
 const PAGE: &str = include_str!("page.html");
 
 /// The style that all pages share.
@@ -84,7 +87,9 @@ pub(crate) fn page(
 /// Joins the modules into one, without their imports. Each import must be one line, and all top-level names must differ.
 fn script() -> String {
     let lines = MODULES.iter().flat_map(|module| module.split_inclusive('\n'));
-    lines.filter(|line| !line.starts_with("import ")).collect()
+    lines
+        .filter(|line| !line.starts_with("import ") && !line.starts_with("/** @import "))
+        .collect()
 }
 
 /// Fills a template of ours. Texts are escaped unless they are marked as safe.

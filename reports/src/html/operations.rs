@@ -38,6 +38,24 @@ pub fn label(one: &Operation) -> String {
             });
         return steps.collect::<Vec<_>>().join(", ");
     }
+    if let Some(watches) = one.input.get("watches").and_then(Value::as_elements) {
+        let watches: Vec<String> = watches.iter().map(watch).collect();
+        let responses = one
+            .output
+            .get("responses")
+            .and_then(Value::as_elements)
+            .unwrap_or_default();
+        let events = responses
+            .iter()
+            .filter_map(|response| response.get("events")?.as_elements());
+        let events = words::plural(events.map(|events| events.len() as u64).sum(), "event");
+        let received = if succeeded {
+            format!(" → {events}")
+        } else {
+            String::new()
+        };
+        return format!("watch {}{received}", watches.join("; "));
+    }
     let mut label = one.function.clone();
     match &with_lease_ids(&one.input) {
         Value::Null => {}
@@ -50,8 +68,20 @@ pub fn label(one: &Operation) -> String {
     }
     match &one.output {
         Value::Null => label,
-        output @ Value::Map(_) => format!("{label} → {}", brief(&with_lease_ids(output))),
-        output => format!("{label} → {}", brief(output)),
+        output => format!("{label} → {}", brief(&with_lease_ids(output))),
+    }
+}
+
+fn watch(request: &Value) -> String {
+    let key = request.get("key").map(text).unwrap_or_default();
+    let keys = match request.get("end").and_then(Value::as_text) {
+        None => key,
+        Some("\0") => format!("{key} and above"),
+        Some(end) => format!("[{key}, {end})"),
+    };
+    match request.get("revision") {
+        Some(revision) => format!("{keys} from revision {revision}"),
+        None => keys,
     }
 }
 
@@ -70,12 +100,11 @@ pub fn brief(value: &Value) -> String {
 
 /// Returns all of a value, with a line for each field and for each item of a list of maps or lists.
 pub fn complete(value: &Value) -> String {
-    let mut text = String::new();
-    match value {
-        Value::Map(_) | Value::List(_) if is_nested(value) => write_lines(&with_lease_ids(value), 0, &mut text),
-        Value::Map(_) => write_lines(&with_lease_ids(value), 0, &mut text),
-        _ => text = words::visible(&value.to_string()),
+    if !matches!(value, Value::Map(_)) && !is_nested(value) {
+        return words::visible(&value.to_string());
     }
+    let mut text = String::new();
+    write_lines(&with_lease_ids(value), 0, &mut text);
     text.trim_start_matches('\n').to_owned()
 }
 
@@ -156,15 +185,26 @@ pub type Access = (String, Option<String>);
 
 /// Returns the keys in a request, at any depth.
 pub fn accesses(input: &Value) -> Vec<Access> {
+    let access = |request: &Value| match step(request) {
+        Some([_, key, _]) => Some((text(key), None)),
+        None => Some((
+            text(request.get("key")?),
+            request.get("end").map(text).filter(|end| !end.is_empty()),
+        )),
+    };
+    keyed_requests(input).into_iter().filter_map(access).collect()
+}
+
+/// Returns the parts of a request that name a key, at any depth.
+pub fn keyed_requests(input: &Value) -> Vec<&Value> {
     let mut found = Vec::new();
     let mut pending = vec![input];
     while let Some(value) = pending.pop() {
-        match (value, step(value)) {
-            (_, Some([_, key, _])) => found.push((text(key), None)),
-            (Value::List(items), _) => pending.extend(items),
-            (Value::Map(fields), _) => {
-                let end = value.get("end").map(text).filter(|end| !end.is_empty());
-                found.extend(value.get("key").map(|key| (text(key), end)));
+        match value {
+            _ if step(value).is_some() => found.push(value),
+            Value::List(items) => pending.extend(items),
+            Value::Map(fields) => {
+                found.extend(value.get("key").map(|_| value));
                 pending.extend(fields.iter().map(|(_, value)| value));
             }
             _ => {}

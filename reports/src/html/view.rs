@@ -68,7 +68,7 @@ pub fn view(run: &Run<'_>, timeline: Option<Encoded>) -> Page {
         not_tried => Page::from_iter(report.not_tried.iter().map(|kind| kind.name())),
         commands => super::commands::groups(report),
         files => files(report),
-        started => report.run.started.as_deref().map(clean),
+        started => run.origin.as_deref().or(report.run.started.as_deref()).map(clean),
         name => clean(&report.run.name),
     }
 }
@@ -103,6 +103,9 @@ fn chips(run: &Run<'_>) -> Vec<Page> {
         some(operations as usize, "operation"),
         (summary.duration_ns > 0 && operations > 0).then(|| words::duration(summary.duration_ns)),
     ];
+    // Such as "volatile: unsynced writes are lost with the process".
+    let disk = summary.disk.as_deref().and_then(|disk| disk.split_once(':'));
+    let disk_detail = clean(disk.map_or("", |(_, detail)| detail));
     let chips = [
         (
             "System under test",
@@ -118,7 +121,7 @@ fn chips(run: &Run<'_>) -> Vec<Page> {
             summary.seed.map(|seed| format!("seed {seed}")),
         ),
         ("An error that was added on purpose", defect),
-        ("Disk model", summary.disk.as_ref().map(|disk| format!("disk {disk}"))),
+        (disk_detail.trim(), disk.map(|(name, _)| format!("{name} disk"))),
     ];
     let chip =
         |(title, text): (&str, Option<String>)| Some(context! { title, text => words::clip(&clean(&text?), 120) });

@@ -112,7 +112,8 @@ export function drawLanes(plot, view, extent, operations) {
       return operationTarget(view.run, near(chosen) ?? tag?.operation ?? near(lane));
     });
     if (index % 2 === 1) draw(plot.back, "rect", { class: "stripe", x: 0, y: top, width: plot.right, height });
-    drawBars(plot, lane, top + 2, height - 4);
+    const gap = height > 17 ? 2 : 1;
+    drawBars(plot, lane, top + gap, height - 2 * gap);
     for (const one of chosen) drawMarked(plot, view, one, top, height);
     if (height <= 5) return;
     draw(plot.labels, "text", { class: "tick end", x: plot.left - 6, y: top + height / 2 + 4 }, `n${named.node}`);
