@@ -9,18 +9,29 @@ use clap::{Args, ValueEnum};
 use super::exit::{Exit, usage};
 use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
+use tribunal_world_process::system::shipped::Shipped;
 
 /// Flags of `tribunal init`.
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// Folder to create; its name becomes that of the system
+    /// Directory to create; the system gets the same name
     name: PathBuf,
     /// Programming language of the client and the toy store
-    #[arg(long, value_enum)]
-    lang: Language,
-    /// Also write these parts for the toy store, to be replaced by your own
+    #[arg(long, value_enum, required_unless_present = "from")]
+    lang: Option<Language>,
+    /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
+    #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
+    from: Option<Shipped>,
+    /// Also write examples of these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     with: Vec<Part>,
+}
+
+fn shipped(name: &str) -> Result<Shipped, String> {
+    Shipped::named(name).copied().ok_or_else(|| {
+        let names: Vec<&str> = Shipped::ALL.iter().map(|shipped| shipped.name).collect();
+        format!("expected one of: {}", names.join(", "))
+    })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -114,16 +125,24 @@ const PROGRAMS: [(&str, &str, [&str; 3]); 3] = [
 
 impl InitArgs {
     /// Returns the names and contents of all files, the system file first.
-    fn files(&self) -> Vec<(String, String)> {
-        let toy = self.lang.files().iter();
+    fn files(&self, name: &str) -> Vec<(String, String)> {
+        if let Some(shipped) = self.from {
+            let others = shipped.files().map(|(file, text)| (file.to_owned(), text.to_owned()));
+            return [("store.toml".to_owned(), shipped.text())]
+                .into_iter()
+                .chain(others)
+                .collect();
+        }
+        let lang = self.lang.unwrap_or(Language::Python);
+        let toy = lang.files().iter();
         let mut files: Vec<_> = toy
-            .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
+            .map(|(file, text)| ((*file).to_owned(), text.replace(NAME, name)))
             .collect();
         for (name, table, sources) in PROGRAMS {
             if self.with.iter().any(|part| (*part == Part::Model) == (name == "model")) {
-                let (file, command) = self.lang.program(name);
+                let (file, command) = lang.program(name);
                 files[0].1 += &format!("\n{}\n", table.replace("COMMAND", &command));
-                files.push((file, sources[self.lang as usize].to_owned()));
+                files.push((file, sources[lang as usize].replace(NAME, name)));
             }
         }
         files
@@ -132,8 +151,9 @@ impl InitArgs {
 
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
-    let files = args.files();
-    write(&args.name, &files).map_err(usage)?;
+    let name = args.name.file_name().unwrap_or_default().to_string_lossy();
+    let files = args.files(&name);
+    write(&args.name, &name, &files).map_err(usage)?;
     let file = args.name.join("store.toml");
     let file = shell_word(&file.display().to_string());
     for (name, _) in files {
@@ -144,22 +164,21 @@ pub fn run(args: &InitArgs) -> Exit {
     Ok(0)
 }
 
-fn write(folder: &Path, files: &[(String, String)]) -> anyhow::Result<()> {
-    let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+fn write(folder: &Path, name: &str, files: &[(String, String)]) -> anyhow::Result<()> {
     // It becomes the name of a package in Rust and of a module in Go.
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     if !is_plain {
-        bail!("{name:?} cannot be the name of a system: expected a letter, then letters, digits, `-` and `_`");
+        bail!("{name:?} is not a valid name; start with a letter, and use only letters, digits, `-` and `_`");
     }
     if folder.exists() {
-        bail!("{} is there already: take another name", folder.display());
+        bail!("{} already exists; choose another name", folder.display());
     }
     for (file, text) in files {
         let path = folder.join(file);
         let above = path.parent().unwrap_or(folder);
-        fs::create_dir_all(above).with_context(|| format!("{} cannot be made", above.display()))?;
-        fs::write(&path, text.replace(NAME, &name)).with_context(|| format!("{} cannot be written", path.display()))?;
+        fs::create_dir_all(above).with_context(|| format!("cannot create {}", above.display()))?;
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
 }

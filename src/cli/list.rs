@@ -8,7 +8,7 @@ use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
 
 use super::values::WorldName;
-use tribunal_world_process::system::shipped::SHIPPED;
+use tribunal_world_process::system::shipped::Shipped;
 use tribunal_world_process::system::versions::Versions;
 
 /// Flags of `tribunal list`.
@@ -58,7 +58,7 @@ fn systems() -> Vec<(String, String)> {
             "any release from 3.5 on, such as etcd:3.6.17; built with Go on first use",
         ),
     ];
-    rows.extend(SHIPPED.iter().map(|shipped| row(shipped.name, shipped.about)));
+    rows.extend(Shipped::ALL.iter().map(|shipped| row(shipped.name, shipped.about)));
     rows.push(row(
         "FILE.toml",
         "your own store, described by a system file; `tribunal init` writes one",

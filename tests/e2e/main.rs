@@ -13,6 +13,7 @@
 mod campaign;
 mod cluster;
 mod extensions;
+mod lifecycle;
 mod maelstrom;
 mod models;
 mod monitoring;

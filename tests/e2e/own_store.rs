@@ -140,12 +140,12 @@ fn doctor_names_each_planted_mistake() {
         return;
     }
     doctor_says(&[
-        ("store.toml", "{data}", "{dat}", "there is no placeholder {dat}"),
+        ("store.toml", "{data}", "{dat}", "did you mean \"{data}\""),
         (
             "store.toml",
             "\"cas\"]",
             "\"cas\", \"incr\"]",
-            "register has no function \"incr\"",
+            "unknown function \"incr\"",
         ),
         (
             "store.toml",

@@ -59,6 +59,7 @@ pub struct Diagnosis {
 /// Returns the first mistake in the file, or an error if it has no workload to run.
 pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
     let file = SystemFile::load(path)?;
+    file.require_installed()?;
     if Extensions::load(&file)?.workload_names().next().is_none() {
         file.require_functions()?;
     }
@@ -229,7 +230,8 @@ impl SystemCheck<'_> {
     }
 
     async fn workload(&mut self, workload: Workload) {
-        let nodes = self.cluster.hosts();
+        let mut nodes = self.cluster.hosts();
+        nodes.retain(|node| self.cluster.serves_clients(*node));
         if let ClientKind::Etcd(_) = self.file.client {
             self.report(
                 Ok(()),

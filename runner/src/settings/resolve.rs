@@ -72,6 +72,10 @@ impl Settings {
         let Some(file) = system.file() else {
             return self.resolve_for(system, registry, selection, Extensions::default());
         };
+        file.require_installed()?;
+        if let Some(nodes) = self.nodes {
+            system.details_for(nodes)?;
+        }
         let (extensions, mut registry) = (Extensions::load(file)?, registry.clone());
         extensions.register(&mut registry);
         self.described_by(file, &extensions)?

@@ -14,9 +14,12 @@ mod described;
 mod disks;
 mod halts;
 mod leaders;
+mod lifecycle;
 mod links;
+mod log_summary;
 mod named;
 mod node;
+mod probes;
 mod ready;
 mod restarts;
 mod shared;
@@ -97,10 +100,13 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or 90
-    /// for a system that a file describes, since virtual machines start slowly.
+    /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or the
+    /// time that the system's file allows.
     pub fn new(system: System, nodes: u16, run_dir: impl Into<PathBuf>) -> Self {
-        let start_timeout = Duration::from_secs(if system.file().is_some() { 90 } else { 30 });
+        let start_timeout = match system.file() {
+            Some(file) => file.details().unwrap_or_default().timeouts.start,
+            None => Duration::from_secs(30),
+        };
         Self {
             system,
             nodes,
@@ -172,8 +178,7 @@ impl Cluster {
             monitor,
         };
         cluster.shared.build().await?;
-        cluster.shared.start_all()?;
-        cluster.shared.wait_until_ready(timeout, true).await?;
+        cluster.shared.start_cluster(timeout).await?;
         Ok(cluster)
     }
 
@@ -190,6 +195,11 @@ impl Cluster {
     /// Returns all nodes, in order: members and those that can become members.
     pub fn hosts(&self) -> Vec<NodeId> {
         self.shared.hosts()
+    }
+
+    /// Returns true if clients connect to a node; nodes of some roles only support the others.
+    pub fn serves_clients(&self, node: NodeId) -> bool {
+        self.shared.details.roles.serves_clients(node)
     }
 
     /// Returns the membership state.

@@ -157,7 +157,7 @@ pub enum WorldError {
     Closed,
 
     /// A node exited before the cluster was ready.
-    #[error("{node} ended while it was starting ({status}); the end of {log:?}:\n{tail}")]
+    #[error("{node} failed to start ({status}); from {log:?}:\n{tail}")]
     DiedAtStart {
         /// The node.
         node: NodeId,
@@ -170,7 +170,7 @@ pub enum WorldError {
     },
 
     /// The cluster did not become ready in time.
-    #[error("the cluster was not ready within {within:?}: {what}; the end of {log:?}:\n{tail}")]
+    #[error("the cluster was not ready within {within:?}: {what}; from {log:?}:\n{tail}")]
     NotReady {
         /// The time limit.
         within: Duration,

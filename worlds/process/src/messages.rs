@@ -9,6 +9,8 @@
 //! clients whose own timeout is a little longer than ours. Blocking is not a violation, because a client may wait for
 //! its store for as long as a fault lasts. The same goes for a replacement process that cannot connect during `init`.
 
+mod routing;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -20,14 +22,13 @@ use nix::sys::signal::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tribunal_history::{CauseCode, NodeId};
-use tribunal_maelstrom::{BadLine, Body, Lines, Message};
+use tribunal_maelstrom::{BadLine, Body, ErrorCode, Lines, Message};
 use tribunal_workload::{Call, Client, Failure, Response};
 
 use crate::children::{Child, Launch, Spawner, Surroundings};
 use crate::cluster::log_tail;
-
-/// Time for a client to answer `init`; enough to start a virtual machine on a busy machine.
-const INIT_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) use routing::KnownLeader;
+use routing::Router;
 
 /// Time for a late response before the process is replaced.
 const LATE_WITHIN: Duration = Duration::from_secs(5);
@@ -63,6 +64,8 @@ pub(crate) struct ClientStart {
     pub(crate) launch: Launch,
     pub(crate) directory: PathBuf,
     pub(crate) nodes: Vec<NodeId>,
+    /// Time that the process has to respond to `init`.
+    pub(crate) init_within: Duration,
 }
 
 /// A client of one node.
@@ -77,6 +80,9 @@ pub struct MessageClient {
     running: Option<Running>,
     /// True once a process of this client has accepted `init`.
     has_started: bool,
+    /// True once a process of this client has exited, or has violated the protocol.
+    has_crashed: bool,
+    router: Option<Router>,
 }
 
 /// The running process of a client.
@@ -144,7 +150,29 @@ impl MessageClient {
             troubles,
             running: None,
             has_started: false,
+            has_crashed: false,
+            router: None,
         }
+    }
+
+    /// Starts the process if necessary, sends a request that is not part of a workload, and returns the response. The
+    /// error is human-readable.
+    pub(crate) async fn request(&mut self, body: Body, deadline: Instant) -> Result<Body, String> {
+        let left = || deadline.saturating_duration_since(Instant::now());
+        let response = match self.prepare(left()).await {
+            Ok(()) => self.ask(body, left()).await,
+            Err(failure) => Err(failure),
+        };
+        response.map_err(|failure| match failure {
+            Failure::NotSent(text) | Failure::Broken(text) | Failure::Indefinite { text, .. } => text,
+            Failure::Status { message, .. } => message,
+            Failure::Deadline => "the client did not respond in time".to_owned(),
+        })
+    }
+
+    /// Returns true once a process of this client has exited, or has violated the protocol.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.has_crashed
     }
 
     /// Sends a request and waits for the response, which may be an error message.
@@ -185,7 +213,8 @@ impl MessageClient {
         }
     }
 
-    fn given_up(&self, trouble: Trouble) -> Failure {
+    fn given_up(&mut self, trouble: Trouble) -> Failure {
+        self.has_crashed |= trouble.code != CauseCode::Timeout;
         if trouble.is_wrong {
             self.troubles.note(trouble.text.clone());
         }
@@ -243,7 +272,11 @@ impl MessageClient {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        let patience = if running.is_ready { LATE_WITHIN } else { INIT_WITHIN };
+        let patience = if running.is_ready {
+            LATE_WITHIN
+        } else {
+            self.start.init_within
+        };
         let (trouble, answer) = match running.open {
             None => (running.unasked().await, None),
             Some(since) => {
@@ -378,6 +411,7 @@ impl Client for MessageClient {
     }
 
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
+        self.route();
         self.prepare(within).await
     }
 
@@ -385,6 +419,12 @@ impl Client for MessageClient {
         let Call::Message(body) = call else {
             return Err(Failure::NotSent("this client knows messages only".to_owned()));
         };
-        tribunal_workload::classify::of_message(self.ask(body, within).await?)
+        let response = self.ask(body, within).await;
+        if let Some(router) = &mut self.router {
+            let is_unavailable = |code: ErrorCode| code == ErrorCode::TEMPORARILY_UNAVAILABLE || !code.is_definite();
+            let has_failed = |body: &Body| body.as_error().is_some_and(|(code, _)| is_unavailable(code));
+            router.must_choose = response.as_ref().map_or(true, has_failed);
+        }
+        tribunal_workload::classify::of_message(response?)
     }
 }

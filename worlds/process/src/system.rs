@@ -142,10 +142,10 @@ impl System {
                 defects: defects.join(", "),
             });
         }
-        if let Some(shipped) = Shipped::named(text) {
-            return Ok(Self::File(Arc::new(SystemFile::load(&shipped.unpack()?)?)));
+        if let Some((shipped, options)) = Shipped::with_options(text) {
+            return Ok(Self::File(Arc::new(shipped.load(options)?)));
         }
-        if text.ends_with(".toml") {
+        if is_file(text) {
             return Ok(Self::File(Arc::new(SystemFile::load(Path::new(text))?)));
         }
         match text.split_once(':') {
@@ -168,13 +168,16 @@ impl System {
 
     /// Returns whether this value of `--system` is a system that a file describes.
     pub fn is_described(text: &str) -> bool {
-        text.ends_with(".toml") || Shipped::named(text).is_some()
+        is_file(text) || Shipped::with_options(text).is_some()
     }
 
     /// Returns whether this value of `--system` names a program, or a file that names one, rather than a known system.
     pub fn names_program(text: &str) -> bool {
+        if let Some((shipped, options)) = Shipped::with_options(text) {
+            return shipped.may_name_program(options);
+        }
         let program = text.split_once(':').map(|(_, program)| program);
-        text.ends_with(".toml") || program.is_some_and(|program| versions::version(program).is_none())
+        is_file(text) || program.is_some_and(|program| versions::version(program).is_none())
     }
 
     /// Returns the name, without the path.
@@ -200,7 +203,7 @@ impl System {
         match self {
             Self::Builtin(builtin) => &builtin.executable,
             Self::Etcd(etcd) => &etcd.binary,
-            Self::File(file) => &file.path,
+            Self::File(file) => file::options::split(&file.path).0,
         }
     }
 
@@ -219,6 +222,17 @@ impl System {
     pub fn details(&self) -> Result<file::Details, file::SystemFileError> {
         self.file()
             .map_or_else(|| Ok(file::Details::default()), SystemFile::details)
+    }
+
+    /// Like [`System::details`], with the roles spread over this number of nodes.
+    ///
+    /// # Errors
+    /// Also returns an error if the roles need more nodes.
+    pub fn details_for(&self, nodes: u16) -> Result<file::Details, file::SystemFileError> {
+        let mut details = self.details()?;
+        let resized = details.roles.resize(nodes);
+        resized.map_err(|message| file::SystemFileError::at(self.program(), "", 0, message))?;
+        Ok(details)
     }
 
     /// Returns whether its nodes are already running, so that we neither start nor signal them.
@@ -377,6 +391,11 @@ pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
             length => hasher.update(&buffer[..length]),
         }
     }
+}
+
+/// Returns true if this value of `--system` is the path of a system file, with or without options.
+fn is_file(text: &str) -> bool {
+    text.ends_with(".toml") || text.contains(".toml:")
 }
 
 fn url(at: SocketAddr) -> String {

@@ -81,6 +81,12 @@ impl<'a> ProcessWorld<'a> {
         Self { lie, ..self }
     }
 
+    /// Returns those of `nodes` to which clients connect.
+    fn serving(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        nodes.retain(|node| self.cluster.serves_clients(*node));
+        nodes
+    }
+
     /// Returns a client that always uses the same node, whatever happens to it.
     pub fn pinned(&self, node: NodeId) -> TonicClient {
         let url = format!("http://{}", self.cluster.target().endpoint(node));
@@ -114,11 +120,11 @@ impl World for ProcessWorld<'_> {
     type Target = ClusterTarget;
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.cluster.nodes()
+        self.serving(self.cluster.nodes())
     }
 
     fn homes(&self) -> Vec<NodeId> {
-        self.cluster.hosts()
+        self.serving(self.cluster.hosts())
     }
 
     fn env(&self) -> &ToolEnv {

@@ -1,7 +1,7 @@
-"""Speaks for one node of the store: Maelstrom's messages on standard input and output.
+"""A client of one node. It reads requests from standard input and writes responses to standard output, as JSON lines.
 
-The answers matter most. An error 11 promises that nothing was done and never will be; an error 0 says that nobody knows.
-When in doubt it is 0: a wrong 11 accuses an innocent store.
+Error 11 promises that the request did not and will not take effect. Error 0 means that the outcome is unknown.
+If in doubt, return 0: a wrong 11 causes false violations.
 """
 
 import json
@@ -13,7 +13,7 @@ store = None
 
 
 def ask(*words):
-    """Sends a line to the store and returns its answer."""
+    """Sends a line to the store and returns its response."""
     global store
     try:
         store = store or socket.create_connection((host, int(port)), timeout=0.9).makefile("rw")

@@ -1,6 +1,6 @@
 //! Nodes of a system that a file describes: its own commands start, check and fault them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,36 +10,28 @@ use tokio::net::unix::pipe;
 use tribunal_history::{FaultKind, NodeId, NodeState};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::node::{Node, log_tail};
+use super::node::{Lifecycle, Node, log_tail};
+use super::probes::Request;
 use super::shared::Shared;
-use crate::children::{Child, Ending, Launch, Surroundings};
+use crate::children::{Child, Ending, Launch, NOT_FOUND, Surroundings};
 use crate::error::WorldError;
-use crate::host::{self, Job, Output};
-use crate::messages::{ClientStart, MessageClient};
+use crate::host::{self, Output};
+use crate::messages::{ClientStart, MessageClient, Troubles};
 use crate::system::System;
-use crate::system::file::{ClientKind, FaultCommands, Nodes, SystemFile};
+use crate::system::file::{ClientKind, FaultCommands, Route, SystemFile};
 use crate::system::template::{Place, Template, Values};
 
-/// Timeout of a command that checks a node; enough to start Python on a busy machine.
-const LOOK_WITHIN: Duration = Duration::from_secs(5);
-
-/// Timeout of a command that names the leader; after 2 seconds the nemesis would choose another node.
+/// Time within which the nemesis needs the leader; after 2 seconds it would choose another node.
 const LEADER_WITHIN: Duration = Duration::from_millis(1_800);
 
 /// Interval between checks for the leader: commands cost more than a request.
 const LEADER_LOOK: Duration = Duration::from_millis(500);
-
-/// Timeout of a command that prints a node's data.
-const HOLDS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Timeout of a command that faults a node: container engines need seconds, and the nemesis waits for 20.
 const FAULT_WITHIN: Duration = Duration::from_secs(18);
 
 /// Maximum time that a fault waits for restarted nodes; well below the time that the nemesis allows for its end.
 const RESTART_WITHIN: Duration = Duration::from_secs(8);
-
-/// Timeout of the system's build; it may have to download dependencies.
-const BUILD_WITHIN: Duration = Duration::from_secs(900);
 
 /// Timeout for connecting to a node.
 const CONNECT_WITHIN: Duration = Duration::from_millis(300);
@@ -103,7 +95,9 @@ impl Shared {
         std::fs::create_dir_all(folder).map_err(WorldError::file("make", folder))?;
         let log = folder.join("build.log");
         let values = Values::of_endpoint(NodeId(1), &file.folder, "");
-        let built = self.command(file, build, None, &values, &log, BUILD_WITHIN).await;
+        let built = self
+            .command(file, build, None, &values, &log, self.details.timeouts.build)
+            .await;
         built.map(drop).map_err(|reason| WorldError::Build {
             reason,
             tail: log_tail(&log, 15),
@@ -113,8 +107,17 @@ impl Shared {
 
     /// Returns the values of the placeholders in the system's file for a node.
     pub(super) fn values(&self, file: &SystemFile, node: NodeId) -> Values {
+        let mut members: BTreeSet<NodeId> = self.membership.members().into_keys().collect();
+        members.insert(node);
+        let members = members.into_iter().map(|member| self.own_values(file, member));
+        self.own_values(file, node).with_members(members.collect())
+    }
+
+    /// Like [`Shared::values`], without the nodes that lists cover.
+    pub(super) fn own_values(&self, file: &SystemFile, node: NodeId) -> Values {
+        let role = self.details.roles.name_of(node);
         if let Some(endpoint) = file.endpoint(node) {
-            return Values::of_endpoint(node, &file.folder, endpoint);
+            return Values::of_endpoint(node, &file.folder, endpoint).with_role(role);
         }
         let place = |node| Place {
             node,
@@ -123,27 +126,12 @@ impl Shared {
         };
         let places: Vec<Place> = self.hosts().into_iter().map(place).collect();
         let data = std::path::absolute(self.data(node)).unwrap_or_else(|_| self.data(node));
-        Values::of_node(node, (&file.folder, &data), self.addresses.client(node), &places)
-    }
-
-    /// Writes a node's files, and returns the job that starts it.
-    pub(super) fn start_described(&self, file: &SystemFile, node: NodeId) -> Result<Job, WorldError> {
-        let Nodes::Started(command) = &file.nodes else {
-            return Err(WorldError::Closed);
-        };
-        let values = self.values(file, node);
-        for (name, text) in &command.files {
-            // The system may have modified its settings there, and must find them again.
-            self.host(node)
-                .write_new(&self.data(node).join(name), values.fill(text).as_bytes())?;
-        }
-        let job = self.job(node, command.command.render(&values), self.log(node));
-        Ok(job.directory(&file.folder))
+        Values::of_node(node, (&file.folder, &data), self.addresses.client(node), &places).with_role(role)
     }
 
     /// Runs a command to its end, and returns the beginning of its output. It runs on `node`, if Tribunal
     /// starts that. The error is human-readable.
-    async fn command(
+    pub(super) async fn command(
         &self,
         file: &SystemFile,
         command: &Template,
@@ -174,7 +162,7 @@ impl Shared {
         let words = command.render(values);
         let output = match node.filter(|_| !self.config.system.is_running()) {
             Some(node) => {
-                let job = self.job(node, words, log.to_owned()).directory(&file.folder);
+                let job = self.described_job(file, node, words, log.to_owned());
                 let job = if limits.leaves_others { job.leaves_others() } else { job };
                 let Limits { within, output_max, .. } = limits;
                 let ran = self.host(node).run(job, host::Limits { within, output_max }).await;
@@ -188,13 +176,36 @@ impl Shared {
             Some(ending) => {
                 let last = log_tail(log, 1);
                 let said = if last.is_empty() { printed() } else { last };
-                Err(format!(
-                    "{name:?} ended with {ending}: {}",
+                let reason = format!(
+                    "{name:?} failed with {ending}: {}",
                     tribunal_maelstrom::excerpt(said.as_bytes())
-                ))
+                );
+                if let Some(node) = node.filter(|_| ending.code() == Some(NOT_FOUND.into())) {
+                    let _ = self.probes.fatal.set((node, reason.clone(), "commands.log"));
+                }
+                Err(reason)
             }
-            None => Err(format!("{name:?} did not end within {} s", limits.within.as_secs())),
+            None => Err(format!("{name:?} timed out after {:?}; see [timeouts]", limits.within)),
         }
+    }
+
+    /// Runs a probe that is a program. `is_dump` is true if it prints the node's data.
+    pub(super) async fn run_probe(
+        &self,
+        file: &SystemFile,
+        command: &Template,
+        node: NodeId,
+        within: Duration,
+        is_dump: bool,
+    ) -> Result<String, String> {
+        let (values, log) = (self.values(file, node), self.hook_log(node));
+        let limits = Limits {
+            within,
+            output_max: if is_dump { HOLDS_MAX } else { OUTPUT_MAX },
+            leaves_others: false,
+        };
+        self.command_with(file, command, Some(node), &values, &log, limits)
+            .await
     }
 
     /// Runs a command on this machine, outside of any node. What it leaves running, such as a server that it restarted,
@@ -249,7 +260,7 @@ impl Shared {
     async fn look_at(&self, file: &SystemFile, nodes: Vec<NodeId>) -> BTreeMap<NodeId, String> {
         let looks = nodes
             .into_iter()
-            .map(|node| async move { (node, self.is_ready(file, node).await) });
+            .map(|node| async move { (node, self.query(file, Request::Ready, node).await) });
         let mut missing = BTreeMap::new();
         for (node, answer) in futures_util::future::join_all(looks).await {
             let mut state = self.lock();
@@ -280,15 +291,8 @@ impl Shared {
         }
     }
 
-    /// Returns a human-readable error if a node is not ready.
-    async fn is_ready(&self, file: &SystemFile, node: NodeId) -> Result<(), String> {
-        if let Some(ready) = &file.ready {
-            let (values, log) = (self.values(file, node), self.hook_log(node));
-            return self
-                .command(file, ready, Some(node), &values, &log, LOOK_WITHIN)
-                .await
-                .map(drop);
-        }
+    /// Returns a human-readable error if a node's client port is not open.
+    pub(super) async fn accepts_connections(&self, file: &SystemFile, node: NodeId) -> Result<(), String> {
         let client = match file.endpoint(node) {
             Some(endpoint) => endpoint.to_owned(),
             None => self.addresses.client(node).to_string(),
@@ -302,26 +306,37 @@ impl Shared {
 
     /// Returns the first node that is not ready, with the reason.
     pub(super) async fn missing_described(&self, file: &SystemFile) -> Option<(NodeId, String)> {
-        let is_ready = |node: &NodeId| self.lock().node(*node).up().is_some_and(|up| up.ready);
-        let unknown = self.hosts().into_iter().filter(|node| !is_ready(node)).collect();
+        let is_awaited = |node: &NodeId| match &self.lock().node(*node).lifecycle {
+            Lifecycle::Up(up) => !up.ready,
+            Lifecycle::Down { .. } => true,
+            // Its role starts later, or it is not a member.
+            Lifecycle::Unborn | Lifecycle::Gone => self.config.system.is_running(),
+        };
+        let unknown = self.hosts().into_iter().filter(is_awaited).collect();
         let missing = self.look_at(file, unknown).await.into_iter().next();
         missing.map(|(node, reason)| (node, format!("{node} is not ready: {reason}")))
     }
 
     /// Returns the leader, if the system's file has a command for it.
     pub(super) async fn leader_described(&self, file: &SystemFile) -> Option<NodeId> {
-        let leader = file.leader.as_ref()?;
-        let hosts = self.hosts();
-        let answers = self.able_to_answer().into_iter().map(|node| async move {
-            let (values, log) = (self.values(file, node), self.hook_log(node));
-            self.command(file, leader, Some(node), &values, &log, LEADER_WITHIN)
-                .await
-        });
+        match self.details.timeouts.leader <= LEADER_WITHIN {
+            true => self.poll_leader(file).await,
+            false => self.probes.leader.get(),
+        }
+    }
+
+    async fn poll_leader(&self, file: &SystemFile) -> Option<NodeId> {
+        file.leader.as_ref()?;
+        let nodes = self.able_to_answer().into_iter();
+        let answers = nodes
+            .filter(|node| self.details.roles.serves_clients(*node))
+            .map(|node| async move {
+                let output = self.query(file, Request::Leader, node).await.ok()?;
+                self.named_leader(file, node, &output)
+            });
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for named in futures_util::future::join_all(answers).await.into_iter().flatten() {
-            if let Some(named) = hosts.iter().find(|host| host.to_string() == named) {
-                *votes.entry(*named).or_default() += 1;
-            }
+            *votes.entry(named).or_default() += 1;
         }
         self.lock().named.current(&votes)
     }
@@ -340,7 +355,8 @@ impl Shared {
             return;
         };
         while file.leader.is_some() {
-            let leader = self.leader_described(file).await;
+            let leader = self.poll_leader(file).await;
+            self.probes.leader.set(leader);
             {
                 let mut state = self.lock();
                 let leader = leader.map(|node| (node, state.node(node).incarnation));
@@ -357,29 +373,48 @@ impl Shared {
     /// human-readable.
     pub(super) async fn holdings(&self) -> Option<BTreeMap<NodeId, Result<Vec<String>, String>>> {
         let file = self.config.system.file()?;
-        let holds = file.holds.as_ref()?;
-        let answers = self.hosts().into_iter().map(|node| async move {
-            let (values, log) = (self.values(file, node), self.hook_log(node));
-            let limits = Limits {
-                within: HOLDS_WITHIN,
-                output_max: HOLDS_MAX,
-                leaves_others: false,
-            };
-            let printed = self.command_with(file, holds, Some(node), &values, &log, limits).await;
+        file.holds.as_ref()?;
+        let answers = self.serving_nodes().into_iter().map(|node| async move {
+            let printed = self.query(file, Request::Holds, node).await;
             (node, printed.map(|text| text.lines().map(str::to_owned).collect()))
         });
         Some(futures_util::future::join_all(answers).await.into_iter().collect())
     }
 
+    /// Returns client `number`, which starts at `node`, if the system's clients are processes.
     pub(super) fn message_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
-        let System::File(file) = &self.config.system else {
-            return None;
-        };
+        let client = self.pinned_client(node, number, self.troubles.clone())?;
+        if self.details.route != Route::Leader {
+            return Some(client);
+        }
+        let nodes = self
+            .hosts()
+            .into_iter()
+            .filter(|node| self.details.roles.serves_clients(*node));
+        let starts = nodes.filter_map(|node| Some((node, self.client_start(node)?)));
+        let leader = self
+            .config
+            .system
+            .file()?
+            .leader
+            .as_ref()
+            .map(|_| self.probes.leader.clone());
+        Some(client.routed(starts.collect(), leader, number))
+    }
+
+    /// Returns a client that stays with `node`.
+    pub(super) fn pinned_client(&self, node: NodeId, number: u32, troubles: Troubles) -> Option<MessageClient> {
+        let start = self.client_start(node)?;
+        Some(MessageClient::new(node, number, start, self.client_spawner(), troubles))
+    }
+
+    fn client_start(&self, node: NodeId) -> Option<ClientStart> {
+        let file = self.config.system.file()?;
         let ClientKind::Command(command, _) = &file.client else {
             return None;
         };
         let mut words = command.render(&self.values(file, node)).into_iter();
-        let start = ClientStart {
+        Some(ClientStart {
             launch: Launch {
                 program: words.next().unwrap_or_default().into(),
                 arguments: words.collect(),
@@ -387,14 +422,8 @@ impl Shared {
             },
             directory: file.folder.clone(),
             nodes: self.hosts(),
-        };
-        Some(MessageClient::new(
-            node,
-            number,
-            start,
-            self.client_spawner(),
-            self.troubles.clone(),
-        ))
+            init_within: self.details.timeouts.client,
+        })
     }
 
     /// Returns the commands of a fault, if the system's file has some.
@@ -449,7 +478,10 @@ impl Shared {
         let mut proofs = Vec::new();
         for node in nodes {
             let (values, log) = (self.values(file, *node), self.hook_log(*node));
-            match self.command(file, check, Some(*node), &values, &log, LOOK_WITHIN).await {
+            match self
+                .command(file, check, Some(*node), &values, &log, self.details.timeouts.probe)
+                .await
+            {
                 Ok(printed) => proofs.push(format!("{node}: {}", tribunal_maelstrom::excerpt(printed.as_bytes()))),
                 Err(reason) => return Effect::NotYet(format!("{node}: {reason}")),
             }

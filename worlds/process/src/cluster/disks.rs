@@ -76,7 +76,6 @@ impl Shared {
     }
 
     /// Makes everything durable that a running node has written.
-    #[expect(dead_code, reason = "for the lifecycle of system files")]
     pub(super) async fn sync_disk(&self, node: NodeId) -> io::Result<()> {
         if !self.config.own_disks {
             return Ok(());

@@ -105,18 +105,22 @@ const TAIL_BYTES: u64 = 16 << 10;
 
 /// Returns the last `lines` lines of a log; empty if there is none. The output of a system under test need not be text.
 pub fn log_tail(log: &Path, lines: usize) -> String {
+    let text = read_tail(log, TAIL_BYTES);
+    let all: Vec<&str> = text.lines().collect();
+    all[all.len().saturating_sub(lines)..].join("\n")
+}
+
+/// Returns at most the last `size` bytes of a log; empty if there is none.
+pub(super) fn read_tail(log: &Path, size: u64) -> String {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(log)?;
         let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
+        file.seek(SeekFrom::Start(length.saturating_sub(size)))?;
         let mut bytes = Vec::new();
-        file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+        file.take(size).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
-    let bytes = read().unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let all: Vec<&str> = text.lines().collect();
-    all[all.len().saturating_sub(lines)..].join("\n")
+    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
 }
 
 /// Returns the last line of a log, or the message before the stack trace with which a program in Go ends.

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use tribunal_history::NodeId;
 
-use super::node::{Lifecycle, log_tail};
+use super::log_summary::log_summary;
+use super::node::Lifecycle;
 use super::shared::Shared;
 use super::status::NodeStatus;
 use crate::error::WorldError;
@@ -13,9 +14,6 @@ use crate::system::System;
 
 /// Interval between checks whether the nodes are ready; each one polls them all.
 const READY_LOOK: Duration = Duration::from_millis(50);
-
-/// Number of log lines in an error.
-const TAIL_LINES: usize = 15;
 
 impl Shared {
     pub(super) async fn wait_until_ready(&self, within: Duration, starting: bool) -> Result<(), WorldError> {
@@ -26,26 +24,32 @@ impl Shared {
                 System::Builtin(_) | System::Etcd(_) => self.missing(&self.observe().await),
             };
             if starting {
-                self.check_alive()?;
+                self.check_startup()?;
             }
             let Some((node, what)) = missing else {
                 return Ok(());
             };
             if Instant::now() > deadline {
-                let log = self.log(node);
-                let tail = log_tail(&log, TAIL_LINES);
-                return Err(WorldError::NotReady {
-                    within,
-                    what,
-                    log,
-                    tail,
-                });
+                return Err(self.not_ready(node, within, what));
             }
             tokio::time::sleep(READY_LOOK).await;
         }
     }
 
-    fn check_alive(&self) -> Result<(), WorldError> {
+    /// Returns the error for a start that took too long, with the log of `node`.
+    pub(super) fn not_ready(&self, node: NodeId, within: Duration, what: String) -> WorldError {
+        let log = self.log(node);
+        let tail = log_summary(&log);
+        WorldError::NotReady {
+            within,
+            what,
+            log,
+            tail,
+        }
+    }
+
+    /// Returns an error if the start cannot succeed any more: a node has exited, or one of its commands cannot work.
+    pub(super) fn check_startup(&self) -> Result<(), WorldError> {
         let mut state = self.lock();
         self.reap(&mut state);
         for node in state.nodes.values() {
@@ -54,12 +58,21 @@ impl Shared {
                 return Err(WorldError::DiedAtStart {
                     node: node.id,
                     status: ending.to_string(),
-                    tail: log_tail(&log, TAIL_LINES),
+                    tail: log_summary(&log),
                     log,
                 });
             }
         }
-        Ok(())
+        let Some((node, status, log)) = self.probes.fatal.get() else {
+            return Ok(());
+        };
+        let log = self.directory(*node).join(log);
+        Err(WorldError::DiedAtStart {
+            node: *node,
+            status: status.clone(),
+            tail: log_summary(&log),
+            log,
+        })
     }
 
     /// Returns the first node that is not ready, or does not agree with the others on a leader, with the reason.

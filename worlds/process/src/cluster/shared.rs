@@ -25,6 +25,7 @@ use super::leaders::{Claim, Leaders};
 use super::links::LinkFault;
 use super::named::NamedLeaders;
 use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
+use super::probes::Probes;
 use super::restarts::{Renewed, Slowed};
 use super::status::{NodeStatus, ask, channel, name_leaders};
 use super::target::PendingRequest;
@@ -53,7 +54,6 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Shared {
     pub(super) config: ClusterConfig,
     /// The further settings of the system's file; the defaults if it has none.
-    #[allow(dead_code, reason = "no setting of a running cluster is in it yet")]
     pub(super) details: Details,
     pub(super) addresses: Addresses,
     pub(super) membership: Arc<Membership>,
@@ -61,6 +61,7 @@ pub(super) struct Shared {
     pub(super) spawner: Arc<Spawner>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
     pub(super) troubles: Troubles,
+    pub(super) probes: Probes,
     pub(super) client_cuts: ClientCuts,
     pub(super) dialer: Dialer,
     pub(super) recorder: Arc<dyn ClusterRecorder>,
@@ -148,10 +149,11 @@ impl Shared {
             Box::new(Local::new(agents, config.trampoline.clone(), log))
         };
         Ok(Self {
-            details: config.system.details()?,
+            details: config.system.details_for(config.nodes)?,
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
             hosts: ids.iter().map(|&id| (id, host(id))).collect(),
             troubles: Troubles::default(),
+            probes: Probes::default(),
             client_cuts: ClientCuts::new(dialer.clone()),
             recorder,
             channels: ids.iter().map(channel).collect(),
@@ -317,7 +319,10 @@ impl Shared {
             .join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
         let assertions = std::path::absolute(&assertions).unwrap_or(assertions);
         let mut job = match &self.config.system {
-            System::File(file) => self.start_described(file, id)?,
+            System::File(file) => {
+                let is_new = matches!(node.lifecycle, Lifecycle::Unborn | Lifecycle::Gone);
+                self.start_described(file, id, is_new, node.joined)?
+            }
             System::Builtin(_) | System::Etcd(_) => {
                 self.job(id, [vec![system.program().into()], arguments].concat(), self.log(id))
             }

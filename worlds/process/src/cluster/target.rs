@@ -231,6 +231,11 @@ impl Target for ClusterTarget {
         self.operator.settles_within()
     }
 
+    fn may_hit(&self, fault: &Fault, node: NodeId) -> bool {
+        let roles = &self.shared.details.roles;
+        roles.allows(node, |name| tribunal_nemesis::is_called(fault, name))
+    }
+
     fn abilities(&self) -> BTreeSet<FaultKind> {
         let links = self.shared.has_links() && self.shared.hosts().len() > 1;
         let mut kinds = self.shared.config.system.kinds();

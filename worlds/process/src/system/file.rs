@@ -10,19 +10,29 @@ pub(crate) mod document;
 pub(crate) mod error;
 mod faults;
 mod node;
+pub(crate) mod options;
+mod references;
+mod requires;
+mod roles;
+mod timeouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_workload::Workload;
 
 use super::template::Template;
+pub use client::Route;
 pub use command::Words;
 pub use details::Details;
 use document::Document;
 pub use error::SystemFileError;
+pub(crate) use roles::Role;
+pub use roles::Roles;
+pub use timeouts::Timeouts;
 
 /// Maximum size of a system file; usual ones have a kilobyte or two.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -30,7 +40,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// A system that a file describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemFile {
-    /// The path of the file.
+    /// The path of the file, followed by `:NAME=VALUE,...` if options are set.
     pub path: PathBuf,
     /// The absolute path of its folder, in which commands run.
     pub folder: PathBuf,
@@ -101,29 +111,27 @@ pub struct FaultCommands {
 }
 
 impl SystemFile {
-    /// Reads and parses the file at `path`.
+    /// Reads and parses the file at `path`, which may end with options: `store.toml:sync=off`.
     ///
     /// # Errors
     /// Returns an error if it cannot be read, or has a mistake.
     pub fn load(path: &Path) -> Result<Self, SystemFileError> {
-        let text = Self::text(path)?;
-        let absolute = std::path::absolute(path).map_err(|error| unreadable(path, &error))?;
+        let text = read(options::split(path).0)?;
+        let absolute = std::path::absolute(options::split(path).0).map_err(|error| unreadable(path, &error))?;
         Self::parse(path, &absolute, &text)
     }
 
-    /// Returns the text of the file at `path`.
+    /// Returns the text of the file at `path`, with the values of its options filled in.
     ///
     /// # Errors
-    /// Returns an error if it cannot be read, or is too large for a system file.
+    /// Returns an error if it cannot be read, is too large for a system file, or has a mistake in its options.
     pub fn text(path: &Path) -> Result<String, SystemFileError> {
-        let size = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
-        if size > FILE_BYTES_MAX {
-            return Err(unreadable(
-                path,
-                &format!("it has {size} bytes, which no system file has"),
-            ));
+        let text = read(options::split(path).0)?;
+        match text.parse::<toml::Table>() {
+            Ok(_) => with_options(path, &text),
+            // Parsing reports the error.
+            Err(_) => Ok(text),
         }
-        std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))
     }
 
     /// Parses the text of the file at `path`; commands run in the folder of its `absolute` path.
@@ -140,12 +148,25 @@ impl SystemFile {
         absolute: &Path,
         text: &str,
     ) -> Result<(Self, Details), SystemFileError> {
-        let read = toml::from_str::<Document>(text).map_err(|error| {
-            let message = error.message().replace('\n', "; ");
-            (error.span().unwrap_or(0..0), message)
-        });
-        let file = read.and_then(|document| document.check(path, absolute));
-        file.map_err(|(at, message)| SystemFileError::at(path, text, at.start, message))
+        let text = with_options(path, text)?;
+        let document = toml::from_str::<Document>(&text).map_err(error::of_toml);
+        let file = document.and_then(|document| document.check(path, absolute));
+        let file = file.and_then(|(file, details)| references::check(&text, &file, &details).map(|()| (file, details)));
+        file.map_err(|mistake| SystemFileError::at(path, &text, error::offset(&mistake, &text), mistake.1))
+    }
+
+    /// Checks that everything in the file's `[requires]` table is installed.
+    ///
+    /// # Errors
+    /// Returns an error that names what is missing, and how to install it.
+    pub fn require_installed(&self) -> Result<(), SystemFileError> {
+        let details = self.details()?;
+        let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));
+        let checked = details.requires.check(&self.folder, &search_path.unwrap_or_default());
+        checked.map_err(|(span, message)| {
+            let text = Self::text(&self.path).unwrap_or_default();
+            SystemFileError::at(&self.path, &text, span.start, message)
+        })
     }
 
     /// Returns the functions that the client supports, for each workload.
@@ -185,8 +206,10 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if a mistake has been added to the file since it was loaded.
     pub fn details(&self) -> Result<Details, SystemFileError> {
-        let absolute = self.folder.join(self.path.file_name().unwrap_or_default());
-        match Self::text(&absolute) {
+        let absolute = self
+            .folder
+            .join(options::split(&self.path).0.file_name().unwrap_or_default());
+        match read(&absolute) {
             Ok(text) => Self::parse_with_details(&self.path, &absolute, &text).map(|(_, details)| details),
             Err(_) => Ok(Details::default()),
         }
@@ -214,8 +237,28 @@ impl SystemFile {
     }
 }
 
+/// Reads a file in bounded memory, whatever kind of file it is.
+fn read(path: &Path) -> Result<String, SystemFileError> {
+    let mut text = String::new();
+    let file = std::fs::File::open(path);
+    let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    match size.map_err(|error| unreadable(path, &error))? as u64 {
+        0..=FILE_BYTES_MAX => Ok(text),
+        _ => Err(unreadable(
+            path,
+            &"it is larger than 1 MiB, the limit for a system file",
+        )),
+    }
+}
+
+/// Fills in the options of a file: those at the end of `path`, and the defaults of the others.
+fn with_options(path: &Path, text: &str) -> Result<String, SystemFileError> {
+    let substituted = options::substitute(text, options::split(path).1);
+    substituted.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
+}
+
 fn unreadable(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
-    let message = format!("cannot be read: {reason}; make one with `tribunal init NAME --lang python`");
+    let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME --lang python`");
     SystemFileError::at(path, "", 0, message)
 }
 

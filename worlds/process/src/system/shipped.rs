@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::SystemFile;
 use super::versions::{NO_HOME, Versions};
 use crate::error::WorldError;
 
@@ -17,73 +18,163 @@ pub struct Shipped {
     text: &'static str,
     /// The other files, with their texts.
     files: &'static [(&'static str, &'static str)],
+    /// For a variant of another system: the default value of an option in the file, and the one that replaces it.
+    variant: Option<(&'static str, &'static str)>,
 }
 
-const NATS: &[(&str, &str)] = &[
-    ("stream.sh", include_str!("../../systems/nats/stream.sh")),
-    ("client.py", include_str!("../../systems/nats/client.py")),
-];
+/// Returns the files of a client in Python.
+macro_rules! client {
+    ($directory:literal) => {
+        &[
+            (
+                "client.py",
+                include_str!(concat!("../../systems/", $directory, "/client.py")),
+            ),
+            ("protocol.py", include_str!("../../systems/protocol.py")),
+        ]
+    };
+}
 
-const REDIS: &[(&str, &str)] = &[
-    ("node.sh", include_str!("../../systems/redis/node.sh")),
-    ("client.py", include_str!("../../systems/redis/client.py")),
-];
+const KINE: Shipped = Shipped {
+    name: "kine",
+    about: "etcd's API over SQLite; needs kine in PATH, or Go and a C compiler to build it",
+    text: include_str!("../../systems/kine/kine.toml"),
+    files: &[("build.sh", include_str!("../../systems/kine/build.sh"))],
+    variant: None,
+};
 
-const ZOOKEEPER: &[(&str, &str)] = &[
-    ("state.sh", include_str!("../../systems/zookeeper/state.sh")),
-    ("client.py", include_str!("../../systems/zookeeper/client.py")),
-];
+const MONGODB: Shipped = Shipped {
+    name: "mongodb",
+    about: "a MongoDB replica set; options: w=majority|1, program; needs mongod and pymongo",
+    text: include_str!("../../systems/mongodb/mongodb.toml"),
+    files: client!("mongodb"),
+    variant: None,
+};
 
-/// All systems that come with Tribunal.
-pub const SHIPPED: [Shipped; 7] = [
-    Shipped {
-        name: "kine",
-        about: "etcd's API over SQLite; needs kine in PATH, or Go and a C compiler to build it",
-        text: include_str!("../../systems/kine/kine.toml"),
-        files: &[("build.sh", include_str!("../../systems/kine/build.sh"))],
-    },
-    Shipped {
-        name: "nats",
-        about: "NATS JetStream, a stream with three replicas; needs nats-server, bash and python3",
-        text: include_str!("../../systems/nats/nats.toml"),
-        files: NATS,
-    },
-    Shipped {
-        name: "nats-synced",
-        about: "the same, and each message is synced before it is acknowledged",
-        text: include_str!("../../systems/nats/nats-synced.toml"),
-        files: NATS,
-    },
-    Shipped {
-        name: "redis",
-        about: "Redis with Sentinel; needs redis-server, redis-sentinel, redis-cli and python3",
-        text: include_str!("../../systems/redis/redis.toml"),
-        files: REDIS,
-    },
-    Shipped {
-        name: "redis-wait",
-        about: "the same, and each write waits for a replica",
-        text: include_str!("../../systems/redis/redis-wait.toml"),
-        files: REDIS,
-    },
-    Shipped {
-        name: "zookeeper",
-        about: "ZooKeeper, with a `sync` before each read; needs Debian's zookeeper, bash, and python3 with kazoo",
-        text: include_str!("../../systems/zookeeper/zookeeper.toml"),
-        files: ZOOKEEPER,
-    },
-    Shipped {
-        name: "zookeeper-local",
-        about: "the same without `sync`, so that reads may be stale",
-        text: include_str!("../../systems/zookeeper/zookeeper-local.toml"),
-        files: ZOOKEEPER,
-    },
-];
+const NATS: Shipped = Shipped {
+    name: "nats",
+    about: "NATS JetStream; options: sync=periodic|always, reads=confirmed|leader, program; needs nats-server and nats-py",
+    text: include_str!("../../systems/nats/nats.toml"),
+    files: client!("nats"),
+    variant: None,
+};
+
+const NATS_SYNCED: Shipped = Shipped {
+    name: "nats-synced",
+    about: "the same as nats:sync=always",
+    variant: Some(("periodic", "always")),
+    ..NATS
+};
+
+const PATRONI: Shipped = Shipped {
+    name: "patroni",
+    about: "PostgreSQL with Patroni; options: replication=async|sync; needs postgres, patroni, etcd and psycopg",
+    text: include_str!("../../systems/postgres/patroni.toml"),
+    ..POSTGRES
+};
+
+const POSTGRES: Shipped = Shipped {
+    name: "postgres",
+    about: "one PostgreSQL server; options: isolation=serializable|repeatable-read|read-committed, \
+            synchronous_commit=on|off; needs postgres and psycopg",
+    text: include_str!("../../systems/postgres/postgres.toml"),
+    files: client!("postgres"),
+    variant: None,
+};
+
+const REDIS: Shipped = Shipped {
+    name: "redis",
+    about: "Redis with Sentinel; options: wait=0|1|2; needs redis-server and redis-py",
+    text: include_str!("../../systems/redis/redis.toml"),
+    files: client!("redis"),
+    variant: None,
+};
+
+const REDIS_CLUSTER: Shipped = Shipped {
+    name: "redis-cluster",
+    about: "Redis Cluster with six nodes; options: wait=0|1; needs redis-server and redis-py",
+    text: include_str!("../../systems/redis/redis-cluster.toml"),
+    ..REDIS
+};
+
+const REDIS_WAIT: Shipped = Shipped {
+    name: "redis-wait",
+    about: "the same as redis:wait=1",
+    variant: Some(("0", "1")),
+    ..REDIS
+};
+
+const ZOOKEEPER: Shipped = Shipped {
+    name: "zookeeper",
+    about: "ZooKeeper; options: reads=sync|local, classpath; needs zookeeper and kazoo",
+    text: include_str!("../../systems/zookeeper/zookeeper.toml"),
+    files: client!("zookeeper"),
+    variant: None,
+};
+
+const ZOOKEEPER_LOCAL: Shipped = Shipped {
+    name: "zookeeper-local",
+    about: "the same as zookeeper:reads=local",
+    variant: Some(("sync", "local")),
+    ..ZOOKEEPER
+};
+
+/// Seven of the systems that come with Tribunal. The length is part of its type, so use [`Shipped::ALL`].
+pub const SHIPPED: [Shipped; 7] = [KINE, NATS, NATS_SYNCED, REDIS, REDIS_WAIT, ZOOKEEPER, ZOOKEEPER_LOCAL];
 
 impl Shipped {
+    /// All systems that come with Tribunal.
+    pub const ALL: &[Self] = &[
+        KINE,
+        MONGODB,
+        NATS,
+        NATS_SYNCED,
+        PATRONI,
+        POSTGRES,
+        REDIS,
+        REDIS_CLUSTER,
+        REDIS_WAIT,
+        ZOOKEEPER,
+        ZOOKEEPER_LOCAL,
+    ];
+
     /// Returns the system of this name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        SHIPPED.iter().find(|shipped| shipped.name == name)
+        Self::ALL.iter().find(|shipped| shipped.name == name)
+    }
+
+    /// Returns the text of the system file.
+    pub fn text(&self) -> String {
+        let default = |value| format!("default = \"{value}\"");
+        match self.variant {
+            Some((usual, own)) => self.text.replacen(&default(usual), &default(own), 1),
+            None => self.text.to_owned(),
+        }
+    }
+
+    /// Returns the names and the texts of the files that belong next to the system file.
+    pub fn files(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        self.files.iter().copied()
+    }
+
+    /// Splits `NAME` or `NAME:OPTION=VALUE,...` into a system and its options.
+    pub(super) fn with_options(text: &str) -> Option<(&'static Self, &str)> {
+        let (name, options) = text.split_once(':').unwrap_or((text, ""));
+        Self::named(name).map(|shipped| (shipped, options))
+    }
+
+    /// Returns true if one of these options accepts any text, and so may name a program.
+    pub(super) fn may_name_program(&self, options: &str) -> bool {
+        !super::file::options::are_choices(self.text, options)
+    }
+
+    /// Unpacks the system and loads its file with these options.
+    pub(super) fn load(&self, options: &str) -> Result<SystemFile, WorldError> {
+        let mut path = self.unpack()?.into_os_string();
+        if !options.is_empty() {
+            path.push(format!(":{options}"));
+        }
+        Ok(SystemFile::load(Path::new(&path))?)
     }
 
     /// Writes the files into the user's cache, and returns the path of the system file.
@@ -99,7 +190,7 @@ impl Shipped {
         let folder = folder.join("systems").join(self.name);
         fs::create_dir_all(&folder).map_err(WorldError::file("make", &folder))?;
         let file = folder.join(format!("{}.toml", self.name));
-        write(&file, self.text)?;
+        write(&file, &self.text())?;
         for (name, text) in self.files {
             write(&folder.join(name), text)?;
         }
@@ -121,14 +212,27 @@ fn write(path: &Path, text: &str) -> Result<(), WorldError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::SystemFile;
 
     #[test]
-    fn each_has_a_file_without_mistakes() {
-        for shipped in SHIPPED {
+    fn each_has_a_short_and_valid_file() {
+        for shipped in Shipped::ALL {
             let path = Path::new(shipped.name);
-            let file = SystemFile::parse(path, Path::new("/x/store.toml"), shipped.text);
+            let file = SystemFile::parse(path, Path::new("/x/store.toml"), &shipped.text());
             file.unwrap_or_else(|error| panic!("{error}"));
+            assert!(shipped.text.lines().count() <= 40, "{}", shipped.name);
+            assert_eq!(
+                shipped.variant.is_some(),
+                shipped.text() != shipped.text,
+                "{}",
+                shipped.name
+            );
+        }
+    }
+
+    #[test]
+    fn only_an_option_that_accepts_any_text_may_name_a_program() {
+        for (options, expected) in [("", false), ("sync=always", false), ("sync=always,program=/x", true)] {
+            assert_eq!(NATS.may_name_program(options), expected, "{options}");
         }
     }
 }

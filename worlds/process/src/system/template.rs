@@ -1,11 +1,20 @@
 //! Commands and files with placeholders, as used in system files.
 
+mod syntax;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use tribunal_history::NodeId;
+
+use super::file::error::unknown;
+pub(crate) use syntax::is_word;
+use syntax::{Group, List, Part, parts};
+
+/// The command that stands for a request to the system's client.
+const CLIENT: &str = "@client";
 
 /// The words of a command, with placeholders. It is not run by a shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,30 +23,24 @@ pub struct Template(Vec<String>);
 /// The placeholders that are always available, with their meanings.
 pub const PLACEHOLDERS: [(&str, &str); 16] = [
     ("name", "the node's name: n1, n2, …"),
-    ("number", "its number: 1, 2, …"),
-    ("data", "its data folder"),
-    ("folder", "the folder of the system file"),
-    ("host", "its address"),
-    ("client_port", "its port for clients"),
-    ("peer_port", "its port for other nodes, and that of every proxy"),
+    ("number", "the node's number: 1, 2, …"),
+    ("data", "the node's data directory"),
+    ("folder", "the directory of the system file"),
+    ("host", "the node's IP address"),
+    ("client_port", "the port for clients"),
+    ("peer_port", "the port for other nodes"),
+    ("peer_port_2", "a second port for other nodes"),
+    ("client_url", "the address for clients, as http://HOST:PORT"),
+    ("client", "the address for clients, as HOST:PORT"),
     (
-        "peer_port_2",
-        "another port for other nodes, and that of another proxy, for a node that needs two",
+        "peer_url",
+        "the address to listen on for other nodes, as http://HOST:PORT",
     ),
-    ("client_url", "where clients find it: http://HOST:PORT"),
-    ("client", "the same as HOST:PORT"),
-    ("peer_url", "where it listens for other nodes: http://HOST:PORT"),
-    ("peer", "the same as HOST:PORT"),
-    ("link", "where the other nodes find it: a proxy of ours"),
-    ("link_host", "the address of that"),
-    (
-        "direct",
-        "where each node listens for the others: n1=HOST:PORT,n2=HOST:PORT,…",
-    ),
-    (
-        "peers",
-        "where nodes find each other, through our proxies: n1=HOST:PORT,n2=HOST:PORT,…",
-    ),
+    ("peer", "the address to listen on for other nodes, as HOST:PORT"),
+    ("link", "the HOST:PORT through which other nodes must reach the node"),
+    ("link_host", "the host of {link}"),
+    ("direct", "the {peer} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
+    ("peers", "the {link} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
 ];
 
 /// Returns whether `name` is a placeholder: one of [`PLACEHOLDERS`], or that of a node, such as `n2` or `n2_host`.
@@ -47,45 +50,33 @@ fn is_known(name: &str) -> bool {
         || number.is_some_and(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()))
 }
 
-/// Splits a template into texts (`Ok`) and placeholders (`Err`). Braces around anything but a word are text, as in many
-/// configuration files.
-fn parts(text: &str) -> Vec<Result<&str, &str>> {
-    let is_word = |name: &str| {
-        !name.is_empty()
-            && name
-                .bytes()
-                .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-    };
-    let mut parts = Vec::new();
-    let (mut rest, mut from) = (text, 0);
-    while let Some(begin) = rest[from..].find('{').map(|index| from + index) {
-        match rest[begin + 1..].split_once('}') {
-            Some((name, after)) if is_word(name) => {
-                parts.extend([Ok(&rest[..begin]), Err(name)]);
-                (rest, from) = (after, 0);
-            }
-            _ => from = begin + 1,
-        }
-    }
-    parts.push(Ok(rest));
-    parts
+/// Returns an error if `text` has an unknown or malformed placeholder.
+pub(super) fn check(text: &str) -> Result<(), String> {
+    check_parts(text, false)
 }
 
-/// Returns an error if `text` has an unknown placeholder.
-pub(super) fn check(text: &str) -> Result<(), String> {
-    match parts(text)
-        .into_iter()
-        .find_map(|part| part.err().filter(|name| !is_known(name)))
-    {
-        None => Ok(()),
-        Some(name) => {
-            let known: Vec<&str> = PLACEHOLDERS.iter().map(|(known, _)| *known).collect();
-            Err(format!(
-                "there is no placeholder {{{name}}}; there are {{{}}}, and {{n1}}, {{n1_host}} for where the others find a node",
-                known.join("}, {")
+fn check_parts(text: &str, is_in_list: bool) -> Result<(), String> {
+    parts(text).into_iter().try_for_each(|part| match part {
+        Part::Placeholder(name) if !is_known(name) => {
+            let names = PLACEHOLDERS
+                .iter()
+                .map(|(known, _)| *known)
+                .chain(["all", "others", "n1", "n1_host"]);
+            let known: Vec<String> = names.map(|name| format!("{{{name}}}")).collect();
+            Err(unknown(
+                "placeholder",
+                &format!("{{{name}}}"),
+                known.iter().map(String::as_str),
             ))
         }
-    }
+        Part::Text(_) | Part::Placeholder(_) => Ok(()),
+        Part::List(_) if is_in_list => Err("a list cannot contain another list; use one list".to_owned()),
+        Part::List(list) => check_parts(list.item, true),
+        Part::Unclosed(rest) => Err(format!(
+            "the list {:?} is not closed; add a `}}`, and quote the list if it is in a command and contains a space",
+            rest.chars().take(40).collect::<String>()
+        )),
+    })
 }
 
 impl Template {
@@ -106,9 +97,18 @@ impl Template {
         &self.0[0]
     }
 
-    /// Returns the words with the placeholders filled in.
+    /// Returns true if this is `@client`: a request to the system's client instead of a program.
+    pub(crate) fn is_client(&self) -> bool {
+        self.program() == CLIENT
+    }
+
+    /// Returns the words with the placeholders filled in. A list followed by `...` becomes one word for each node.
     pub fn render(&self, values: &Values) -> Vec<OsString> {
-        self.0.iter().map(|word| values.fill(word).into()).collect()
+        let words = self.0.iter().flat_map(|word| match parts(word)[..] {
+            [Part::List(list), Part::Text("...")] => values.items(list),
+            _ => vec![values.fill(word)],
+        });
+        words.map(OsString::from).collect()
     }
 }
 
@@ -125,7 +125,13 @@ pub struct Place {
 
 /// The values of the placeholders for one node.
 #[derive(Clone, Debug, Default)]
-pub struct Values(BTreeMap<String, String>);
+pub struct Values {
+    own: BTreeMap<String, String>,
+    /// The name of the node's role.
+    role: String,
+    /// The values of each member of the cluster, for lists.
+    members: Vec<Values>,
+}
 
 impl Values {
     /// Returns the values for a node that we start, which serves clients at `client`.
@@ -149,8 +155,8 @@ impl Values {
             ("peers", all(|place| place.link)),
         ]);
         for Place { node, link, .. } in nodes {
-            values.0.insert(node.to_string(), link.to_string());
-            values.0.insert(format!("{node}_host"), link.ip().to_string());
+            values.own.insert(node.to_string(), link.to_string());
+            values.own.insert(format!("{node}_host"), link.ip().to_string());
         }
         values
     }
@@ -172,14 +178,43 @@ impl Values {
     }
 
     fn extend<const N: usize>(&mut self, values: [(&str, String); N]) {
-        self.0.extend(values.map(|(name, value)| (name.to_owned(), value)));
+        self.own.extend(values.map(|(name, value)| (name.to_owned(), value)));
+    }
+
+    /// Returns the value of a placeholder.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.own.get(name).map(String::as_str)
+    }
+
+    /// Sets the node's role.
+    pub(crate) fn with_role(self, role: &str) -> Self {
+        let role = role.to_owned();
+        Self { role, ..self }
+    }
+
+    /// Sets the nodes that lists cover.
+    pub(crate) fn with_members(self, members: Vec<Self>) -> Self {
+        Self { members, ..self }
     }
 
     /// Fills in the placeholders of a text; those without a value become empty.
     pub fn fill(&self, text: &str) -> String {
-        let value = |name: &str| self.0.get(name).cloned().unwrap_or_default();
-        let filled = parts(text).into_iter();
-        filled.map(|part| part.map_or_else(value, str::to_owned)).collect()
+        let filled = parts(text).into_iter().map(|part| match part {
+            Part::Text(text) | Part::Unclosed(text) => text.to_owned(),
+            Part::Placeholder(name) => self.own.get(name).cloned().unwrap_or_default(),
+            Part::List(list) => self.items(list).join(list.separator),
+        });
+        filled.collect()
+    }
+
+    /// Returns the item of a list for each node of its group.
+    fn items(&self, list: List<'_>) -> Vec<String> {
+        let members = self.members.iter().filter(|member| match list.group {
+            Group::All => member.role == self.role,
+            Group::Others => member.role == self.role && member.own.get("name") != self.own.get("name"),
+            Group::Role(role) => member.role == role,
+        });
+        members.map(|member| member.fill(list.item)).collect()
     }
 }
 
@@ -212,6 +247,30 @@ mod tests {
     }
 
     #[test]
+    fn lists_repeat_a_text_for_the_nodes_of_a_group() {
+        let node =
+            |number, role| Values::of_endpoint(NodeId(number), Path::new("/"), &format!("h{number}:1")).with_role(role);
+        let values = node(2, "db").with_members(vec![node(1, "db"), node(2, "db"), node(3, "db"), node(4, "log")]);
+        for (text, filled) in [
+            ("{all|{client}}", "h1:1,h2:1,h3:1"),
+            ("{name}: [{others|x://{host}|, }]", "n2: [x://h1, x://h3]"),
+            (
+                "{role.log|{\"id\": {number}, \"a\": \"|\"}}",
+                "{\"id\": 4, \"a\": \"|\"}",
+            ),
+            ("{all|{number}|\n}", "1\n2\n3"),
+            ("{allow|x} {role.}", "{allow|x} {role.}"),
+        ] {
+            assert_eq!((check(text), values.fill(text)), (Ok(()), filled.to_owned()));
+        }
+        let command = Template::new(vec!["join".to_owned(), "{others|{client}}...".to_owned()]).expect("a command");
+        assert_eq!(command.render(&values), ["join", "h1:1", "h3:1"]);
+        for wrong in ["{all|{host}", "{all|{hots}}", "{all|{others}}"] {
+            assert!(check(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
     fn every_placeholder_has_a_value_and_no_other_is_accepted() {
         for (name, _) in PLACEHOLDERS {
             assert!(!values().fill(&format!("{{{name}}}")).is_empty(), "{name}");
@@ -219,7 +278,7 @@ mod tests {
         }
         let error = check("{name} {nmae}").expect_err("there is none");
         assert!(
-            error.starts_with("there is no placeholder {nmae}; there are {name}, {number}"),
+            error.starts_with("unknown placeholder \"{nmae}\"; did you mean \"{name}\"?"),
             "{error}"
         );
         assert!(Template::new(Vec::new()).is_err() && Template::new(vec![String::new()]).is_err());

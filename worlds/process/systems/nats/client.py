@@ -1,100 +1,77 @@
-"""Registers in a JetStream stream, as Maelstrom's messages: each is the last message under its subject."""
+"""A client of registers in a JetStream stream: `client.py HOST:PORT confirmed|leader`."""
 
-import base64
-import itertools
-import json
-import socket
+import asyncio
 import sys
+from typing import Any
 
-host, port = sys.argv[1].rsplit(":", 1)
-numbers = itertools.count(1)
-server = None
+import nats
+from nats.js.errors import APIError, NoStreamResponseError
+from protocol import CONFLICT, INDETERMINATE, NO_SUCH_KEY, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
 
-
-class Refused(Exception):
-    """Nothing was done."""
-
-
-class Server:
-    """A connection to a node, with one subscription for all answers."""
-
-    def __init__(self):
-        self.stream = socket.create_connection((host, int(port)), timeout=0.9).makefile("rwb")
-        self.inbox = f"_INBOX.{id(self)}"
-        options = {"verbose": False, "headers": True, "no_responders": True}
-        self.send(f"CONNECT {json.dumps(options)}\r\nSUB {self.inbox}.* 1\r\n")
-
-    def send(self, text):
-        self.stream.write(text.encode())
-        self.stream.flush()
-
-    def receive(self):
-        """The next message: its subject, its headers and what it says."""
-        while True:
-            words = self.stream.readline().decode().split()
-            if not words:
-                raise OSError("the connection was lost")
-            if words[0] == "PING":
-                self.send("PONG\r\n")
-            if words[0] in ("MSG", "HMSG"):
-                payload = self.stream.read(int(words[-1]) + 2)[:-2]
-                headers = int(words[-2]) if words[0] == "HMSG" else 0
-                return words[1], payload[:headers], payload[headers:].decode()
-
-    def ask(self, subject, payload=""):
-        """Sends a request and returns its answer, and the error in it."""
-        reply = f"{self.inbox}.{next(numbers)}"
-        self.send(f"PUB {subject} {reply} {len(payload)}\r\n{payload}\r\n")
-        while True:
-            subject, headers, text = self.receive()
-            if subject != reply:
-                continue
-            if headers.startswith(b"NATS/1.0 503"):
-                raise Refused("503: nobody got the message")
-            answer = json.loads(text)
-            return answer, answer.get("error")
+STREAM = "T"
+NO_MESSAGE = 10037
+WRONG_LAST_SEQUENCE = 10071
+ERRORS = (nats.errors.Error, OSError, asyncio.TimeoutError)
 
 
-def answer(body):
-    kind = body["type"]
-    if kind == "init":
-        return {"type": "init_ok"}
-    if kind == "read":
-        found, error = server.ask("$JS.API.STREAM.MSG.GET.T", json.dumps({"last_by_subj": f"t.{body['key']}"}))
-        if error and error.get("err_code") == 10037:
-            return {"type": "error", "code": 20, "text": error["description"]}
-        if error:
-            raise OSError(error["description"])
-        return {"type": "read_ok", "value": int(base64.b64decode(found["message"]["data"]))}
-    _, error = server.ask(f"t.{body['key']}", str(body["value"]))
-    if error:
-        raise OSError(error["description"])
-    return {"type": f"{kind}_ok"}
+async def ignore(_: Exception) -> None:
+    """The request that a connection error affects reports it."""
 
 
-def connected():
-    global server
-    try:
-        server = server or Server()
-    except OSError as error:
-        raise Refused(str(error)) from error
+class Client:
+    def __init__(self, address: str, reads: str) -> None:
+        self.url, self.confirms_reads = f"nats://{address}", reads == "confirmed"
+        self.connection: Any = None
 
-
-def main():
-    global server
-    for line in sys.stdin:
-        request = json.loads(line)
+    async def handle(self, kind: str, request: Body) -> Body | None:
         try:
-            if request["body"]["type"] != "init":
-                connected()
-            body = answer(request["body"])
-        except Refused as error:
-            body = {"type": "error", "code": 11, "text": str(error)}
-        except OSError as error:
-            server = None
-            body = {"type": "error", "code": 0, "text": str(error)}
-        body["in_reply_to"] = request["body"]["msg_id"]
-        print(json.dumps({"src": request["dest"], "dest": request["src"], "body": body}), flush=True)
+            # Lets the driver notice a connection that was closed since the last request.
+            await asyncio.sleep(0)
+            if self.connection is None or not self.connection.is_connected:
+                self.connection = await nats.connect(
+                    self.url, allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore
+                )
+        except ERRORS as error:
+            raise Failed(UNAVAILABLE, error) from error
+        try:
+            return await self.execute(self.connection.jetstream(timeout=0.9), kind, request)
+        except NoStreamResponseError as error:
+            raise Failed(UNAVAILABLE, error) from error
+        except ERRORS as error:
+            raise Failed(INDETERMINATE if kind == "write" else UNAVAILABLE, error) from error
+
+    async def execute(self, stream: Any, kind: str, request: Body) -> Body | None:
+        match kind:
+            case "read":
+                return {"value": await self.read(stream, f"t.{request['key']}")}
+            case "write":
+                await stream.publish(f"t.{request['key']}", str(request["value"]).encode())
+            case "leader":
+                return {"leader": (await stream.stream_info(STREAM)).cluster.leader}
+            case "setup":
+                await stream.add_stream(name=STREAM, subjects=["t.*"], num_replicas=3)
+            case _:
+                raise Failed(NOT_SUPPORTED, kind)
+        return None
+
+    async def read(self, stream: Any, subject: str) -> int:
+        try:
+            message = await stream.get_last_msg(STREAM, subject)
+            sequence, data = message.seq, message.data or b""
+        except APIError as error:
+            if error.err_code != NO_MESSAGE:
+                raise
+            sequence, data = 0, b""
+        try:
+            if self.confirms_reads:
+                # This succeeds only if the message was still the last one, and it does not change the register.
+                await stream.publish(subject, data, headers={"Nats-Expected-Last-Subject-Sequence": str(sequence)})
+        except APIError as error:
+            raise Failed(CONFLICT if error.err_code == WRONG_LAST_SEQUENCE else UNAVAILABLE, error) from error
+        if not data:
+            raise Failed(NO_SUCH_KEY, "the subject has no value")
+        return int(data)
 
 
-main()
+loop, client = asyncio.new_event_loop(), Client(*sys.argv[1:])
+serve(lambda kind, request: loop.run_until_complete(client.handle(kind, request)))

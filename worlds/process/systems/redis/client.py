@@ -1,93 +1,81 @@
-"""A set in Redis, as Maelstrom's messages. The sentinel of the node says which server is the primary."""
+"""A client of one Redis server, with Sentinel or in a cluster: `client.py HOST:PORT REPLICAS_TO_WAIT_FOR`."""
 
-import json
-import socket
 import sys
+from typing import Any
 
-sentinel, peers, direct = sys.argv[1:4]
-replicas = sys.argv[4] if len(sys.argv) > 4 else None
-# The primary is known by the address at which other nodes find it. Clients do not go through the links between nodes.
-addresses = dict(zip(*([pair.split("=")[1] for pair in pairs.split(",")] for pairs in (peers, direct))))
-connections = {}
+import redis
+from protocol import INDETERMINATE, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
-
-class Refused(Exception):
-    """Nothing was done."""
-
-
-def reply(stream):
-    line = stream.readline()
-    if not line.endswith(b"\r\n"):
-        raise OSError("the connection was lost")
-    kind, rest = line[:1], line[1:-2]
-    if kind == b"-":
-        # These are checked before a command runs. Of anything else nobody knows.
-        refused = rest.startswith((b"READONLY", b"NOREPLICAS", b"LOADING"))
-        raise (Refused if refused else OSError)(rest.decode())
-    if kind == b"$":
-        return None if rest == b"-1" else stream.read(int(rest) + 2)[:-2].decode()
-    if kind == b"*":
-        return None if rest == b"-1" else [reply(stream) for _ in range(int(rest))]
-    return rest.decode()
+# The braces put both keys into one slot of a cluster.
+SET, READS = "{set}", "{set}reads"
 
 
-def call(address, *words):
-    if address not in connections:
-        host, port = address.rsplit(":", 1)
+class Client:
+    def __init__(self, address: str, replicas: str) -> None:
+        self.host, port = address.rsplit(":", 1)
+        self.port, self.replicas = int(port), int(replicas)
+        self.server: Any = None
+
+    def handle(self, kind: str, request: Body) -> Body | None:
         try:
-            connections[address] = socket.create_connection((host, int(port)), timeout=0.8).makefile("rwb")
-        except OSError as error:
-            raise Refused(f"{address}: {error}") from error
-    try:
-        stream = connections[address]
-        stream.write(f"*{len(words)}\r\n".encode())
-        for word in map(str, words):
-            stream.write(f"${len(word)}\r\n{word}\r\n".encode())
-        stream.flush()
-        return reply(stream)
-    except OSError:
-        del connections[address]
-        raise
+            # A retry could apply a command twice, and WAIT covers only the writes of its own connection.
+            self.server = self.server or redis.Redis(
+                self.host, self.port, socket_timeout=2, retry=Retry(NoBackoff(), 0), single_connection_client=True
+            )
+        except redis.RedisError as error:
+            raise Failed(UNAVAILABLE, error) from error
+        try:
+            return self.execute(kind, request)
+        except (redis.ResponseError, redis.BusyLoadingError) as error:
+            # READONLY, MOVED, CLUSTERDOWN and LOADING are returned before the command runs.
+            raise Failed(UNAVAILABLE, error) from error
+        except redis.RedisError as error:
+            self.server = None
+            raise Failed(INDETERMINATE, error) from error
+
+    def execute(self, kind: str, request: Body) -> Body | None:
+        match kind:
+            case "add":
+                self.server.sadd(SET, request["element"])
+                self.wait(self.replicas)
+            case "read":
+                elements = self.server.smembers(SET)
+                # Only a primary accepts this write. Once it is replicated, so is everything that was read.
+                self.server.incr(READS)
+                self.wait(self.replicas)
+                return {"value": [int(element) for element in elements]}
+            case "holds":
+                return {"value": [int(element) for element in self.server.smembers(SET)]}
+            case "leader":
+                self.server.scard(SET)
+                return {"leader": self.server.info("replication")["role"] == "master"}
+            case "setup":
+                self.server.incr(READS)
+                self.wait(1, UNAVAILABLE)
+            case "ready":
+                self.check_ready()
+            case _:
+                raise Failed(NOT_SUPPORTED, kind)
+        return None
+
+    def wait(self, replicas: int, code: int = INDETERMINATE) -> None:
+        try:
+            if replicas and self.server.wait(replicas, 500) < replicas:
+                raise Failed(code, "too few replicas have the write")
+        except (redis.ResponseError, redis.BusyLoadingError) as error:
+            raise Failed(code, error) from error
+
+    def check_ready(self) -> None:
+        info = self.server.info()
+        if info["redis_mode"] == "sentinel":
+            # A sentinel never promotes a replica that it has not discovered yet.
+            primary = self.server.sentinel_master("m")
+            if primary["num-slaves"] < 2 or primary["num-other-sentinels"] < 2:
+                raise Failed(UNAVAILABLE, "the sentinel has not discovered all nodes")
+        elif info["loading"] or info.get("master_link_status") == "down":
+            raise Failed(UNAVAILABLE, "the server is loading or has no link to its primary")
 
 
-def primary():
-    try:
-        found = call(sentinel, "sentinel", "get-master-addr-by-name", "m")
-    except OSError as error:
-        raise Refused(f"the sentinel says nothing: {error}") from error
-    return addresses[":".join(found)]
-
-
-def answer(body):
-    kind = body["type"]
-    if kind == "init":
-        return {"type": "init_ok"}
-    address = primary()
-    if kind == "read":
-        elements = [int(element) for element in call(address, "smembers", "set")]
-        if replicas:
-            # What was read is replicated if a later write is.
-            call(address, "incr", "reads")
-            replicated(address)
-        return {"type": "read_ok", "value": elements}
-    call(address, "sadd", "set", body["element"])
-    if replicas:
-        replicated(address)
-    return {"type": "add_ok"}
-
-
-def replicated(address):
-    if int(call(address, "wait", replicas, 500)) < int(replicas):
-        raise OSError("too few replicas have it")
-
-
-for line in sys.stdin:
-    request = json.loads(line)
-    try:
-        body = answer(request["body"])
-    except Refused as error:
-        body = {"type": "error", "code": 11, "text": str(error)}
-    except OSError as error:
-        body = {"type": "error", "code": 0, "text": str(error)}
-    body["in_reply_to"] = request["body"]["msg_id"]
-    print(json.dumps({"src": request["dest"], "dest": request["src"], "body": body}), flush=True)
+serve(Client(*sys.argv[1:]).handle)

@@ -1,30 +1,50 @@
-"""Registers in ZooKeeper, as Maelstrom's messages: each is a node of its tree.
+"""A client of registers in ZooKeeper: `client.py HOST:PORT sync|local`. With `sync`, a sync precedes each read."""
 
-`client.py HOST:PORT sync` reads after a `sync`, `local` reads what the server has, and `holds` prints all that it has.
-"""
-
-import json
+import socket
 import sys
+import threading
+from contextlib import suppress
+from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
+from kazoo.handlers.threading import KazooTimeoutError
+from protocol import (
+    CONFLICT,
+    INDETERMINATE,
+    NO_SUCH_KEY,
+    NOT_SUPPORTED,
+    UNAVAILABLE,
+    WRONG_VALUE,
+    Body,
+    Failed,
+    serve,
+)
 
-server, mode = sys.argv[1:]
-forever = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0}
-zookeeper = KazooClient(server, timeout=4, connection_retry=forever)
+address, reads = sys.argv[1:]
+retry: Any = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0}
+zookeeper = KazooClient(address, timeout=4, connection_retry=retry)
+has_started = threading.Event()
 
 
-class Refused(Exception):
-    """Nothing was done."""
-
-
-def result(request):
+def result(request: Any) -> Any:
     return request.get(timeout=0.9)
 
 
-def read(path):
-    """What a register holds, and the version of that. A node answers requests of one connection in their order."""
-    synced = zookeeper.sync_async(path) if mode == "sync" else None
+def server_mode() -> str:
+    """Returns "leader", "follower" or "standalone"."""
+    host, port = address.rsplit(":", 1)
+    with suppress(OSError), socket.create_connection((host, int(port)), timeout=1) as server:
+        server.sendall(b"srvr")
+        for line in server.makefile():
+            if line.startswith("Mode: "):
+                return line.split()[1]
+    raise Failed(UNAVAILABLE, "the server is not serving requests")
+
+
+def read(path: str) -> tuple[int, int]:
+    """Returns the value and the version of a register. A server handles the requests of a connection in order."""
+    synced = zookeeper.sync_async(path) if reads == "sync" else None
     found = zookeeper.get_async(path)
     if synced:
         result(synced)
@@ -32,58 +52,53 @@ def read(path):
     return int(value), stat.version
 
 
-def write(path, value):
-    while True:
-        try:
-            return result(zookeeper.set_async(path, value))
-        except NoNodeError:
-            pass
-        try:
-            return result(zookeeper.create_async(path, value))
-        except NodeExistsError:
-            pass
-
-
-def answer(body):
-    kind = body["type"]
-    if kind == "init":
-        return {"type": "init_ok"}
-    if not zookeeper.connected:
-        # It would keep the request and send it later.
-        raise Refused("not connected")
-    path = f"/{body['key']}"
+def write(path: str, value: bytes) -> None:
     try:
-        if kind == "read":
-            return {"type": "read_ok", "value": read(path)[0]}
-        if kind == "write":
-            write(path, str(body["value"]).encode())
-            return {"type": "write_ok"}
-        held, version = read(path)
-        if held != body["from"]:
-            return {"type": "error", "code": 22, "text": f"it is {held}"}
-        result(zookeeper.set_async(path, str(body["to"]).encode(), version))
-        return {"type": "cas_ok"}
+        result(zookeeper.set_async(path, value))
     except NoNodeError:
-        return {"type": "error", "code": 20, "text": "it was never written"}
-    except BadVersionError:
-        return {"type": "error", "code": 22, "text": "somebody else was faster"}
+        try:
+            result(zookeeper.create_async(path, value))
+        except NodeExistsError:
+            result(zookeeper.set_async(path, value))
 
 
-if mode == "holds":
-    zookeeper.start()
-    for name in zookeeper.get_children("/"):
-        if name != "zookeeper":
-            print(name, zookeeper.get(f"/{name}")[0].decode())
-    sys.exit()
+def execute(kind: str, request: Body) -> Body | None:
+    path = f"/{request.get('key')}"
+    match kind:
+        case "read":
+            return {"value": read(path)[0]}
+        case "write":
+            write(path, str(request["value"]).encode())
+        case "cas":
+            value, version = read(path)
+            if value != request["from"]:
+                raise Failed(WRONG_VALUE, f"the value is {value}")
+            result(zookeeper.set_async(path, str(request["to"]).encode(), version))
+        case "holds":
+            names = [name for name in result(zookeeper.get_children_async("/")) if name != "zookeeper"]
+            return {"value": [f"{name} {int(result(zookeeper.get_async('/' + name))[0])}" for name in names]}
+        case _:
+            raise Failed(NOT_SUPPORTED, kind)
+    return None
 
-zookeeper.start_async()
-for line in sys.stdin:
-    request = json.loads(line)
+
+def handle(kind: str, request: Body) -> Body | None:
+    if kind in ("ready", "leader"):
+        return {"leader": server_mode() != "follower"}
+    if not has_started.is_set():
+        has_started.set()
+        zookeeper.start_async().wait(0.9)
+    if not zookeeper.connected:
+        # The driver would queue the request and send it later.
+        raise Failed(UNAVAILABLE, "not connected")
     try:
-        body = answer(request["body"])
-    except Refused as error:
-        body = {"type": "error", "code": 11, "text": str(error)}
-    except (KazooException, zookeeper.handler.timeout_exception) as error:
-        body = {"type": "error", "code": 0, "text": repr(error)}
-    body["in_reply_to"] = request["body"]["msg_id"]
-    print(json.dumps({"src": request["dest"], "dest": request["src"], "body": body}), flush=True)
+        return execute(kind, request)
+    except NoNodeError as error:
+        raise Failed(NO_SUCH_KEY, "no such znode") from error
+    except BadVersionError as error:
+        raise Failed(CONFLICT, "the znode has changed") from error
+    except (KazooException, KazooTimeoutError) as error:
+        raise Failed(INDETERMINATE, error) from error
+
+
+serve(handle)

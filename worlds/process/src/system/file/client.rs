@@ -1,13 +1,14 @@
 //! The table `[client]`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::Deserialize;
 use toml::Spanned;
 use tribunal_workload::Workload;
 
 use super::command::{Words, command};
-use super::error::Mistake;
+use super::error::{Mistake, unknown};
 use super::{ClientKind, Functions, Nodes};
 
 /// The client through which workloads reach the system.
@@ -18,13 +19,28 @@ pub(crate) struct ClientTable {
     pub command: Option<Spanned<Words>>,
     /// `"etcd"` selects the built-in client of etcd's API, in place of a `command`.
     pub api: Option<Spanned<String>>,
+    /// The nodes to which clients send their requests. Default: `"node"`.
+    #[serde(default)]
+    pub route: Route,
     /// The functions that the client implements, by workload.
     #[serde(default)]
     pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
 }
 
+/// The nodes to which clients send their requests.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Route {
+    /// Each client stays with one node, and every node must serve.
+    #[default]
+    Node,
+    /// Only the leader must serve. A client moves to the leader when its node returns error 11 or stops responding.
+    Leader,
+}
+
 impl ClientTable {
-    pub(super) fn check(self, nodes: &Nodes) -> Result<ClientKind, Mistake> {
+    pub(super) fn check(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
         // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
@@ -52,10 +68,16 @@ impl ClientTable {
         }
         match (self.command, self.api) {
             (Some(words), None) => Ok(ClientKind::Command(command(words)?, functions)),
+            (None, Some(api)) if self.route == Route::Leader => {
+                Err((api.span(), "`route` needs a client `command`; remove it".to_owned()))
+            }
             (None, Some(api)) if api.get_ref() == "etcd" => Ok(ClientKind::Etcd(functions)),
             (None, Some(api)) => Err((api.span(), "expected \"etcd\", or a `command` in its place".to_owned())),
-            (Some(words), Some(_)) => Err((words.span(), "leave out `command` or `api`".to_owned())),
-            (None, None) => Err((0..0, "[client] needs a `command`, or `api = \"etcd\"`".to_owned())),
+            (Some(words), Some(_)) => Err((
+                words.span(),
+                "the client has both `command` and `api`; remove one".to_owned(),
+            )),
+            (None, None) => Err((span, "[client] needs a `command`, or `api = \"etcd\"`".to_owned())),
         }
     }
 }
@@ -73,12 +95,8 @@ fn functions_of(
     }
     for one in &named {
         if !known.iter().any(|known| known.name == one.get_ref()) {
-            let names: Vec<&str> = known.iter().map(|known| known.name).collect();
-            let message = format!(
-                "{workload} has no function {:?}; it has: {}",
-                one.get_ref(),
-                names.join(", ")
-            );
+            let names = known.iter().map(|known| known.name);
+            let message = format!("{workload}: {}", unknown("function", one.get_ref(), names));
             return Err((one.span(), message));
         }
     }

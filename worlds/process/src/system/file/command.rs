@@ -8,7 +8,7 @@ use crate::system::template::Template;
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
 #[derive(Debug, Deserialize)]
-#[serde(untagged, expecting = "expected a command: a text, or a list of its words")]
+#[serde(untagged, expecting = "expected a command: a string, or a list of words")]
 #[non_exhaustive]
 pub enum Words {
     /// One string.
@@ -25,7 +25,8 @@ impl Words {
     pub fn split(self) -> Result<Vec<String>, String> {
         match self {
             Self::List(words) => Ok(words),
-            Self::Line(line) => shlex::split(&line).ok_or_else(|| "a quote is not closed".to_owned()),
+            Self::Line(line) => shlex::split(&line)
+                .ok_or_else(|| "a quote is not closed; close it, or write the command as a list of words".to_owned()),
         }
     }
 }
@@ -34,5 +35,39 @@ impl Words {
 pub(crate) fn command(words: Spanned<Words>) -> Result<Template, Mistake> {
     let span = words.span();
     let words = words.into_inner().split();
-    words.and_then(Template::new).map_err(|message| (span, message))
+    words
+        .and_then(|words| template(words, false))
+        .map_err(|message| (span, message))
+}
+
+/// Like [`command`], and also accepts `@client`.
+pub(super) fn probe(words: Spanned<Words>) -> Result<Template, Mistake> {
+    let span = words.span();
+    let words = words.into_inner().split();
+    words
+        .and_then(|words| template(words, true))
+        .map_err(|message| (span, message))
+}
+
+/// Checks commands that are joined by `&&`.
+pub(super) fn steps(words: Option<Spanned<Words>>, accepts_client: bool) -> Result<Vec<Template>, Mistake> {
+    let Some(words) = words else { return Ok(Vec::new()) };
+    let span = words.span();
+    let steps = words.into_inner().split().and_then(|words| {
+        let steps = words.split(|word| word == "&&");
+        steps.map(|step| template(step.to_vec(), accepts_client)).collect()
+    });
+    steps.map_err(|message| (span, message))
+}
+
+fn template(words: Vec<String>, accepts_client: bool) -> Result<Template, String> {
+    let has_arguments = words.len() > 1;
+    let template = Template::new(words)?;
+    match template.is_client() {
+        true if !accepts_client => {
+            Err("@client works only in ready, leader, holds and setup; name a program".to_owned())
+        }
+        true if has_arguments => Err("@client takes no arguments; add them to the `command` of [client]".to_owned()),
+        _ => Ok(template),
+    }
 }

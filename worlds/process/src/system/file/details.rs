@@ -1,7 +1,13 @@
 //! The settings of a system file for which [`SystemFile`] has no field.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
+
 #[cfg(doc)]
 use super::SystemFile;
+use super::requires::Requires;
+use super::{Roles, Route, Timeouts};
+use crate::system::template::Template;
 
 /// The checked settings of a system file beyond the fields of [`SystemFile`]; see [`SystemFile::details`].
 #[derive(Clone, Debug, Default)]
@@ -11,4 +17,24 @@ pub struct Details {
     pub has_volatile_disk: bool,
     /// The network between the nodes, if the file chooses one.
     pub network: Option<crate::NetworkMode>,
+    /// The kinds of node.
+    pub roles: Roles,
+    /// The nodes to which clients send their requests.
+    pub route: Route,
+    /// The time limits.
+    pub timeouts: Timeouts,
+    /// The commands that run once, after all nodes are ready.
+    pub(crate) setup: Vec<Template>,
+    /// Directories in which programs are found, after those in `PATH`.
+    pub(super) path: Vec<PathBuf>,
+    pub(super) requires: Requires,
+}
+
+impl Details {
+    /// Returns the value of `PATH` for the nodes and their commands, unless it is that of Tribunal.
+    pub(crate) fn search_path(&self) -> Option<OsString> {
+        let own = std::env::var_os("PATH").unwrap_or_default();
+        let all = std::env::split_paths(&own).chain(self.path.iter().cloned());
+        std::env::join_paths(all).ok().filter(|_| !self.path.is_empty())
+    }
 }

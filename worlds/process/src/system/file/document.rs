@@ -8,11 +8,14 @@ use serde::de::IgnoredAny;
 use toml::Spanned;
 
 use super::client::{ClientTable, workload_of};
-use super::command::{Words, command};
+use super::command::{Words, command, probe, steps};
 use super::error::Mistake;
 use super::faults::{self, FaultTable};
-use super::node::{Disk, NodeTable, endpoints_of};
-use super::{ClientKind, Details, Functions, Nodes, SystemFile};
+use super::node::{self, NodeTable, endpoints_of};
+use super::options::Options;
+use super::requires::{self, Requires};
+use super::timeouts::TimeoutsTable;
+use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
 use crate::NetworkMode;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
@@ -23,25 +26,45 @@ pub(crate) struct Document {
     name: Option<Spanned<String>>,
     /// A command that builds the system, before each run.
     build: Option<Spanned<Words>>,
+    /// Values that `--system FILE.toml:NAME=VALUE` can change, by name. `{option.NAME}` inserts one into any string.
+    #[serde(default, rename = "options")]
+    _options: Options,
+    /// What must be installed. Tribunal checks it before a run.
+    #[serde(default)]
+    requires: Requires,
+    /// Directories in which the nodes and their commands find programs, after those in `PATH`. They may contain `*`.
+    #[serde(default)]
+    path: Vec<Spanned<String>>,
+    /// Time limits for the system's commands.
+    #[serde(default)]
+    timeouts: TimeoutsTable,
 
     /// The `HOST:PORT` of each node of a cluster that is already running, in place of `[node]`.
     endpoints: Option<Spanned<Vec<Spanned<String>>>>,
     /// The nodes that Tribunal starts.
     node: Option<Spanned<NodeTable>>,
+    /// Several kinds of node, in place of `[node]`. Each role starts once the roles before it are ready.
+    #[serde(default)]
+    role: Vec<Spanned<NodeTable>>,
+    /// Commands, joined by `&&`, that run once after all nodes are ready, with the placeholders of the first node that
+    /// serves clients. `@client` sends the request `setup` to the client.
+    setup: Option<Spanned<Words>>,
 
     /// The network between the nodes: "private" gives each node its own host, "proxy" uses TCP proxies on loopback
     /// addresses, and "auto" is private where the machine allows it. Default: "proxy".
     network: Option<Spanned<NetworkMode>>,
 
-    /// A command that exits 0 once a node is ready. Without it, a node is ready when its client port is open.
+    /// A command that exits 0 once a node is ready, or `@client`. Default: a node is ready when its client port is open.
     ready: Option<Spanned<Words>>,
-    /// A command that prints the leader, as one node sees it.
+    /// A command that prints the name or address of the leader as one node sees it, or `true` if that node is the
+    /// leader; or `@client`.
     leader: Option<Spanned<Words>>,
-    /// A command that prints the data of one node, one element or key per line. The outputs are compared at the end.
+    /// A command that prints the data of one node, one element or key per line, or `@client`. The outputs
+    /// are compared at the end.
     holds: Option<Spanned<Words>>,
 
     /// The client through which workloads reach the system.
-    client: Option<ClientTable>,
+    client: Option<Spanned<ClientTable>>,
     /// The consistency model that the system guarantees, by workload. The default is the workload's strongest model.
     #[serde(default)]
     guarantees: BTreeMap<Spanned<String>, Spanned<String>>,
@@ -71,17 +94,24 @@ impl Document {
     /// Checks every key, and how the keys fit together.
     pub(super) fn check(self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
-        let has_volatile_disk = self.node.as_ref().and_then(|node| node.get_ref().disk) == Some(Disk::Volatile);
-        let nodes = match (self.node, self.endpoints) {
-            (Some(node), None) => Nodes::Started(node.into_inner().check()?),
-            (None, Some(endpoints)) => Nodes::Running(endpoints_of(endpoints)?),
-            (Some(node), Some(_)) => {
-                let both = "nodes are started by a [node] or run already at `endpoints`: leave out one of the two";
-                return Err((node.span(), both.to_owned()));
+        let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
+        let own_faults: Vec<String> = self.fault.keys().map(|name| name.get_ref().clone()).collect();
+        let started = |(node, roles)| (Nodes::Started(node), roles);
+        let (nodes, roles) = match (self.node, self.role.first().map(Spanned::span), self.endpoints) {
+            (Some(node), None, None) => started(node::single(node, &own_faults)?),
+            (None, Some(_), None) => started(node::roles(self.role, &own_faults)?),
+            (None, None, Some(endpoints)) => (Nodes::Running(endpoints_of(endpoints)?), Roles::default()),
+            (None, None, None) => {
+                let message =
+                    "expected a table [node] with the `command` of a node, or the `endpoints` of running nodes";
+                return Err((0..0, message.to_owned()));
             }
-            (None, None) => {
-                let neither = "expected a table [node] with the `command` of a node, or `endpoints` that run already";
-                return Err((0..0, neither.to_owned()));
+            (node, role, _) => {
+                let message = "the file has more than one of [node], [[role]] and `endpoints`; keep one";
+                return Err((
+                    role.or(node.map(|node| node.span())).unwrap_or(0..0),
+                    message.to_owned(),
+                ));
             }
         };
 
@@ -100,7 +130,13 @@ impl Document {
         };
 
         // A test that is written in Rust may bring its own client.
-        let client = self.client.map(|client| client.check(&nodes)).transpose()?;
+        let route = self
+            .client
+            .as_ref()
+            .map(|client| client.get_ref().route)
+            .unwrap_or_default();
+        let client = self.client.map(|client| (client.span(), client.into_inner()));
+        let client = client.map(|(span, client)| client.check(span, &nodes)).transpose()?;
         let client = client.unwrap_or(ClientKind::Etcd(Functions::new()));
         let mut guarantees = BTreeMap::new();
         for (workload, model) in self.guarantees {
@@ -113,6 +149,12 @@ impl Document {
             // The settings that `SystemFile` has no field for.
             has_volatile_disk,
             network: self.network.map(Spanned::into_inner),
+            roles,
+            route,
+            timeouts: self.timeouts.check()?,
+            setup: steps(self.setup, true)?,
+            path: requires::directories(self.path, &folder)?,
+            requires: self.requires,
         };
         let file = SystemFile {
             path: path.to_owned(),
@@ -120,9 +162,9 @@ impl Document {
             name,
             build: self.build.map(command).transpose()?,
             nodes,
-            ready: self.ready.map(command).transpose()?,
-            leader: self.leader.map(command).transpose()?,
-            holds: self.holds.map(command).transpose()?,
+            ready: self.ready.map(probe).transpose()?,
+            leader: self.leader.map(probe).transpose()?,
+            holds: self.holds.map(probe).transpose()?,
             client,
             guarantees,
             faults,

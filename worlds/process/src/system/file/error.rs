@@ -26,7 +26,7 @@ impl SystemFileError {
         let before = text.get(..offset).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         Self {
-            path: path.to_owned(),
+            path: super::options::split(path).0.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
             message,
@@ -49,4 +49,27 @@ pub(crate) fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item 
         None if known.is_empty() => format!("unknown {kind} {name:?}; the file defines none"),
         None => format!("unknown {kind} {name:?}; expected one of: {}", known.join(", ")),
     }
+}
+
+/// Converts an error of the TOML parser.
+pub(super) fn of_toml(error: toml::de::Error) -> Mistake {
+    let message = error.message().replace('\n', "; ");
+    // Serde puts the unknown name and the known ones between backticks.
+    let mut names = message.split('`').skip(1).step_by(2);
+    let message = match (message.split('`').next(), names.next()) {
+        (Some("unknown field "), Some(name)) => unknown("key", name, names),
+        (Some("unknown variant "), Some(name)) => unknown("value", name, names),
+        (Some("missing field "), Some(name)) => format!("this table has no key `{name}`; add it"),
+        _ => message,
+    };
+    (error.span().unwrap_or(0..0), message)
+}
+
+/// Returns the offset of a mistake in `text`. That of a placeholder may be many lines into its string.
+pub(super) fn offset((span, message): &Mistake, text: &str) -> usize {
+    let placeholder = message
+        .strip_prefix("unknown placeholder \"")
+        .and_then(|rest| rest.split('"').next());
+    let within = placeholder.and_then(|placeholder| text.get(span.clone())?.find(placeholder));
+    span.start + within.unwrap_or(0)
 }

@@ -1,32 +1,59 @@
-//! The table `[node]`, and `endpoints` in its place.
+//! The tables `[node]` and `[[role]]`, and `endpoints` in their place.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 use serde::Deserialize;
 use toml::Spanned;
+use tribunal_history::FaultKind;
 
 use super::NodeCommand;
-use super::command::{Words, command};
-use super::error::Mistake;
+use super::command::{Words, command, probe, steps};
+use super::error::{Mistake, unknown};
+use super::roles::{Role, Roles};
 use crate::system::template;
 
-/// The nodes that Tribunal starts.
+/// Maximum number of nodes in a file.
+const NODES_MAX: u16 = 9;
+
+/// Nodes that Tribunal starts.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeTable {
+    /// The name of the role, for `{role.NAME|...}`. Required in `[[role]]`.
+    name: Option<Spanned<String>>,
+    /// The number of nodes. `--nodes` overrides the total. Default: 3 in `[node]`, 1 in `[[role]]`.
+    count: Option<Spanned<u16>>,
     /// The command that runs a node.
-    pub command: Spanned<Words>,
-    /// The number of nodes. `--nodes` overrides it.
-    pub count: Option<Spanned<u16>>,
-    /// The kind of disk for the data directory, if the machine supports it. `--disk` overrides it.
-    pub disk: Option<Disk>,
-    /// Files to write into the data directory before the first start, by name. They may contain placeholders.
+    command: Spanned<Words>,
+    /// The command for the first start of each node, if that differs from a restart. Default: `command`.
+    first_start: Option<Spanned<Words>>,
+    /// The command for the first start of the first node. The other nodes start once that node is ready. Default: all
+    /// nodes start together.
+    bootstrap: Option<Spanned<Words>>,
+    /// Commands, joined by `&&`, that prepare the data directory before the first start. What they write is durable.
+    init: Option<Spanned<Words>>,
+    /// A command that exits 0 once a node of this role is ready. Default: the top-level `ready` if the role serves
+    /// clients, and otherwise an open client port.
+    ready: Option<Spanned<Words>>,
+    /// The user, by name or number, that runs the node and its commands and owns its data. Default: your own user.
+    user: Option<Spanned<String>>,
+    /// Environment variables for the node and its commands. The values may contain placeholders.
     #[serde(default)]
-    pub files: BTreeMap<Spanned<String>, Spanned<String>>,
-    /// Glob patterns for the files in the data directory that faults may corrupt.
+    env: BTreeMap<Spanned<String>, Spanned<String>>,
+    /// Files to write into the data directory before `init`, by name. They may contain placeholders.
     #[serde(default)]
-    pub damage: Vec<Spanned<String>>,
+    files: BTreeMap<Spanned<String>, Spanned<String>>,
+    /// The kind of disk for the data directories of all nodes, if the machine supports it. `--disk` overrides it.
+    /// Default: `"real"`.
+    disk: Option<Disk>,
+    /// Glob patterns for the files in the data directory that faults may corrupt. Default: none.
+    #[serde(default)]
+    damage: Vec<Spanned<String>>,
+    /// The faults, or groups of faults, that may hit these nodes. Default: all.
+    faults: Option<Vec<Spanned<String>>>,
+    /// Whether clients connect to these nodes. `leader` and `holds` run only for those that do. Default: true.
+    clients: Option<bool>,
 }
 
 /// The kind of disk for a node's data.
@@ -39,49 +66,161 @@ pub(crate) enum Disk {
     Real,
 }
 
+/// Returns true if one of the tables asks for a volatile disk.
+pub(super) fn has_volatile_disk<'a>(tables: impl IntoIterator<Item = &'a Spanned<NodeTable>>) -> bool {
+    tables
+        .into_iter()
+        .any(|table| table.get_ref().disk == Some(Disk::Volatile))
+}
+
+/// Checks a `[node]` table. `own_faults` has the names of the file's `[fault]` tables.
+pub(super) fn single(table: Spanned<NodeTable>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+    let count = table.get_ref().count.as_ref().map(|count| *count.get_ref());
+    let (node, roles) = check_all(vec![table], own_faults)?;
+    Ok((NodeCommand { count, ..node }, roles))
+}
+
+/// Checks the `[[role]]` tables. Returns the main role's command with the total number of nodes, and the roles.
+pub(super) fn roles(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+    let mut names = Vec::new();
+    for table in &tables {
+        let Some(name) = &table.get_ref().name else {
+            return Err((
+                table.span(),
+                "this role has no name; add one, such as name = \"store\"".to_owned(),
+            ));
+        };
+        if !template::is_word(name.get_ref()) || names.contains(&name.get_ref()) {
+            let message = "expected a unique name of lowercase letters, digits and underscores";
+            return Err((name.span(), message.to_owned()));
+        }
+        names.push(name.get_ref());
+    }
+    check_all(tables, own_faults)
+}
+
+fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+    let first = tables.first().map_or(0..0, Spanned::span);
+    let (mut roles, mut total) = (Vec::new(), 0);
+    for table in tables {
+        let span = table.span();
+        let role = table.into_inner().check(own_faults)?;
+        total += role.count;
+        if total > NODES_MAX {
+            return Err((
+                span,
+                format!("the roles have more than {NODES_MAX} nodes in all; lower a `count`"),
+            ));
+        }
+        roles.push(role);
+    }
+    let nodes = roles.iter().filter_map(|role| role.node.as_ref());
+    let damage = nodes.flat_map(|node| node.damage.clone()).collect();
+    let main = roles.iter().position(|role| role.serves_clients);
+    let Some((main, node)) = main.and_then(|main| Some((main, roles[main].node.take()?))) else {
+        return Err((first, "no node serves clients; remove a `clients = false`".to_owned()));
+    };
+    let count = Some(total);
+    Ok((NodeCommand { count, damage, ..node }, Roles::new(roles, main)))
+}
+
 impl NodeTable {
-    pub(super) fn check(self) -> Result<NodeCommand, Mistake> {
-        let mut files = BTreeMap::new();
-        for (name, text) in self.files {
-            let is_plain =
-                !name.get_ref().is_empty() && !name.get_ref().contains('/') && !name.get_ref().starts_with('.');
-            if !is_plain {
-                return Err((
-                    name.span(),
-                    "expected the name of a file in the data folder, without `/`".to_owned(),
-                ));
-            }
-            template::check(text.get_ref()).map_err(|wrong| (text.span(), wrong))?;
-            files.insert(name.into_inner(), text.into_inner());
+    fn check(self, own_faults: &[String]) -> Result<Role, Mistake> {
+        if let Some(count) = self
+            .count
+            .as_ref()
+            .filter(|count| !(1..=NODES_MAX).contains(count.get_ref()))
+        {
+            return Err((count.span(), format!("expected a number from 1 to {NODES_MAX}")));
         }
-        if let Some(count) = self.count.as_ref().filter(|count| !(1..=9).contains(count.get_ref())) {
-            return Err((count.span(), "expected a number from 1 to 9".to_owned()));
+        if let Some(user) = self.user.as_ref().filter(|user| user.get_ref().is_empty()) {
+            return Err((
+                user.span(),
+                "expected the name or number of a user, such as \"nobody\"".to_owned(),
+            ));
         }
-        for pattern in &self.damage {
-            let is_inside = !Path::new(pattern.get_ref())
-                .components()
-                .any(|part| !matches!(part, Component::Normal(_)));
-            if !is_inside || pattern.get_ref().is_empty() {
-                let message = "expected a pattern for files below the data folder, such as \"wal/*.log\"";
-                return Err((pattern.span(), message.to_owned()));
-            }
-            if let Err(error) = glob::Pattern::new(pattern.get_ref()) {
-                return Err((pattern.span(), format!("this is no pattern: {error}")));
-            }
-        }
-        Ok(NodeCommand {
+        let files = texts(
+            self.files,
+            |name| !name.contains('/') && !name.starts_with('.'),
+            "expected the name of a file in the data directory, without `/` or a leading dot",
+        )?;
+        let env = texts(
+            self.env,
+            |name| !name.contains('='),
+            "expected the name of an environment variable, without `=`",
+        )?;
+        let node = NodeCommand {
             command: command(self.command)?,
             files,
-            count: self.count.map(Spanned::into_inner),
-            damage: self.damage.into_iter().map(Spanned::into_inner).collect(),
+            count: None,
+            damage: self.damage.into_iter().map(pattern).collect::<Result<_, _>>()?,
+        };
+        let default = Role::default();
+        Ok(Role {
+            name: self.name.map_or(default.name, Spanned::into_inner),
+            count: self.count.map_or(default.count, Spanned::into_inner),
+            node: Some(node),
+            user: self.user.map(Spanned::into_inner),
+            env,
+            init: steps(self.init, false)?,
+            first_start: self.first_start.map(command).transpose()?,
+            bootstrap: self.bootstrap.map(command).transpose()?,
+            ready: self.ready.map(probe).transpose()?,
+            faults: self.faults.map(|names| fault_names(names, own_faults)).transpose()?,
+            serves_clients: self.clients.unwrap_or(true),
         })
     }
+}
+
+/// Checks a table of texts with placeholders. A key that `is_valid` rejects is reported with `expected`.
+fn texts(
+    table: BTreeMap<Spanned<String>, Spanned<String>>,
+    is_valid: fn(&str) -> bool,
+    expected: &str,
+) -> Result<BTreeMap<String, String>, Mistake> {
+    let entries = table.into_iter().map(|(name, text)| {
+        if name.get_ref().is_empty() || name.get_ref().contains('\0') || !is_valid(name.get_ref()) {
+            return Err((name.span(), expected.to_owned()));
+        }
+        template::check(text.get_ref()).map_err(|message| (text.span(), message))?;
+        Ok((name.into_inner(), text.into_inner()))
+    });
+    entries.collect()
+}
+
+fn pattern(pattern: Spanned<String>) -> Result<String, Mistake> {
+    let mut parts = Path::new(pattern.get_ref()).components();
+    if pattern.get_ref().is_empty() || !parts.all(|part| matches!(part, Component::Normal(_))) {
+        let message = "expected a pattern for files in the data directory, such as \"wal/*.log\"";
+        return Err((pattern.span(), message.to_owned()));
+    }
+    match glob::Pattern::new(pattern.get_ref()) {
+        Ok(_) => Ok(pattern.into_inner()),
+        Err(error) => Err((pattern.span(), format!("invalid glob pattern: {}", error.msg))),
+    }
+}
+
+fn fault_names(names: Vec<Spanned<String>>, own_faults: &[String]) -> Result<Vec<String>, Mistake> {
+    let mut known: Vec<&str> = FaultKind::ALL
+        .iter()
+        .flat_map(|kind| [kind.group(), kind.name()])
+        .collect();
+    known.extend(own_faults.iter().map(String::as_str));
+    known.sort_unstable();
+    known.dedup();
+    let names = names
+        .into_iter()
+        .map(|name| match known.contains(&name.get_ref().as_str()) {
+            true => Ok(name.into_inner()),
+            false => Err((name.span(), unknown("fault", name.get_ref(), known.iter().copied()))),
+        });
+    names.collect()
 }
 
 pub(super) fn endpoints_of(endpoints: Spanned<Vec<Spanned<String>>>) -> Result<Vec<String>, Mistake> {
     let span = endpoints.span();
     let endpoints = endpoints.into_inner();
-    if endpoints.is_empty() || endpoints.len() > 9 {
+    if endpoints.is_empty() || endpoints.len() > usize::from(NODES_MAX) {
         return Err((
             span,
             "expected one to nine addresses, such as [\"10.0.0.1:7000\"]".to_owned(),

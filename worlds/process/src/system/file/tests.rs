@@ -54,11 +54,15 @@ fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
     };
     for (from, to, expected) in [
         ("[node]", "[node", "toy/store.toml:2:"),
-        ("[node]", "[nodes]", "toy/store.toml:2:2: unknown field `nodes`"),
+        (
+            "[node]",
+            "[nodes]",
+            "toy/store.toml:2:2: unknown key \"nodes\"; did you mean \"node\"?",
+        ),
         (
             "{name}",
             "{nmae}",
-            "toy/store.toml:3:11: there is no placeholder {nmae}",
+            "toy/store.toml:3:37: unknown placeholder \"{nmae}\"; did you mean \"{name}\"?",
         ),
         ("'a b'", "'a b", "toy/store.toml:3:11: a quote is not closed"),
         (
@@ -69,7 +73,7 @@ fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
         (
             "\"write\"",
             "\"wirte\"",
-            "toy/store.toml:6:31: register has no function \"wirte\"; it has: read, write, cas",
+            "toy/store.toml:6:31: register: unknown function \"wirte\"; did you mean \"write\"?",
         ),
         (
             ", \"write\"",
@@ -89,7 +93,7 @@ fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
         (
             "[client]",
             "disk = \"ram\"\n[client]",
-            "toy/store.toml:4:8: unknown variant `ram`, expected `volatile` or `real`",
+            "toy/store.toml:4:8: unknown value \"ram\"; expected one of: volatile, real",
         ),
         (
             "[client]",
@@ -99,11 +103,172 @@ fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
         (
             "[node]",
             "endpoints = [\"a:1\"]\n[node]",
-            "nodes are started by a [node] or run already",
+            "more than one of [node], [[role]] and `endpoints`",
         ),
     ] {
         let error = changed(from, to);
         assert!(error.contains(expected), "{to}: {error}");
     }
     assert!(parse("").expect_err("nothing").contains("expected a table [node]"));
+}
+
+const FULL: &str = r#"
+setup = "join {role.store|{client}}... && @client"
+leader = "@client"
+path = ["bin"]
+requires.programs = { sh = "install a shell", "{option.program}" = "install the store" }
+options.program = "sh"
+options.sync = { default = "on", values = { on = "--sync", off = "--no-sync" } }
+timeouts = { start = "3m", recovery = "1m" }
+client = { command = "client {client}", route = "leader", functions.set = ["add", "read"] }
+
+[[role]]
+name = "meta"
+clients = false
+faults = ["pause", "partition"]
+command = "meta {client}"
+
+[[role]]
+name = "store"
+count = 3
+user = "nobody"
+env.META = "{role.meta|{client}}"
+init = "format {data} && check {data}"
+bootstrap = "store --new"
+command = "{option.program} {option.sync}"
+files."store.conf" = """
+listen {peer}
+join {others}
+"""
+"#;
+
+fn parse_full(options: &str, text: &str) -> Result<(SystemFile, Details), SystemFileError> {
+    let path = format!("store.toml{options}");
+    SystemFile::parse_with_details(Path::new(&path), Path::new("/w/store.toml"), text)
+}
+
+#[test]
+fn nodes_are_numbered_through_the_roles() {
+    let (file, mut details) = parse_full("", FULL).expect("a system");
+    assert_eq!(
+        (file.count(), details.setup.len(), details.timeouts.start.as_secs()),
+        (Some(4), 2, 180)
+    );
+    let roles = &mut details.roles;
+    roles.resize(6).expect("five stores");
+    let names: Vec<&str> = (1..=7).map(|node| roles.name_of(NodeId(node))).collect();
+    assert_eq!(names, ["meta", "store", "store", "store", "store", "store", "store"]);
+    assert!(roles.is_first(NodeId(2)) && !roles.is_first(NodeId(3)) && !roles.serves_clients(NodeId(1)));
+    let allows = |node, fault: &str| roles.allows(NodeId(node), |name| name == fault);
+    assert!(allows(1, "pause") && !allows(1, "kill") && allows(2, "kill"));
+    assert!(roles.resize(1).expect_err("no store").contains("use --nodes 2"));
+}
+
+#[test]
+fn options_change_the_file_and_are_checked() {
+    let command = |options| {
+        let (file, _) = parse_full(options, FULL).map_err(|error| error.to_string())?;
+        let Nodes::Started(node) = file.nodes else {
+            panic!("started nodes")
+        };
+        Ok::<_, String>(node.command.render(&template::Values::default()))
+    };
+    assert_eq!(command("").expect("the defaults"), ["sh", "--sync"]);
+    assert_eq!(
+        command(":sync=off,program=/opt/a=b/db").expect("set"),
+        ["/opt/a=b/db", "--no-sync"]
+    );
+    for (options, expected) in [
+        (
+            ":sync=of",
+            "store.toml:7:16: option sync: unknown value \"of\"; did you mean",
+        ),
+        (":snyc=off", "unknown option \"snyc\"; did you mean \"sync\"?"),
+        (":sync", "write options as NAME=VALUE"),
+        (":program=a\"b", "without quotes"),
+    ] {
+        let error = command(options).expect_err(options);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_missing_program_is_named_with_its_remedy() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("store.toml");
+    std::fs::write(&path, FULL).expect("written");
+    let check = |options| {
+        let file = SystemFile::load(Path::new(&format!("{}{options}", path.display())));
+        file.expect("a system").require_installed()
+    };
+    assert_eq!(check(""), Ok(()));
+    let error = check(":program=own-store").expect_err("it is not installed");
+    assert_eq!((&error.path, error.line), (&path, 5));
+    assert!(
+        error
+            .message
+            .ends_with("own-store is not in PATH; to install it: install the store"),
+        "{error}"
+    );
+    std::fs::create_dir(directory.path().join("bin")).expect("created");
+    std::os::unix::fs::symlink("/bin/sh", directory.path().join("bin/own-store")).expect("linked");
+    assert_eq!(check(":program=own-store"), Ok(()));
+}
+
+#[test]
+fn a_misspelled_name_is_reported_on_its_line_with_the_right_name() {
+    for (right, wrong) in [
+        ("bootstrap", "botstrap"),
+        ("recovery", "recovry"),
+        ("{others}", "{ohters}"),
+        ("{role.meta", "{role.mtea"),
+        ("{option.sync", "{option.synk"),
+        ("partition", "partiton"),
+        ("route = \"leader", "route = \"laeder"),
+    ] {
+        let line = FULL[..FULL.find(right).expect("in the file")].matches('\n').count() + 1;
+        let error = parse_full("", &FULL.replacen(right, wrong, 1)).expect_err(wrong);
+        assert!(
+            error.line == line && error.message.contains("did you mean"),
+            "{wrong}: {error}"
+        );
+    }
+}
+
+#[test]
+fn any_edit_gives_a_system_or_an_error_within_the_file() {
+    use rand::seq::IndexedRandom as _;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    let pieces = [
+        "", "{", "}", "|", "\"", "'", "\n", "é", "&&", "@client", "{all|", "{option.", "{role.", "[[role]]", "0",
+        "99999", "=",
+    ];
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    let (mut accepted, mut rejected) = (0, 0);
+    for _ in 0..1_000 {
+        let mut text: Vec<char> = FULL.chars().collect();
+        for _ in 0..rng.random_range(1..=3) {
+            let start = rng.random_range(0..text.len());
+            let end = text.len().min(start + rng.random_range(0..6));
+            text.splice(start..end, pieces.choose(&mut rng).expect("pieces").chars());
+        }
+        let text: String = text.into_iter().collect();
+        match parse_full("", &text) {
+            Ok((_, details)) => {
+                accepted += 1;
+                let values = template::Values::default().with_members(vec![template::Values::default()]);
+                details.setup.iter().for_each(|step| drop(step.render(&values)));
+            }
+            Err(error) => {
+                rejected += 1;
+                assert!(error.line <= text.split('\n').count(), "{error}\n{text}");
+                assert!((5..1_000).contains(&error.message.len()), "{error}\n{text}");
+            }
+        }
+    }
+    assert!(
+        accepted > 20 && rejected > 500,
+        "{accepted} accepted, {rejected} rejected"
+    );
 }

@@ -1,0 +1,93 @@
+//! The lines of a log that explain why a node did not start.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::node::read_tail;
+
+/// Lowercase texts that mark a line as a report of a problem.
+const MARKS: [&str; 21] = [
+    "error",
+    "fatal",
+    "panic",
+    "exception",
+    "caused by",
+    "fail",
+    "abort",
+    "denied",
+    "cannot",
+    "can't",
+    "could not",
+    "unable",
+    "invalid",
+    "unknown",
+    "unrecognized",
+    "not found",
+    "no such",
+    "already in use",
+    "hint:",
+    "\"s\":\"f\"",
+    "\"s\":\"e\"",
+];
+
+/// Number of reports of problems that are shown.
+const PROBLEMS: usize = 8;
+
+/// Number of lines at the end of the log that are always shown.
+const LAST: usize = 4;
+
+/// Maximum number of characters of a line.
+const LINE_MAX: usize = 400;
+
+/// Number of bytes at the end of the log that are searched.
+const SEARCHED_BYTES: u64 = 1 << 20;
+
+/// Returns the lines of a log that report a problem, each kind once, and its last lines. If no line looks like a report,
+/// it returns more of the last ones.
+pub(super) fn log_summary(log: &Path) -> String {
+    let text = read_tail(log, SEARCHED_BYTES);
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    let mut kinds = BTreeSet::new();
+    let problems = (0..lines.len()).rev().filter(|&index| {
+        let line = lines[index].to_ascii_lowercase();
+        // Stack frames name exceptions and panics too.
+        let is_frame = line.starts_with([' ', '\t']) && (line.contains('(') || line.contains(", line "));
+        !is_frame && MARKS.iter().any(|mark| line.contains(mark)) && kinds.insert(tribunal_history::log::kind(&line))
+    });
+    let mut shown: BTreeSet<usize> = problems.take(PROBLEMS).collect();
+    let last = if shown.is_empty() { LAST + PROBLEMS } else { LAST };
+    shown.extend(lines.len().saturating_sub(last)..lines.len());
+    let mut summary = Vec::new();
+    for &index in &shown {
+        if !summary.is_empty() && !shown.contains(&(index - 1)) {
+            summary.push("...".to_owned());
+        }
+        let printable = lines[index].chars().filter(|c| *c == '\t' || !c.is_control());
+        summary.push(printable.take(LINE_MAX).collect());
+    }
+    if summary.is_empty() {
+        return "(the log is empty)".to_owned();
+    }
+    summary.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_shown_even_if_a_long_shutdown_follows() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let retries: String = (0..50).map(|n| format!("cannot reach peer, attempt {n}\n")).collect();
+        let shutdown: String = (0..3000).map(|n| format!("stopping worker {n}\n")).collect();
+        let log = format!("starting\nFATAL: \x1bbad setting\n\tat Main.fail(Main.java:7)\n{retries}{shutdown}");
+        std::fs::write(file.path(), log).expect("written");
+        let summary = log_summary(file.path());
+        let lines: Vec<&str> = summary.lines().collect();
+        assert_eq!(
+            lines[..4],
+            ["FATAL: bad setting", "...", "cannot reach peer, attempt 49", "..."]
+        );
+        assert_eq!((lines.len(), lines[7]), (8, "stopping worker 2999"));
+    }
+}

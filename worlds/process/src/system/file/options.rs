@@ -1,0 +1,162 @@
+//! The table `[options]`: values that `--system FILE.toml:NAME=VALUE` can change.
+//!
+//! Options are substituted in the text of the file before it is parsed, so they work in every string. A value contains
+//! no quote, backslash or line break, so it cannot change the structure of the file or the line of an error.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::error::{Mistake, unknown};
+
+/// The start of an option's placeholder.
+const PREFIX: &str = "{option.";
+
+/// Maximum length of an option's value, in bytes.
+const VALUE_MAX: usize = 4_096;
+
+/// Maximum size of a file after substitution, in bytes.
+const TEXT_MAX: usize = 2 << 20;
+
+/// An option: its default value, or a table with its default and the values that it accepts.
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "expected a string, or a table such as { default = \"on\", values = [\"on\", \"off\"] }"
+)]
+pub(crate) enum OptionEntry {
+    /// The default value. Any other value is accepted.
+    Free(String),
+    /// A choice between fixed values.
+    Choice {
+        /// The value that applies unless `--system` sets another one.
+        default: String,
+        /// The accepted values: a list, or a table that maps each value to the text that replaces the placeholder.
+        values: Choices,
+    },
+}
+
+/// The values that an option accepts.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Choices {
+    /// Each value replaces the placeholder.
+    List(Vec<String>),
+    /// The text that replaces the placeholder, for each value.
+    Texts(BTreeMap<String, String>),
+}
+
+/// The options of a file, by name.
+pub(crate) type Options = BTreeMap<String, Spanned<OptionEntry>>;
+
+#[derive(Deserialize)]
+struct OnlyOptions {
+    #[serde(default)]
+    options: Options,
+}
+
+impl OptionEntry {
+    /// Returns the text for the `given` value, or for the default.
+    fn text<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, String> {
+        let (value, values) = match self {
+            Self::Free(default) => return Ok(given.unwrap_or(default)),
+            Self::Choice { default, values } => (given.unwrap_or(default), values),
+        };
+        let texts: BTreeMap<&str, &str> = match values {
+            Choices::List(values) => values.iter().map(|value| (&**value, &**value)).collect(),
+            Choices::Texts(texts) => texts.iter().map(|(value, text)| (&**value, &**text)).collect(),
+        };
+        let text = texts.get(value).copied();
+        text.ok_or_else(|| format!("option {name}: {}", unknown("value", value, texts.into_keys())))
+    }
+}
+
+/// Splits `FILE.toml:NAME=VALUE,...` into the path of the file and its settings, which may be empty.
+pub(crate) fn split(path: &Path) -> (&Path, &str) {
+    const END: &[u8] = b".toml:";
+    let bytes = path.as_os_str().as_bytes();
+    let end = bytes.windows(END.len()).position(|window| window == END);
+    let parts = end.and_then(|start| {
+        let settings = str::from_utf8(&bytes[start + END.len()..]).ok()?;
+        Some((Path::new(OsStr::from_bytes(&bytes[..start + END.len() - 1])), settings))
+    });
+    parts.unwrap_or((path, ""))
+}
+
+/// Returns the pairs of `NAME=VALUE,...`.
+fn pairs(settings: &str) -> Result<BTreeMap<&str, &str>, String> {
+    let pairs = settings.split(',').filter(|pair| !pair.is_empty()).map(|pair| {
+        pair.split_once('=')
+            .ok_or_else(|| format!("{pair:?} in --system has no value; write options as NAME=VALUE,NAME=VALUE"))
+    });
+    pairs.collect()
+}
+
+/// Returns true if `settings` only choose between values that the file lists, and so cannot name a program.
+pub(crate) fn are_choices(text: &str, settings: &str) -> bool {
+    let (Ok(file), Ok(given)) = (toml::from_str::<OnlyOptions>(text), pairs(settings)) else {
+        return false;
+    };
+    let entry = |name: &&str| file.options.get(*name).map(Spanned::get_ref);
+    given
+        .keys()
+        .all(|name| matches!(entry(name), Some(OptionEntry::Choice { .. })))
+}
+
+/// Returns `text` with every `{option.NAME}` replaced by its value in `settings`, or else by its default.
+pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> {
+    let options = toml::from_str::<OnlyOptions>(text)
+        .map_err(super::error::of_toml)?
+        .options;
+    let names = || options.keys().map(String::as_str);
+    let first = options
+        .values()
+        .map(Spanned::span)
+        .min_by_key(|span| span.start)
+        .unwrap_or(0..0);
+    let given = pairs(settings).map_err(|message| (first.clone(), message))?;
+    if let Some(name) = given.keys().find(|name| !options.contains_key(**name)) {
+        return Err((first, format!("--system sets an {}", unknown("option", name, names()))));
+    }
+    let mut values = BTreeMap::new();
+    for (name, entry) in &options {
+        let value = entry.get_ref().text(name, given.get(&**name).copied());
+        let value = value.map_err(|message| (entry.span(), message))?;
+        if value.len() > VALUE_MAX || value.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
+            let message = format!(
+                "option {name}: use a value of at most {VALUE_MAX} bytes without quotes, backslashes or line breaks"
+            );
+            return Err((entry.span(), message));
+        }
+        values.insert(&**name, value);
+    }
+    let (mut result, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once(PREFIX) {
+        let start = text.len() - after.len() - PREFIX.len();
+        let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+        let (name, after) = after.split_at(after.find(|c| !is_name(c)).unwrap_or(after.len()));
+        let Some(after) = after.strip_prefix('}') else {
+            return Err((
+                start..start,
+                "this placeholder is not closed; write it as {option.NAME}".to_owned(),
+            ));
+        };
+        let value = values.get(name);
+        let value = value.ok_or_else(|| (start..start, unknown("option", name, names())))?;
+        result.extend([before, value]);
+        if result.len() > TEXT_MAX {
+            return Err((
+                start..start,
+                "the options make the file too large; use shorter values".to_owned(),
+            ));
+        }
+        rest = after;
+    }
+    result.push_str(rest);
+    Ok(result)
+}

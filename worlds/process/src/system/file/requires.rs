@@ -1,0 +1,100 @@
+//! The table `[requires]` and the key `path`: what must be installed, and where programs are found.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::error::Mistake;
+
+/// Prints those of its arguments that are not the name of an installed module, without importing the others.
+const FIND_MODULES: &str = "import sys, importlib.util as u; print(*(m for m in sys.argv[1:] if not u.find_spec(m)))";
+
+/// What must be installed. Tribunal checks it before a run, and shows the instruction for everything that is missing.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Requires {
+    /// Programs, each with the instruction that installs it. A name with a `/` is the path of a file that must exist.
+    #[serde(default)]
+    programs: BTreeMap<String, Spanned<String>>,
+    /// Top-level modules that `python3` must find, each with the instruction that installs it.
+    #[serde(default)]
+    python: BTreeMap<String, Spanned<String>>,
+}
+
+impl Requires {
+    /// Returns an error that lists everything that is missing, at the first such entry.
+    pub(super) fn check(&self, directory: &Path, search_path: &OsString) -> Result<(), Mistake> {
+        let mut missing: Vec<(String, &Spanned<String>)> = Vec::new();
+        for (program, fix) in &self.programs {
+            if program.contains('/') {
+                // As in a class path, several files may be joined by colons, and `*` stands for a whole directory.
+                let exists = |file: &&str| directory.join(file.trim_end_matches('*')).exists();
+                let files = program.split(':').filter(|file| !exists(file));
+                missing.extend(
+                    files
+                        .take(1)
+                        .map(|file| (format!("the file {file} does not exist"), fix)),
+                );
+            } else if !std::env::split_paths(search_path).any(|path| is_executable(&path.join(program))) {
+                missing.push((format!("the program {program} is not in PATH"), fix));
+            }
+        }
+        if let Some(fix) = self.python.values().next() {
+            let mut python = Command::new("python3");
+            python.args(["-c", FIND_MODULES]).args(self.python.keys());
+            python
+                .env("PATH", search_path)
+                .current_dir(directory)
+                .stdin(Stdio::null());
+            match python.output() {
+                Ok(output) if output.status.success() => {
+                    let names = String::from_utf8_lossy(&output.stdout).into_owned();
+                    let modules = names
+                        .split_whitespace()
+                        .filter_map(|name| self.python.get_key_value(name));
+                    missing.extend(modules.map(|(name, fix)| (format!("python3 has no module {name}"), fix)));
+                }
+                _ => missing.push(("python3 cannot run, so its modules cannot be found".to_owned(), fix)),
+            }
+        }
+        let Some((_, first)) = missing.first() else {
+            return Ok(());
+        };
+        let lines = missing
+            .iter()
+            .map(|(what, fix)| format!("\n  {what}; to install it: {}", fix.get_ref()));
+        Err((
+            first.span(),
+            format!("the system is not installed:{}", lines.collect::<String>()),
+        ))
+    }
+}
+
+fn is_executable(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+/// Returns the directories that match `patterns`. The matches of a pattern are in descending order, so that the newest
+/// of several installed versions comes first.
+pub(super) fn directories(patterns: Vec<Spanned<String>>, base: &Path) -> Result<Vec<PathBuf>, Mistake> {
+    let mut directories = Vec::new();
+    for pattern in patterns {
+        if pattern.get_ref().contains("**") || pattern.get_ref().contains(':') {
+            let message = "expected one directory, in which `*` may stand for a version: \"/usr/lib/postgresql/*/bin\"";
+            return Err((pattern.span(), message.to_owned()));
+        }
+        let absolute = Path::new(&glob::Pattern::escape(&base.to_string_lossy())).join(pattern.get_ref());
+        let matches = glob::glob(&absolute.to_string_lossy());
+        let matches = matches.map_err(|error| (pattern.span(), format!("invalid glob pattern: {}", error.msg)))?;
+        let mut matches: Vec<PathBuf> = matches.flatten().take(100).collect();
+        // By length first, so that version 15 is above version 9.
+        matches.sort_by_key(|path| std::cmp::Reverse((path.as_os_str().len(), path.clone())));
+        directories.extend(matches);
+    }
+    Ok(directories)
+}

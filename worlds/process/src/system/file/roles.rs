@@ -1,0 +1,125 @@
+//! The kinds of node in a system, in the order in which they start. A file with a `[node]` table has one.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use tribunal_history::NodeId;
+
+use super::NodeCommand;
+use crate::system::template::Template;
+
+/// A kind of node, with its lifecycle.
+#[derive(Clone, Debug)]
+pub(crate) struct Role {
+    pub name: String,
+    /// The number of nodes; not used for the main role.
+    pub count: u16,
+    /// The command and the files; `None` for the main role, which has them in [`SystemFile::nodes`](super::SystemFile).
+    pub node: Option<NodeCommand>,
+    pub user: Option<String>,
+    /// Environment variables; their values may contain placeholders.
+    pub env: BTreeMap<String, String>,
+    /// The commands that prepare the data directory.
+    pub init: Vec<Template>,
+    pub first_start: Option<Template>,
+    pub bootstrap: Option<Template>,
+    pub ready: Option<Template>,
+    /// The names of the faults that may hit the nodes; `None` permits all.
+    pub faults: Option<Vec<String>>,
+    pub serves_clients: bool,
+}
+
+impl Default for Role {
+    fn default() -> Self {
+        Self {
+            name: "node".to_owned(),
+            count: 1,
+            node: None,
+            user: None,
+            env: BTreeMap::new(),
+            init: Vec::new(),
+            first_start: None,
+            bootstrap: None,
+            ready: None,
+            faults: None,
+            serves_clients: true,
+        }
+    }
+}
+
+/// The roles of a system. Nodes are numbered through the roles in order.
+///
+/// The main role is the first one that serves clients. It has all the nodes that the other roles leave, and also the
+/// nodes that are added later.
+#[derive(Clone, Debug)]
+pub struct Roles {
+    roles: Vec<Role>,
+    main: usize,
+}
+
+impl Default for Roles {
+    fn default() -> Self {
+        Self::new(vec![Role::default()], 0)
+    }
+}
+
+impl Roles {
+    pub(super) fn new(roles: Vec<Role>, main: usize) -> Self {
+        Self { roles, main }
+    }
+
+    /// Sets the total number of nodes.
+    ///
+    /// # Errors
+    /// Returns an error if that leaves no node for the main role.
+    pub fn resize(&mut self, nodes: u16) -> Result<(), String> {
+        let others = self.roles.iter().map(|role| role.count).sum::<u16>() - self.roles[self.main].count;
+        let main = &mut self.roles[self.main];
+        if others > 0 && nodes <= others {
+            return Err(format!(
+                "--nodes {nodes} leaves no node for the role {:?}, because it also counts the {others} of other roles; \
+                 use --nodes {} or omit it",
+                main.name,
+                others + nodes.max(1)
+            ));
+        }
+        main.count = nodes - others;
+        Ok(())
+    }
+
+    /// Returns each role with the numbers of its initial nodes, in start order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Role, RangeInclusive<u16>)> {
+        self.roles.iter().scan(0, |last, role| {
+            let first = *last + 1;
+            *last += role.count;
+            Some((role, first..=*last))
+        })
+    }
+
+    /// Returns the role of a node.
+    pub(crate) fn of(&self, node: NodeId) -> &Role {
+        let found = self.iter().find(|(_, numbers)| numbers.contains(&node.0));
+        found.map_or(&self.roles[self.main], |(role, _)| role)
+    }
+
+    /// Returns true if a node is the first one of its role.
+    pub(crate) fn is_first(&self, node: NodeId) -> bool {
+        self.iter().any(|(_, numbers)| *numbers.start() == node.0)
+    }
+
+    /// Returns the name of a node's role.
+    pub fn name_of(&self, node: NodeId) -> &str {
+        &self.of(node).name
+    }
+
+    /// Returns true if clients connect to a node.
+    pub fn serves_clients(&self, node: NodeId) -> bool {
+        self.of(node).serves_clients
+    }
+
+    /// Returns true if a fault may hit a node. `is_called` tests whether a name applies to the fault.
+    pub fn allows(&self, node: NodeId, is_called: impl Fn(&str) -> bool) -> bool {
+        let names = self.of(node).faults.as_ref();
+        names.is_none_or(|names| names.iter().any(|name| is_called(name)))
+    }
+}

@@ -1,0 +1,93 @@
+//! The table `[timeouts]`.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::error::Mistake;
+
+/// The longest timeout that a file may set.
+const LONGEST: Duration = Duration::from_secs(24 * 3600);
+
+/// Time limits, each written like `"30s"` or `"2m"`.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TimeoutsTable {
+    /// Time limit for `build`. Default: 15 minutes.
+    build: Option<Spanned<String>>,
+    /// Time limit for each stage of the start: a command of `init` or `setup`, a role becoming ready, the first
+    /// election. Default: 90 seconds.
+    start: Option<Spanned<String>>,
+    /// Time limit for one run of `ready`, or of a fault's `check`. Default: 5 seconds.
+    probe: Option<Spanned<String>>,
+    /// Time limit for one run of `leader`. Default: 1.8 seconds.
+    leader: Option<Spanned<String>>,
+    /// Time limit for one run of `holds`. Default: 10 seconds.
+    holds: Option<Spanned<String>>,
+    /// Time that a client process has to respond to `init`. Default: 30 seconds.
+    client: Option<Spanned<String>>,
+    /// Time within which the system must serve again after the last fault. `--liveness-bound` overrides it. Default: 15
+    /// seconds.
+    recovery: Option<Spanned<String>>,
+}
+
+/// The time limits of a system.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Timeouts {
+    /// Time limit for the build.
+    pub build: Duration,
+    /// Time limit for each stage of the start.
+    pub start: Duration,
+    /// Time limit for a command that reports the state of a node.
+    pub probe: Duration,
+    /// Time limit for the command that names the leader.
+    pub leader: Duration,
+    /// Time limit for the command that prints a node's data.
+    pub holds: Duration,
+    /// Time that a client process has to respond to `init`.
+    pub client: Duration,
+    /// Time within which the system must serve again after the last fault, if the file sets one.
+    pub recovery: Option<Duration>,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Self {
+            build: Duration::from_secs(900),
+            start: Duration::from_secs(90),
+            probe: Duration::from_secs(5),
+            leader: Duration::from_millis(1_800),
+            holds: Duration::from_secs(10),
+            client: Duration::from_secs(30),
+            recovery: None,
+        }
+    }
+}
+
+impl TimeoutsTable {
+    pub(super) fn check(self) -> Result<Timeouts, Mistake> {
+        let default = Timeouts::default();
+        Ok(Timeouts {
+            build: duration(self.build)?.unwrap_or(default.build),
+            start: duration(self.start)?.unwrap_or(default.start),
+            probe: duration(self.probe)?.unwrap_or(default.probe),
+            leader: duration(self.leader)?.unwrap_or(default.leader),
+            holds: duration(self.holds)?.unwrap_or(default.holds),
+            client: duration(self.client)?.unwrap_or(default.client),
+            recovery: duration(self.recovery)?,
+        })
+    }
+}
+
+fn duration(text: Option<Spanned<String>>) -> Result<Option<Duration>, Mistake> {
+    let Some(text) = text else { return Ok(None) };
+    match humantime::parse_duration(text.get_ref()) {
+        Ok(time) if !time.is_zero() && time <= LONGEST => Ok(Some(time)),
+        _ => Err((
+            text.span(),
+            "expected a duration above zero and up to a day, such as \"30s\" or \"2m\"".to_owned(),
+        )),
+    }
+}

@@ -1,0 +1,90 @@
+//! The syntax of placeholders: `{name}`, and lists such as `{others|nats://{link}}`.
+
+/// The nodes that a list covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Group<'a> {
+    /// The nodes with the same role.
+    All,
+    /// The same, without the node itself.
+    Others,
+    /// The nodes of a role.
+    Role(&'a str),
+}
+
+/// A text that is repeated for each node of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct List<'a> {
+    pub group: Group<'a>,
+    pub item: &'a str,
+    pub separator: &'a str,
+}
+
+/// A part of a template.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part<'a> {
+    Text(&'a str),
+    Placeholder(&'a str),
+    List(List<'a>),
+    /// The rest of a template in which a list is not closed.
+    Unclosed(&'a str),
+}
+
+fn is_word_char(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'
+}
+
+/// Returns true if `name` has the form of a placeholder's name.
+pub(crate) fn is_word(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(is_word_char)
+}
+
+/// Splits a template into its parts. Braces around anything else are text, as in many configuration files.
+pub(super) fn parts(text: &str) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    let (mut rest, mut from) = (text, 0);
+    while let Some(begin) = rest[from..].find('{').map(|index| from + index) {
+        match placeholder(&rest[begin..]) {
+            Some((part, after)) => {
+                parts.extend([Part::Text(&rest[..begin]), part]);
+                (rest, from) = (after, 0);
+            }
+            None => from = begin + 1,
+        }
+    }
+    parts.push(Part::Text(rest));
+    parts.retain(|part| *part != Part::Text(""));
+    parts
+}
+
+/// Parses the placeholder at the start of `text`, which is an opening brace. Also returns the text after it.
+fn placeholder(text: &str) -> Option<(Part<'_>, &str)> {
+    let role = text[1..].strip_prefix("role.");
+    let inside = role.unwrap_or(&text[1..]);
+    let (name, rest) = inside.split_at(inside.find(|c| !is_word_char(c)).unwrap_or(inside.len()));
+    let group = match name {
+        "" => return None,
+        _ if role.is_some() => Group::Role(name),
+        "all" => Group::All,
+        "others" => Group::Others,
+        _ => return rest.strip_prefix('}').map(|after| (Part::Placeholder(name), after)),
+    };
+    let list = |item, separator| Part::List(List { group, item, separator });
+    if let Some(after) = rest.strip_prefix('}') {
+        return Some((list("{link}", ","), after));
+    }
+    let rest = rest.strip_prefix('|')?;
+    let (mut depth, mut bar) = (0_usize, None);
+    for (index, c) in rest.char_indices() {
+        match (c, depth) {
+            ('{', _) => depth += 1,
+            ('|', 0) => bar = bar.or(Some(index)),
+            ('}', 0) => {
+                let separator = bar.map_or(",", |bar| &rest[bar + 1..index]);
+                return Some((list(&rest[..bar.unwrap_or(index)], separator), &rest[index + 1..]));
+            }
+            ('}', _) => depth -= 1,
+            _ => {}
+        }
+    }
+    Some((Part::Unclosed(text), ""))
+}

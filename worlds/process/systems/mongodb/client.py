@@ -1,0 +1,106 @@
+"""A client of one member of a MongoDB replica set: `client.py HOST WRITE_CONCERN MEMBER...`.
+
+Each register, and the set, is one document, because the read concern "linearizable" covers only single documents.
+"""
+
+import sys
+from typing import Any
+
+from protocol import (
+    CONFLICT,
+    INDETERMINATE,
+    NO_SUCH_KEY,
+    NOT_SUPPORTED,
+    UNAVAILABLE,
+    WRONG_VALUE,
+    Body,
+    Failed,
+    serve,
+)
+from pymongo import MongoClient, WriteConcern
+from pymongo.errors import NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
+from pymongo.read_concern import ReadConcern
+
+# The server returns this code before it writes. Other codes of NotPrimaryError mean that it stepped down meanwhile.
+NOT_WRITABLE_PRIMARY = 10107
+
+host, w, *members = sys.argv[1:]
+# A retry could apply an operation twice, and Tribunal finds the primary.
+client: MongoClient[Body] = MongoClient(
+    host,
+    directConnection=True,
+    retryWrites=False,
+    retryReads=False,
+    serverSelectionTimeoutMS=500,
+    socketTimeoutMS=3000,
+    heartbeatFrequencyMS=500,
+)
+documents = client.tribunal.documents.with_options(
+    write_concern=WriteConcern(int(w) if w.isdigit() else w), read_concern=ReadConcern("linearizable")
+)
+
+
+def read(key: object) -> Any:
+    try:
+        document = documents.find_one({"_id": key}, max_time_ms=2000)
+    except PyMongoError as error:
+        raise Failed(UNAVAILABLE, error) from error
+    if document is None:
+        raise Failed(NO_SUCH_KEY, "no such document")
+    return document["value"]
+
+
+def compare_and_set(key: object, expected: object, value: object) -> None:
+    if documents.update_one({"_id": key, "value": expected}, {"$set": {"value": value}}).matched_count:
+        return
+    # The comparison may have seen a stale document, so only a linearizable read can show that the value differs.
+    found = read(key)
+    raise Failed(CONFLICT if found == expected else WRONG_VALUE, f"the value is {found}")
+
+
+def set_up() -> None:
+    """Initiates the replica set, and then succeeds on its primary."""
+    try:
+        if host == members[0] and "setName" not in client.admin.command("hello"):
+            hosts = [{"_id": number, "host": member} for number, member in enumerate(members)]
+            settings = {"electionTimeoutMillis": 2000, "heartbeatIntervalMillis": 500}
+            client.admin.command("replSetInitiate", {"_id": "tribunal", "members": hosts, "settings": settings})
+        everywhere = documents.with_options(write_concern=WriteConcern(len(members), j=True))
+        everywhere.replace_one({"_id": "set"}, {"value": []}, upsert=True)
+    except PyMongoError as error:
+        raise Failed(UNAVAILABLE, error) from error
+
+
+def execute(kind: str, request: Body) -> Body | None:
+    match kind:
+        case "read":
+            return {"value": read(request.get("key", "set"))}
+        case "write":
+            documents.update_one({"_id": request["key"]}, {"$set": {"value": request["value"]}}, upsert=True)
+        case "cas":
+            compare_and_set(request["key"], request["from"], request["to"])
+        case "add":
+            documents.update_one({"_id": "set"}, {"$push": {"value": request["element"]}}, upsert=True)
+        case "leader" | "ready":
+            return {"leader": client.admin.command("hello").get("primary")}
+        case "setup":
+            set_up()
+        case _:
+            raise Failed(NOT_SUPPORTED, kind)
+    return None
+
+
+def handle(kind: str, request: Body) -> Body | None:
+    try:
+        return execute(kind, request)
+    except ServerSelectionTimeoutError as error:
+        raise Failed(UNAVAILABLE, error) from error
+    except NotPrimaryError as error:
+        details = error.details if isinstance(error.details, dict) else {}
+        is_rejected = details.get("ok") == 0 and details.get("code") == NOT_WRITABLE_PRIMARY
+        raise Failed(UNAVAILABLE if is_rejected else INDETERMINATE, error) from error
+    except PyMongoError as error:
+        raise Failed(INDETERMINATE, error) from error
+
+
+serve(handle)
