@@ -12,10 +12,14 @@
 //! Two active faults never share a [`Footprint`]: the newer one moves to a free node if its target allows that, and
 //! otherwise the older one ends early. A fault gets no proof while other faults have killed or paused all of its nodes.
 //!
+//! [`Triggers`] add steps while the run goes on, numbered after those of the schedule. Such a step never ends another
+//! fault; it is skipped instead. A step of the schedule may also wait for an event, which delays all later steps.
+//!
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -23,12 +27,20 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
 use crate::footprint::Footprint;
+use crate::overlap::combines;
 use crate::placement::Placement;
 use crate::resolve::{View, list, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
+use crate::triggers::{Firing, Triggers};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
 const LOOK_AT_STOP: Duration = Duration::from_millis(50);
+
+/// Time between two checks for the events of triggers.
+const LOOK_AT_TRIGGERS: Duration = Duration::from_millis(2);
+
+/// Longest time for which a step of the schedule waits for its event.
+const EVENT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Time between two checks for proof: well under the shortest fault, and cheap for the host.
 const LOOK_FOR_PROOF: Duration = Duration::from_millis(100);
@@ -42,7 +54,7 @@ const TARGET_WITHIN: Duration = Duration::from_secs(20);
 /// Results of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Driven {
-    /// Result of each step, in the order of the schedule.
+    /// Result of each step, in the order of the schedule, followed by those that triggers added.
     pub steps: Vec<StepOutcome>,
     /// Result of undoing everything at the end.
     pub healed: Result<(), FaultError>,
@@ -89,9 +101,12 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     let began = env.clock().monotonic();
     let mut driver = Driver {
         env,
+        triggers: target.triggers(),
         target,
         recorder,
-        schedule,
+        steps: schedule.steps.clone(),
+        scheduled: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
+        waits_since: None,
         stop,
         began,
         end: began.saturating_add(time_limit),
@@ -110,8 +125,15 @@ struct Driver<'a, E, T, R> {
     env: &'a E,
     target: &'a mut T,
     recorder: &'a R,
-    schedule: &'a Schedule,
+    triggers: Option<Arc<dyn Triggers>>,
+    /// The steps of the schedule, followed by those that triggers added.
+    steps: Vec<Step>,
+    /// Number of steps in the schedule.
+    scheduled: u32,
+    /// The time since which the next step has been waiting for its event.
+    waits_since: Option<Duration>,
     stop: &'a AtomicBool,
+    /// The time from which the steps' times count. Waiting for an event moves it.
     began: Duration,
     end: Duration,
     /// Active steps, in order of their start.
@@ -124,6 +146,8 @@ struct Running {
     number: u32,
     nodes: Vec<NodeId>,
     footprint: Footprint,
+    /// The event that started it; empty if it started at its time.
+    cause: String,
     ends: Duration,
     /// The proof, or the reason why there is none so far.
     effect: Effect,
@@ -140,22 +164,38 @@ enum Next {
 
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     async fn run(&mut self) {
-        let count = u32::try_from(self.schedule.steps.len()).unwrap_or(u32::MAX);
-        let mut started = 0;
-        while let Some((moment, next)) = self.next(started, count) {
-            self.sleep_until(moment).await;
+        let (count, mut started) = (self.scheduled, 0);
+        self.notify(|triggers| triggers.open(self.end.saturating_sub(self.began)));
+        loop {
+            let next = self.next(started, count);
+            let until = self.triggers.as_ref().map(|_| self.end);
+            let Some(moment) = next.as_ref().map(|(moment, _)| *moment).or(until) else {
+                break;
+            };
+            let firing = self.sleep_until(moment).await;
             if self.stopped() {
                 break;
             }
-            match next {
-                Next::Start(number) => {
+            match (firing, next.map(|(_, next)| next)) {
+                (
+                    Some(Firing {
+                        fault: Some(fault),
+                        node,
+                    }),
+                    _,
+                ) => self.add(fault, node).await,
+                (Some(Firing { fault: None, node }), _) => {
+                    self.end_wait();
+                    self.start(started, Some(node)).await;
                     started += 1;
-                    self.start(number).await;
                 }
-                Next::Look(index) => self.look(index).await,
-                Next::Stop(index) => self.finish(index).await,
+                (None, Some(Next::Start(number))) => started += u32::from(self.start_or_wait(number).await),
+                (None, Some(Next::Look(index))) => self.look(index).await,
+                (None, Some(Next::Stop(index))) => self.finish(index).await,
+                (None, None) => {}
             }
         }
+        self.notify(|triggers| triggers.close());
         while !self.running.is_empty() {
             self.finish(0).await;
         }
@@ -180,7 +220,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                     .iter()
                     .all(|running| self.planned(running.number).1 > *starts)
             })
-            .map(|(starts, _)| (starts, 2, Next::Start(started)));
+            .map(|(starts, _)| self.waits_since.map_or(starts, |since| since + EVENT_WITHIN))
+            .map(|moment| (moment, 2, Next::Start(started)));
         let all = stop.chain(look).chain(start);
         all.min_by_key(|(moment, rank, _)| (*moment, *rank))
             .map(|(moment, _, next)| (moment, next))
@@ -194,26 +235,97 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     fn step(&self, number: u32) -> &Step {
-        &self.schedule.steps[number as usize]
+        &self.steps[number as usize]
     }
 
-    async fn start(&mut self, number: u32) {
-        let schedule = self.schedule;
-        let step = &schedule.steps[number as usize];
-        let nodes = match self.place(step).await {
+    fn notify(&self, call: impl FnOnce(&dyn Triggers)) {
+        if let Some(triggers) = &self.triggers {
+            call(&**triggers);
+        }
+    }
+
+    /// Handles a step whose time has come. Returns false if it begins to wait for an event.
+    async fn start_or_wait(&mut self, number: u32) -> bool {
+        if self.end_wait() {
+            self.notify(|triggers| _ = triggers.wait_for(None));
+            let detail = format!("its event did not occur within {} s", EVENT_WITHIN.as_secs());
+            self.outcome(number, Vec::new(), StepEnd::NotStarted, detail);
+        } else if self
+            .triggers
+            .as_ref()
+            .is_some_and(|triggers| triggers.wait_for(Some(self.step(number))))
+        {
+            self.waits_since = Some(self.now());
+        } else {
+            self.start(number, None).await;
+        }
+        self.waits_since.is_none()
+    }
+
+    /// Delays the schedule by the time that a step has waited. Returns false if none has.
+    fn end_wait(&mut self) -> bool {
+        let waited = self.waits_since.take().map(|since| self.now().saturating_sub(since));
+        self.began += waited.unwrap_or_default();
+        waited.is_some()
+    }
+
+    /// Starts the fault of a trigger as a new step, unless another fault is in the way.
+    async fn add(&mut self, (fault, duration_ms): (Fault, u64), node: NodeId) {
+        let at_ms = self.now().saturating_sub(self.began).as_millis() as u64;
+        let step = Step {
+            at_ms,
+            duration_ms,
+            fault,
+        };
+        let mut active = self
+            .running
+            .iter()
+            .map(|running| self.step(running.number).fault.kind());
+        let is_fair = active.all(combines) && self.target.nodes().contains(&node);
+        match self.place(&step, Some(node)).await {
+            Ok(nodes) if is_fair && self.conflict(&self.target.footprint(&step.fault, &nodes)).is_none() => {
+                self.steps.push(step);
+                self.inject(self.steps.len() as u32 - 1, nodes, true).await;
+            }
+            _ => self.notify(|triggers| triggers.skipped()),
+        }
+    }
+
+    /// Starts a step of the schedule. `event_node` is the node of the event that it has waited for.
+    async fn start(&mut self, number: u32, event_node: Option<NodeId>) {
+        let step = self.step(number).clone();
+        let nodes = match self.place(&step, event_node).await {
             Ok(nodes) => nodes,
             Err(reason) => {
+                self.notify(|triggers| _ = triggers.wait_for(None));
                 self.record(number, NemesisAction::Error, &[], &reason);
                 self.outcome(number, Vec::new(), StepEnd::Error, reason);
                 return;
             }
         };
-        let footprint = self.target.footprint(&step.fault, &nodes);
-        while let Some(index) = self.conflict(&footprint) {
+        let (footprint, scheduled) = (self.target.footprint(&step.fault, &nodes), self.scheduled);
+        let is_in_the_way = |running: &Running| {
+            running.footprint.conflicts_with(&footprint) || running.number >= scheduled && !combines(step.fault.kind())
+        };
+        while let Some(index) = self.running.iter().position(is_in_the_way) {
             self.finish(index).await;
         }
+        self.inject(number, nodes, event_node.is_some()).await;
+    }
 
-        self.record(number, NemesisAction::Start, &nodes, "");
+    async fn inject(&mut self, number: u32, nodes: Vec<NodeId>, is_triggered: bool) {
+        let step = self.step(number).clone();
+        let triggers = self.triggers.clone().filter(|_| is_triggered);
+        let mut cause = String::new();
+        // The triggers limit this wait.
+        while let Some(triggers) = &triggers {
+            if let Some(event) = triggers.prepare(&step.fault, &nodes) {
+                cause = event;
+                break;
+            }
+            E::Runtime::sleep(LOOK_AT_TRIGGERS).await;
+        }
+        self.record(number, NemesisAction::Start, &nodes, &cause);
         let lasts = Duration::from_millis(step.duration_ms);
         let ends = self.planned(number).1.max(self.now().saturating_add(lasts / 2));
         let started = within::<E, _>(
@@ -222,12 +334,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             self.target.start(&step.fault, &nodes),
         )
         .await;
+        if let Some(triggers) = triggers {
+            triggers.started(started.is_ok());
+        }
         match started {
             Ok(()) => {
                 self.running.push(Running {
                     number,
+                    footprint: self.target.footprint(&step.fault, &nodes),
                     nodes,
-                    footprint,
+                    cause,
                     ends,
                     effect: Effect::NotYet(String::new()),
                     looks: self.now(),
@@ -243,10 +359,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     /// Returns the nodes that a step hits if it starts now.
-    async fn place(&mut self, step: &Step) -> Result<Vec<NodeId>, String> {
+    async fn place(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, String> {
         let fault = &step.fault;
         let select = match self.target.retarget(step) {
             Some(Retarget::To(select)) => select,
+            Some(Retarget::Triggered) if let Some(node) = event_node => Select::Nodes { nodes: vec![node] },
             Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_of(&earlier) => Select::Nodes { nodes },
             _ if let Fault::Recorded { name } = fault
                 && let Some(nodes) = self.target.choose(name) =>
@@ -302,13 +419,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     /// Checks for proof once.
     async fn look(&mut self, index: usize) {
         let running = &self.running[index];
-        let fault = &self.schedule.steps[running.number as usize].fault;
+        let fault = &self.steps[running.number as usize].fault;
         let others = self.running.iter().filter(|other| other.number != running.number);
         let effect = if running.footprint.is_masked_by(others.map(|other| &other.footprint)) {
             Effect::NotYet(format!("another fault killed or paused {}", list(&running.nodes)))
         } else {
             let answered = E::Runtime::timeout(TARGET_WITHIN, self.target.effect(fault, &running.nodes)).await;
             answered.unwrap_or_else(|_| Effect::NotYet(too_long("looking for proof", TARGET_WITHIN)))
+        };
+        let effect = match effect {
+            Effect::Proved(proof) if !running.cause.is_empty() => Effect::Proved(format!("{}: {proof}", running.cause)),
+            effect => effect,
         };
         if let Effect::Proved(proof) = &effect {
             self.record(running.number, NemesisAction::Effective, &running.nodes, proof);
@@ -340,8 +461,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
 
     /// Stops the fault; if that fails, undoes everything instead. A recorded error means that an effect may remain.
     async fn undo(&mut self, number: u32, nodes: &[NodeId]) {
-        let schedule = self.schedule;
-        let fault = &schedule.steps[number as usize].fault;
+        self.notify(|triggers| triggers.ending(nodes, number >= self.scheduled));
+        let fault = &self.steps[number as usize].fault;
         let stopped = within::<E, _>(TARGET_WITHIN, "stopping the fault", self.target.stop(fault, nodes)).await;
         let detail = match stopped {
             Ok(()) => String::new(),
@@ -389,16 +510,23 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         self.stop.load(Ordering::Relaxed) || self.now() >= self.end
     }
 
-    /// Sleeps until the clock shows `moment`, or the run is over.
-    async fn sleep_until(&self, moment: Duration) {
+    /// Sleeps until the clock shows `moment`, a trigger fires, or the run is over.
+    async fn sleep_until(&self, moment: Duration) -> Option<Firing> {
         let moment = moment.min(self.end);
+        let interval = if self.triggers.is_some() {
+            LOOK_AT_TRIGGERS
+        } else {
+            LOOK_AT_STOP
+        };
         while !self.stopped() {
+            let firing = self.triggers.as_ref().and_then(|triggers| triggers.fired());
             let left = moment.saturating_sub(self.now());
-            if left.is_zero() {
-                return;
+            if firing.is_some() || left.is_zero() {
+                return firing;
             }
-            E::Runtime::sleep(left.min(LOOK_AT_STOP)).await;
+            E::Runtime::sleep(left.min(interval)).await;
         }
+        None
     }
 }
 

@@ -27,6 +27,7 @@ pub mod schedule;
 pub mod script;
 pub mod sequence;
 pub mod target;
+pub mod triggers;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
 pub use cover::{cover_any_node, cover_leader, make_room_for_pauses};

@@ -70,7 +70,7 @@ pub fn overlap(schedule: &mut Schedule, plan: &Plan, most: u16) {
 
 /// Returns true if faults of this kind overlap with others. Damage to durable data is fair only while the other copies
 /// are available, and a rolling restart is meant to keep a majority up.
-fn combines(kind: FaultKind) -> bool {
+pub(crate) fn combines(kind: FaultKind) -> bool {
     kind.declaration().needs != Needs::FaultyMinority && kind.group() != "restart"
 }
 

@@ -71,6 +71,8 @@ pub enum Role {
     Nodes(Vec<NodeId>),
     /// `step 1`: the nodes that an earlier step of the round hit, counted from 1.
     Step(usize),
+    /// `triggered`: the node on which the step's event occurred.
+    Triggered,
 }
 
 /// A parameter of a fault.
@@ -116,6 +118,7 @@ impl FromStr for Role {
             ["all"] => Some(Self::All),
             ["restarted"] => Some(Self::Restarted),
             ["random"] => Some(Self::Random),
+            ["triggered"] => Some(Self::Triggered),
             ["step", number] => number.parse().ok().filter(|number| *number > 0).map(Self::Step),
             [] => None,
             names => {
@@ -125,7 +128,7 @@ impl FromStr for Role {
         };
         role.ok_or_else(|| {
             format!(
-                "unknown target {text:?}; expected leader, follower, \"follower 2\", majority, all, restarted, random, \
+                "unknown target {text:?}; expected leader, follower, \"follower 2\", majority, all, restarted, triggered, random, \
                  nodes such as \"n1,n2\", or an earlier step such as \"step 1\""
             )
         })
@@ -144,7 +147,7 @@ impl Role {
             Self::Majority => Select::Majority { first: node },
             Self::All => Select::All,
             Self::Restarted => Select::Restarted { otherwise: node },
-            Self::Random | Self::Step(_) => Select::Nodes { nodes: vec![node] },
+            Self::Random | Self::Step(_) | Self::Triggered => Select::Nodes { nodes: vec![node] },
             Self::Nodes(nodes) => Select::Nodes { nodes: nodes.clone() },
         }
     }
@@ -312,6 +315,7 @@ impl Sequence {
             };
             let retarget = match earlier {
                 Some(earlier) => Some(Retarget::SameAs(earlier.clone())),
+                None if written.target == Some(Role::Triggered) => Some(Retarget::Triggered),
                 None => select.clone().filter(|_| written.kind().is_none()).map(Retarget::To),
             };
             let fault = written.fault(plan, label, select, stand_in);

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Select, Step};
 
 use crate::footprint::Footprint;
+use crate::triggers::Triggers;
 
 /// A cluster to which faults can be applied. Every fault that was started must be undone by [`Target::stop`] or
 /// [`Target::heal`], whatever happened in between.
@@ -53,6 +55,11 @@ pub trait Target: Send + 'static {
         Footprint::default()
     }
 
+    /// Returns the source of faults that start on events, if there is one.
+    fn triggers(&self) -> Option<Arc<dyn Triggers>> {
+        None
+    }
+
     /// Applies `fault` to `nodes`, as far as possible at the same instant.
     fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
 
@@ -80,6 +87,8 @@ pub enum Retarget {
     To(Select),
     /// The nodes that an earlier step hit. If it did not start, the fault's own target applies.
     SameAs(Step),
+    /// The node on which the event occurred that the step was waiting for.
+    Triggered,
 }
 
 /// Effect of a fault.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select, Step};
+use tribunal_nemesis::triggers::Triggers;
 use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target};
 
 use crate::nemesis::Composition;
@@ -90,6 +91,7 @@ pub(crate) struct NamedFaults<T> {
     world: T,
     faults: Vec<Arc<dyn Fault>>,
     composition: Composition,
+    triggers: Option<Arc<dyn Triggers>>,
     nodes: BTreeMap<NodeId, Node>,
     seed: u64,
     /// Number of turns that each fault has had.
@@ -104,11 +106,17 @@ impl<T: Target> NamedFaults<T> {
             world,
             faults: test.faults.clone(),
             composition: test.composition.clone(),
+            triggers: None,
             nodes: nodes.map(|node| (node.id(), node)).collect(),
             seed: test.seed(),
             turns: BTreeMap::new(),
             active: BTreeMap::new(),
         }
+    }
+
+    /// Adds faults that start on events.
+    pub fn with_triggers(self, triggers: Option<Arc<dyn Triggers>>) -> Self {
+        Self { triggers, ..self }
     }
 
     fn find(&self, name: &str) -> Option<Arc<dyn Fault>> {
@@ -193,6 +201,10 @@ impl<T: Target> Target for NamedFaults<T> {
             (None, Scheduled::Recorded { name }) => self.next_turn(&step.fault, name).map(Retarget::To),
             (None, _) => None,
         }
+    }
+
+    fn triggers(&self) -> Option<Arc<dyn Triggers>> {
+        self.triggers.clone()
     }
 
     fn may_hit(&self, fault: &Scheduled, node: NodeId) -> bool {

@@ -12,6 +12,7 @@ use tribunal_history::report::{FunctionCounts, RunOutcome};
 use tribunal_history::{AnomalyClass, Event, Manifest, Phase, Record as _, Report, Schedule};
 
 use super::judge::{Checked, Observed};
+use super::nemesis::triggers;
 use super::outcome::ExitPolicy;
 use super::recorder::{Closed, Recorder};
 use super::run_dir::RunDir;
@@ -119,6 +120,8 @@ pub(super) fn end(
         None => test.check(&events),
     };
     checked.results.extend(test.extensions.inspect_nodes(dir.path()));
+    let of_triggers = triggers::record::properties(dir.path(), schedule);
+    checked.results.extend(of_triggers.into_iter().map(Into::into));
 
     shown.stage(Stage::Report);
     compressed

@@ -13,6 +13,8 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tribunal_checker::Consistency;
 use tribunal_env::{AsyncRuntime as _, Clock, Env as _};
 use tribunal_history::{NodeId, Report, Schedule, jsonl};
+use tribunal_nemesis::Target as _;
+use tribunal_nemesis::triggers::Triggers;
 use tribunal_workload::Liar;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
@@ -23,6 +25,7 @@ use super::fault::NamedFaults;
 use super::holdings::Holdings;
 use super::judge::Observed;
 use super::narrow::{self, Small};
+use super::nemesis::triggers::{self, RunningTriggers};
 use super::outcome::ExitPolicy;
 use super::phases::Phases;
 use super::recorder::Recorder;
@@ -31,7 +34,7 @@ use super::threads::blocking;
 use super::{Backend, BoxClient, ClientContext, Node, Progress, RunError, Stage, Test, files, maelstrom};
 #[doc(hidden)]
 pub use crate::compat::run;
-use tribunal_world_process::logs::LogCapture;
+use tribunal_world_process::logs::{LogCapture, LogFeed};
 use tribunal_world_process::{
     Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit,
 };
@@ -64,6 +67,7 @@ async fn run_test(
 ) -> Result<(Report, PathBuf), RunError> {
     let plan = &test.plan;
     let (dir, schedule, digests) = files::begin(test)?;
+    triggers::prepare_disks(test, dir.path()).map_err(RunError::write(dir.path()))?;
     let env = ToolEnv::new(plan.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
@@ -108,7 +112,7 @@ async fn run_test(
     let running = async {
         let (files, control) = ((&dir, &schedule), (&recorder, &stop));
         match &test.backend {
-            Backend::Process(system) => run_cluster(test, system, env, files, control, shown).await,
+            Backend::Process(system) => run_cluster(test, system, env, files, control, &logs.feed(), shown).await,
             Backend::Maelstrom(config) => {
                 let (seen, properties) = maelstrom::run_cluster(test, config, env, files, control, shown).await;
                 measured
@@ -166,6 +170,7 @@ async fn run_cluster(
     env: ToolEnv,
     (dir, schedule): (&RunDir, &Schedule),
     (recorder, stop): (&Recorder, &Arc<AtomicBool>),
+    logs: &LogFeed,
     shown: &dyn Progress,
 ) -> Observed {
     let (plan, mut seen) = (&test.plan, Observed::default());
@@ -176,7 +181,7 @@ async fn run_cluster(
         spares: test.spares(),
         seed: plan.seed,
         snapshots: plan.snapshots,
-        own_disks: plan.own_disks,
+        own_disks: plan.own_disks || test.composition.triggers.needs_disks,
         upgrade_to: plan.upgrade_to.clone(),
         keep_data: true,
         ..ClusterConfig::new(system.clone(), plan.nodes, dir.path())
@@ -186,13 +191,20 @@ async fn run_cluster(
     match unless(stop, start).await {
         Some(Ok(cluster)) => {
             seen.started = true;
+            let mut world = TestWorld {
+                test,
+                cluster: &cluster,
+                world: ProcessWorld::new(env, &cluster),
+                triggers: None,
+            };
+            let target = world.target();
+            let triggers = RunningTriggers::start(test, &cluster, (recorder, logs), |fault, node| {
+                target.may_hit(fault, node)
+            });
+            world.triggers = triggers.as_ref().map(RunningTriggers::handle);
             let phases = Phases {
                 test,
-                world: &TestWorld {
-                    test,
-                    cluster: &cluster,
-                    world: ProcessWorld::new(env, &cluster),
-                },
+                world: &world,
                 recorder,
                 stop,
                 shown,
@@ -204,6 +216,8 @@ async fn run_cluster(
                     stop.store(true, Ordering::SeqCst);
                 }
             }
+            seen.harness_errors
+                .extend(triggers.and_then(|triggers| triggers.finish(dir.path()).err()));
             if !stop.load(Ordering::SeqCst) {
                 seen.holdings = Holdings::at_rest(&cluster, plan.liveness_bound).await;
             }
@@ -241,6 +255,7 @@ struct TestWorld<'a> {
     test: &'a Test,
     cluster: &'a Cluster,
     world: ProcessWorld<'a>,
+    triggers: Option<Arc<dyn Triggers>>,
 }
 
 impl World for TestWorld<'_> {
@@ -262,7 +277,7 @@ impl World for TestWorld<'_> {
 
     fn target(&self) -> Self::Target {
         let nodes = self.homes().into_iter().map(|id| Node::of(self.cluster, id));
-        NamedFaults::new(self.world.target(), self.test, nodes)
+        NamedFaults::new(self.world.target(), self.test, nodes).with_triggers(self.triggers.clone())
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {

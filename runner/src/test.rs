@@ -108,7 +108,12 @@ impl Test {
                 .plan
                 .given
                 .iter()
-                .map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
+                // A flag that was given several times has a line for each value.
+                .flat_map(|(flag, value)| {
+                    value
+                        .split('\n')
+                        .map(move |value| format!(" --{flag} {}", shell_word(value)))
+                });
             format!("{} run{}", program(), flags.collect::<String>())
         })
     }
@@ -121,10 +126,9 @@ impl Test {
             Backend::Maelstrom(_) => return None,
         };
         let name = self.workload.name();
-        let workload = name
-            .parse()
-            .ok()
-            .filter(|_| self.faults.is_empty() && self.extensions.is_empty_for(name))?;
+        let workload = name.parse().ok().filter(|_| {
+            self.faults.is_empty() && self.composition.triggers.is_empty() && self.extensions.is_empty_for(name)
+        })?;
         let mut plan = self.plan.clone().with(workload, system);
         if self.composition.changes_schedule() {
             plan.faults = Some(self.schedule());
@@ -291,7 +295,10 @@ impl Backend {
             Self::Simulation(_) => {
                 "simulated: a kill takes the power, and un-synced writes are lost, torn or reordered"
             }
-            _ if own_disks => "volatile: un-synced writes are lost with the process, in a file system in user space",
+            _ if own_disks => {
+                "volatile: a kill loses unsynced writes. The disk cannot see sync(2) and syncfs(2), so test a store \
+                 that relies on them with --disk real"
+            }
             _ if self.has_volatile_disks() => "volatile: un-synced writes are lost with the process",
             _ if self.is_running() => "that of machines which we did not start",
             _ => "real: un-synced writes survive SIGKILL in the page cache, so durability was not tested",

@@ -57,11 +57,21 @@ pub fn run(args: ShrinkArgs) -> Exit {
         answer!("INCONCLUSIVE  the failure did not recur in {runs}; raise --budget to try more");
         return Ok(exit_code(RunOutcome::Inconclusive));
     };
-    let [before, after] = [shrunk.faults_before, shrunk.steps.len()].map(|count| counted(count, "fault"));
+    let [before, after] = [
+        (shrunk.faults_before, shrunk.triggers_before),
+        (shrunk.steps.len(), shrunk.triggers.len()),
+    ]
+    .map(|(faults, triggers)| match shrunk.triggers_before {
+        0 => counted(faults, "fault"),
+        _ => format!("{} and {}", counted(faults, "fault"), counted(triggers, "trigger")),
+    });
     let (failed, of) = (shrunk.confirmed, shrunk.confirmations);
     answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
     list(&shrunk.steps);
-    if !shrunk.steps.is_empty() {
+    for trigger in &shrunk.triggers {
+        answer!("  --trigger {}", tribunal_runner::plan::shell_word(trigger));
+    }
+    if !shrunk.steps.is_empty() || !shrunk.triggers.is_empty() {
         let tries = processes::TRIES;
         answer!("removing any one of these faults gave {tries} passes in a row, unless the budget ran out first");
     }

@@ -25,4 +25,5 @@ mod requests;
 mod simulation_world;
 #[path = "../support.rs"]
 mod support;
+mod triggers;
 mod workloads;

@@ -1,6 +1,7 @@
 //! How the faults of a test compose: overlap, excluded targets and sequences.
 
 pub(crate) mod tables;
+pub(crate) mod triggers;
 
 use std::path::Path;
 
@@ -21,6 +22,7 @@ pub(crate) struct Composition {
     pub exclusions: Vec<Exclusion>,
     /// The user's sequence, which replaces the random schedule.
     pub sequence: Option<DrawnSequence>,
+    pub triggers: triggers::TriggerSet,
 }
 
 /// Returns the sequence that `--nemesis` names: one in the system file, or a file of its own.
@@ -66,7 +68,7 @@ impl Test {
         let mut composition = Composition {
             overlap: overlap.or(tables.overlap).unwrap_or(1),
             exclusions: tables.exclusions.clone(),
-            sequence: None,
+            ..Composition::default()
         };
         for text in excluded {
             match text.as_str() {

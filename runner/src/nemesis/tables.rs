@@ -14,6 +14,8 @@ use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
 use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
 use tribunal_world_process::system::file::SystemFileError;
 
+use super::triggers::syntax::{Event, Trigger};
+
 /// Largest size of a sequence file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -46,6 +48,9 @@ pub(crate) struct NemesisTable {
     /// Targets that faults must avoid, such as `kill:all`. `--exclude` adds to them. Default: none.
     #[serde(default)]
     exclude: Vec<Spanned<String>>,
+    /// Faults that start on events, such as `kill before rename *.snap`. `--trigger` replaces them. Default: none.
+    #[serde(default)]
+    triggers: Vec<Spanned<String>>,
 }
 
 /// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
@@ -69,6 +74,9 @@ pub(crate) struct StepTable {
     target: Option<Spanned<String>>,
     /// The start within the round, or a range such as `0s..500ms`. Default: the end of the previous step.
     at: Option<Spanned<String>>,
+    /// An event that the step waits for, such as `before rename *.snap` or `on restart`. The target `triggered` is the
+    /// node on which it occurred. Default: none.
+    when: Option<Spanned<String>>,
     /// The duration, or a range. Default: `2s`.
     #[serde(rename = "for")]
     duration: Option<Spanned<String>>,
@@ -93,6 +101,7 @@ pub(crate) struct NemesisTables {
     pub faults: Option<String>,
     pub overlap: Option<u16>,
     pub exclusions: Vec<Exclusion>,
+    pub triggers: Vec<Trigger>,
     pub sequences: BTreeMap<String, SequenceFile>,
 }
 
@@ -142,6 +151,11 @@ impl NemesisTables {
                 }),
                 overlap: nemesis.overlap.map(|most| within(&most, 1..=OVERLAP_MAX)).transpose()?,
                 exclusions: exclusions.collect::<Result<_, _>>()?,
+                triggers: nemesis
+                    .triggers
+                    .iter()
+                    .map(|text| value(text, str::parse))
+                    .collect::<Result<_, _>>()?,
                 sequences,
             })
         })
@@ -247,7 +261,13 @@ impl StepTable {
                 let message = format!("this is step {}; only an earlier step can be its target", index + 1);
                 return Err((target.span(), message));
             }
+            if role == Role::Triggered && self.when.is_none() {
+                return Err((target.span(), "this target needs an event; add `when`".to_owned()));
+            }
             step.target = Some(role);
+        }
+        if let Some(when) = &self.when {
+            step.trigger = Some(value(when, str::parse::<Event>)?.to_string());
         }
         step.at_ms = self.at.as_ref().map(|at| value(at, times)).transpose()?;
         if let Some(duration) = &self.duration {
@@ -272,7 +292,7 @@ impl StepTable {
                 .target
                 .as_ref()
                 .is_some_and(|role| is_one(role) && *role != receiver);
-            if !has_sender || !is_one(&receiver) || matches!(receiver, Role::Step(_) | Role::Random) {
+            if !has_sender || !is_one(&receiver) || matches!(receiver, Role::Step(_) | Role::Random | Role::Triggered) {
                 let message = "a link needs two different nodes, such as target = \"leader\" and to = \"follower\"";
                 return Err((to.span(), message.to_owned()));
             }

@@ -88,6 +88,10 @@ pub struct Settings {
     /// `kill:all,n1`. `none` removes the exclusions of the system file
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     exclude: Vec<String>,
+    /// Start a fault on an event, as in `kill before rename *.snap` or `pause on log became leader`. `crash-points`
+    /// finds the events and tries the rarest first. Can be repeated [default: the triggers of the system file]
+    #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
+    trigger: Vec<String>,
     /// Seed for the faults and requests [default: random]
     #[arg(help_heading = FAULTS, long)]
     seed: Option<u64>,
@@ -253,6 +257,7 @@ const SETTINGS: &[&str] = &[
     "snapshot-count",
     "system",
     "time-limit",
+    "trigger",
     "upgrade-to",
     "value-bytes",
     "workload",

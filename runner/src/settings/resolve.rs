@@ -280,6 +280,7 @@ impl Settings {
         };
         network.record(&mut test.plan);
         test.compose(self.overlap, &self.exclude, sequence)?;
+        test.add_triggers(&self.trigger)?;
         // A simulated run must use exactly the numbers in its record, to the last digit.
         if let Some(mut plan) = test.to_plan()
             && let Some(record) = record::of(&plan, &test.schedule())
@@ -554,6 +555,9 @@ impl Settings {
         }
         if let Some(most) = self.overlap {
             config.insert("overlap".to_owned(), most.to_string());
+        }
+        if !self.trigger.is_empty() {
+            config.insert("trigger".to_owned(), self.trigger.join("\n"));
         }
         if !self.exclude.is_empty() {
             config.insert("exclude".to_owned(), self.exclude.join(","));

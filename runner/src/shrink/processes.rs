@@ -3,17 +3,22 @@
 //! Such a run cannot be replayed: when it is repeated, it may fail or not. So a smaller schedule counts as failing if
 //! one of a few runs fails in the same way, and the result consists of counts: how often the smaller schedule failed,
 //! and how often each run without one of its faults did not.
+//!
+//! Triggers are shrunk like faults. A search for crash points is first replaced by a trigger for each point it tried.
 #![expect(clippy::disallowed_methods, reason = "the budget is real time")]
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use itertools::Itertools as _;
 use tribunal_checker::minimise::smallest;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Manifest, Record as _, Report, Schedule, Step};
 
 use crate::judge::counted;
+use crate::nemesis::triggers::record::{self as trigger_record, TriggerRecord};
+use crate::nemesis::triggers::syntax::Trigger;
 use crate::{Registry, Settings, Test, TestRunner, record};
 
 /// Number of runs without a failure after which a schedule counts as passing.
@@ -33,6 +38,10 @@ pub struct Shrunk {
     pub faults_before: usize,
     /// The faults that are left.
     pub steps: Vec<Step>,
+    /// Number of triggers in the original run. Each crash point that was tried counts as one.
+    pub triggers_before: usize,
+    /// The triggers that are left, as values of `--trigger`.
+    pub triggers: Vec<String>,
     /// Number of runs in all.
     pub runs: u32,
     /// Number of final runs with the faults that are left.
@@ -57,7 +66,7 @@ pub fn shrink(
     runner: &mut dyn TestRunner,
 ) -> anyhow::Result<Option<Shrunk>> {
     let report = Report::load_within(dir, "report.json")?;
-    let mut steps = Schedule::load_within(dir, "schedule.json")?.steps;
+    let steps = Schedule::load_within(dir, "schedule.json")?.steps;
     let Some(class) = report.findings.first().map(|finding| finding.class) else {
         bail!(
             "the run does not fail, so there is nothing to shrink: {}",
@@ -69,6 +78,8 @@ pub fn shrink(
     runner.status(&format!("it failed: {}", report.verdict.headline));
     runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
     let (began, faults_before) = (Instant::now(), steps.len());
+    let candidates = candidates(dir, &report, &steps, &test.composition.triggers.triggers);
+    let triggers_before = candidates.iter().map(|causes| split(causes).1.len()).max().unwrap_or(0);
     let mut shrinker = Shrinker {
         test,
         runner,
@@ -77,22 +88,66 @@ pub fn shrink(
         runs: 0,
         is_interrupted: false,
     };
-    let mut failure = shrinker.fails(&steps)?;
+    let (mut causes, mut failure) = (Vec::new(), None);
+    for candidate in candidates {
+        failure = shrinker.fails(&candidate)?;
+        causes = candidate;
+        if failure.is_some() {
+            break;
+        }
+    }
     let (mut confirmed, mut confirmations) = (0, 0);
     if let Some(failure) = &mut failure {
-        steps = shrinker.smaller(steps, failure)?;
+        causes = shrinker.smaller(causes, failure)?;
         // The remaining time is spent on measuring how reliably it fails.
         shrinker.deadline = began + budget;
-        (confirmed, confirmations) = shrinker.confirm(&steps)?;
+        (confirmed, confirmations) = shrinker.confirm(&causes)?;
     }
+    let (steps, triggers) = split(&causes);
     Ok((!shrinker.is_interrupted).then_some(Shrunk {
         faults_before,
         steps,
+        triggers_before,
+        triggers: triggers.iter().map(ToString::to_string).collect(),
         runs: shrinker.runs,
         confirmations,
         confirmed,
         failure,
     }))
+}
+
+/// A part of a run that may be needed for its failure.
+#[derive(Clone, Debug)]
+enum Cause {
+    Step(Step),
+    Trigger(Trigger),
+}
+
+fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
+    causes.iter().cloned().partition_map(|cause| match cause {
+        Cause::Step(step) => itertools::Either::Left(step),
+        Cause::Trigger(trigger) => itertools::Either::Right(trigger),
+    })
+}
+
+/// Returns the sets of causes to start from, the most promising first. The last one is the original run.
+fn candidates(dir: &Path, report: &Report, steps: &[Step], triggers: &[Trigger]) -> Vec<Vec<Cause>> {
+    let with = |triggers: Vec<Trigger>| {
+        let steps = steps.iter().cloned().map(Cause::Step);
+        steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
+    };
+    let mut candidates = Vec::new();
+    if triggers.iter().any(Trigger::is_search)
+        && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
+    {
+        let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
+        let earlier = record.firings.iter().filter(|firing| firing.time_ns <= found_ns);
+        let texts = earlier.filter_map(|firing| firing.trigger.as_deref()).unique();
+        let tried: Vec<Trigger> = texts.filter_map(|text| text.parse().ok()).collect();
+        candidates.extend((!tried.is_empty()).then(|| with(tried)));
+    }
+    candidates.push(with(triggers.to_vec()));
+    candidates
 }
 
 /// The headline and the directory of a run that failed in the same way.
@@ -110,9 +165,9 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
-    fn smaller(&mut self, steps: Vec<Step>, failure: &mut Failure) -> anyhow::Result<Vec<Step>> {
+    fn smaller(&mut self, causes: Vec<Cause>, failure: &mut Failure) -> anyhow::Result<Vec<Cause>> {
         let mut broken = Ok(());
-        let steps = smallest(steps, |fewer| {
+        let causes = smallest(causes, |fewer| {
             if self.is_over() {
                 return None;
             }
@@ -123,16 +178,16 @@ impl Shrinker<'_> {
                 true
             }))
         });
-        broken.map(|()| steps)
+        broken.map(|()| causes)
     }
 
     /// Repeats a run with these faults until it fails in the same way, a few times at most.
-    fn fails(&mut self, steps: &[Step]) -> anyhow::Result<Option<Failure>> {
+    fn fails(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
         for _ in 0..TRIES {
             if self.is_over() {
                 return Ok(None);
             }
-            if let Some(failure) = self.run(steps)? {
+            if let Some(failure) = self.run(causes)? {
                 return Ok(Some(failure));
             }
         }
@@ -140,10 +195,10 @@ impl Shrinker<'_> {
     }
 
     /// Repeats a run with these faults, and returns how many runs failed, and how many there were.
-    fn confirm(&mut self, steps: &[Step]) -> anyhow::Result<(u32, u32)> {
+    fn confirm(&mut self, causes: &[Cause]) -> anyhow::Result<(u32, u32)> {
         let (mut failed, mut of) = (0, 0);
         while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
-            failed += u32::from(self.run(steps)?.is_some());
+            failed += u32::from(self.run(causes)?.is_some());
             of += 1;
         }
         Ok((failed, of))
@@ -153,17 +208,25 @@ impl Shrinker<'_> {
         self.is_interrupted || Instant::now() >= self.deadline
     }
 
-    fn run(&mut self, steps: &[Step]) -> anyhow::Result<Option<Failure>> {
+    fn run(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
         self.runs += 1;
         let mut test = self.test.clone();
+        let (steps, triggers) = split(causes);
+        test.replace_triggers(triggers);
         let plan = &mut test.plan;
+        if steps.is_empty() {
+            // `--from` draws the schedule again from these settings.
+            for settings in [&mut plan.config, &mut plan.given] {
+                settings.insert("nemesis".to_owned(), "none".to_owned());
+            }
+        }
         let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
-        if let Some(last) = last {
+        if let Some(last) = last.filter(|_| test.composition.triggers.is_empty()) {
             plan.time_limit = plan.time_limit.min(Duration::from_millis(last) + AFTERMATH);
         }
         plan.faults = Some(Schedule {
             seed: plan.seed,
-            steps: steps.to_vec(),
+            steps,
             not_tried: Vec::new(),
         });
         let (report, dir) = self.runner.run(test)?;

@@ -7,6 +7,8 @@
 //! In the directory of the run, `nodes/<node>/log` has the logs of all incarnations of a node, `nodes/<node>/data` its
 //! data, and `evidence/<node>-<incarnation>.bin` its evidence.
 
+pub mod observer;
+
 mod admin;
 mod clocks;
 mod damage;

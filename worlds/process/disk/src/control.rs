@@ -17,6 +17,7 @@ pub(crate) const COUNTS: &str = "counts.json";
 pub(crate) const TRAPS: &str = "traps.json";
 pub(crate) const HELD: &str = "held.json";
 pub(crate) const POINTS: &str = "points.json";
+pub(crate) const WRITE_THROUGH: &str = "write-through";
 pub(crate) const SYNC_REQUEST: &str = "sync";
 
 /// The directory with the control files of a disk.
@@ -68,6 +69,14 @@ impl Control {
     /// fraction of a second old.
     pub fn points(&self) -> BTreeMap<String, u64> {
         self.read(POINTS).unwrap_or_default()
+    }
+
+    /// Makes the disk keep every write from its next mount on, so that a kill loses nothing. Traps still work.
+    ///
+    /// # Errors
+    /// If the setting cannot be written.
+    pub fn keep_all_writes(&self) -> io::Result<()> {
+        fs::write(self.0.join(WRITE_THROUGH), "")
     }
 
     /// Asks the disk to make everything durable. It has done so once [`Control::is_sync_pending`] returns false.

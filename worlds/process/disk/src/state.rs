@@ -13,7 +13,7 @@ use nix::fcntl::{AT_FDCWD, FallocateFlags};
 use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use crate::control::Control;
+use crate::control::{Control, WRITE_THROUGH};
 use crate::faults::Misbehaviour;
 use crate::journal::{Change, Journal};
 use crate::nodes::{Nodes, Open};
@@ -44,6 +44,8 @@ pub(crate) struct State {
     pub(crate) misbehaviour: Misbehaviour,
     traps: Traps,
     journal: Journal,
+    /// True if every change is durable at once.
+    is_write_through: bool,
 }
 
 /// Crash points.
@@ -76,6 +78,7 @@ impl State {
         Self {
             nodes: Nodes::new(root),
             misbehaviour: Misbehaviour::new(control.clone()),
+            is_write_through: control.folder().join(WRITE_THROUGH).exists(),
             traps: Traps::new(control),
             journal: Journal::default(),
         }
@@ -97,6 +100,9 @@ impl State {
             .of_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
         open.contents.write(&open.file, offset, bytes).map_err(errno)?;
         open.modified = Some(SystemTime::now());
+        if self.is_write_through || open.contents.bytes() >= UNSYNCED_BYTES_MAX {
+            open.sync().map_err(errno)?;
+        }
         self.traps.pass("after write", &[&name], || {
             match open.contents.tear(&open.file, range) {
                 Ok(kept) if kept == bytes.len() as u64 => "the write reached the disk".to_owned(),
@@ -104,9 +110,6 @@ impl State {
                 Err(error) => format!("the write was torn ({error})"),
             }
         });
-        if open.contents.bytes() >= UNSYNCED_BYTES_MAX {
-            open.sync().map_err(errno)?;
-        }
         Ok(())
     }
 
@@ -120,9 +123,10 @@ impl State {
         let open = self.nodes.file(number)?;
         open.contents.set_length(length);
         open.modified = Some(SystemTime::now());
+        let kept = if self.is_write_through { open.sync() } else { Ok(()) };
         self.nodes.close(number);
         self.after("truncate", &[&name]);
-        Ok(())
+        kept.map_err(errno)
     }
 
     pub(crate) fn allocate(&mut self, number: INodeNo, offset: u64, length: u64, mode: i32) -> Result<(), Errno> {
@@ -142,6 +146,9 @@ impl State {
         if range.end > contents.length() && !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) {
             contents.set_length(range.end);
         }
+        if self.is_write_through {
+            contents.sync(file).map_err(errno)?;
+        }
         Ok(())
     }
 
@@ -150,7 +157,7 @@ impl State {
         let name = self.name(number);
         self.before("sync", &[&name]);
         let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
-        let has_work = is_changed || !self.journal.is_empty();
+        let has_work = is_changed || !self.journal.is_empty() && !self.is_write_through;
         self.misbehaviour.of_sync(has_work).map_err(|()| Errno::EIO)
     }
 

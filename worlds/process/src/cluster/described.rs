@@ -284,7 +284,7 @@ impl Shared {
         loop {
             self.reap(&mut self.lock());
             let is_starting = |node: &NodeId| self.lock().node(*node).up().is_some_and(|up| !up.ready && !up.paused);
-            if !nodes.iter().any(is_starting) || Instant::now() > deadline {
+            if !nodes.iter().any(is_starting) || self.lock().is_hurried || Instant::now() > deadline {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -69,10 +69,15 @@ fn settings(effect: DiskEffect) -> Option<Faults> {
     Some(faults)
 }
 
+/// Returns the control files of a node's disk in a run directory.
+pub(super) fn control_in(run_dir: &Path, node: NodeId) -> Control {
+    Control::new(run_dir.join("nodes").join(node.to_string()).join("disk"))
+}
+
 impl Shared {
     /// Returns the control files of a node's disk.
     pub(super) fn disk_control(&self, node: NodeId) -> Control {
-        Control::new(self.directory(node).join("disk"))
+        control_in(&self.config.run_dir, node)
     }
 
     /// Makes everything durable that a running node has written.

@@ -102,6 +102,8 @@ pub(super) struct State {
     pub(super) leaders: Leaders,
     /// The leaders of a system that a file describes.
     pub(super) named: NamedLeaders,
+    /// True while a trigger waits for the nemesis, which then does not wait for restarted nodes.
+    pub(super) is_hurried: bool,
     /// True once nothing is started or recorded any more.
     closed: bool,
 }

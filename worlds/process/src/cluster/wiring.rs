@@ -76,7 +76,6 @@ impl Shared {
     }
 
     /// Returns the number of bytes that a node has received from other nodes so far.
-    #[expect(dead_code, reason = "for triggers")]
     pub(super) fn received_bytes(&self, node: NodeId) -> u64 {
         let state = self.lock();
         match (&state.network, &state.links) {

@@ -1,0 +1,117 @@
+//! Turns the state of a cluster into events: restarts, changes of leader, and bursts of traffic.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tribunal_history::{Incarnation, NodeId, Term};
+use tribunal_world_process::cluster::observer::Observer;
+
+/// Time over which a burst is measured.
+const BURST_WINDOW: Duration = Duration::from_millis(50);
+
+/// A burst has at least so many times the node's average traffic.
+const BURST_FACTOR: f64 = 4.0;
+
+/// A burst has at least so many bytes.
+const BURST_BYTES_MIN: u64 = 4 << 10;
+
+/// Time after the end of a fault in which a node is assumed to lag.
+const LAGS_FOR: Duration = Duration::from_secs(15);
+
+/// An event that was observed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Observation {
+    Restart,
+    LeaderChange,
+    /// A lagging node received so many bytes at once.
+    Burst(u64),
+}
+
+/// The last known state of the cluster.
+#[derive(Debug, Default)]
+pub(super) struct Sensors {
+    incarnations: BTreeMap<NodeId, Incarnation>,
+    leader: Option<(NodeId, Term)>,
+    lagging: BTreeMap<NodeId, Lag>,
+}
+
+#[derive(Debug)]
+struct Lag {
+    until: Duration,
+    /// The start of the current window, and the bytes received before it.
+    window: (Duration, u64),
+}
+
+impl Sensors {
+    /// Notes that a fault on `node` ends at `now`.
+    pub fn lags(&mut self, node: NodeId, received: u64, now: Duration) {
+        let (until, window) = (now + LAGS_FOR, (now, received));
+        self.lagging.insert(node, Lag { until, window });
+    }
+
+    pub fn leader(&self) -> Option<NodeId> {
+        self.leader.map(|(node, _)| node)
+    }
+
+    /// Returns what has happened since the last call. `now` is the time since the start of the run.
+    pub fn poll(
+        &mut self,
+        observer: &Observer,
+        nodes: &[NodeId],
+        leader: Option<(NodeId, Term)>,
+        now: Duration,
+    ) -> Vec<(NodeId, Observation)> {
+        let mut events = Vec::new();
+        for &node in nodes {
+            if let Some(running) = observer.running(node)
+                && self
+                    .incarnations
+                    .insert(node, running.incarnation)
+                    .is_some_and(|old| old != running.incarnation)
+            {
+                events.push((node, Observation::Restart));
+            }
+        }
+        let previous = std::mem::replace(&mut self.leader, leader);
+        if let Some((node, _)) = leader.filter(|_| previous.is_some() && previous != leader) {
+            events.push((node, Observation::LeaderChange));
+        }
+        self.lagging.retain(|&node, lag| {
+            let burst = lag.burst(observer.received_bytes(node), now);
+            events.extend(burst.map(|bytes| (node, Observation::Burst(bytes))));
+            burst.is_none() && now < lag.until
+        });
+        events
+    }
+}
+
+impl Lag {
+    /// Returns the size of the burst, if the node is receiving one.
+    fn burst(&mut self, received: u64, now: Duration) -> Option<u64> {
+        let (began, before) = self.window;
+        let (bytes, length) = (received.saturating_sub(before), now.saturating_sub(began));
+        let usual = before as f64 * length.max(BURST_WINDOW).div_duration_f64(began.max(BURST_WINDOW));
+        if length >= BURST_WINDOW {
+            self.window = (now, received);
+        }
+        (bytes >= BURST_BYTES_MIN && bytes as f64 >= usual * BURST_FACTOR).then_some(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_far_more_than_the_usual_traffic() {
+        let at = Duration::from_millis;
+        // The node has received 100 kB a second, which is 5 kB a window.
+        let mut lag = Lag {
+            until: at(60_000),
+            window: (at(10_000), 1_000_000),
+        };
+        assert_eq!(lag.burst(1_006_000, at(10_050)), None);
+        assert_eq!(lag.burst(1_106_000, at(11_050)), None, "a late poll sees more bytes");
+        assert_eq!(lag.burst(1_136_000, at(11_060)), Some(30_000));
+    }
+}

@@ -1,0 +1,335 @@
+//! The text of a trigger: `FAULT [TARGET] [for TIME] [delay TIME] [once] EVENT`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use regex_lite::Regex;
+use tribunal_history::FaultKind;
+
+/// The faults that a trigger can start. A sequence can start any other fault on an event.
+const FAULTS: [FaultKind; 5] = [
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Isolate,
+    FaultKind::IsolateInbound,
+    FaultKind::IsolateOutbound,
+];
+
+const OPERATIONS: [&str; 6] = ["create", "write", "truncate", "sync", "rename", "delete"];
+
+/// Maximum length of a trigger, in bytes.
+const LENGTH_MAX: usize = 2_000;
+
+/// Longest duration or delay.
+const TIME_MAX: Duration = Duration::from_secs(3600);
+
+const EVENTS: &str = "`before|after [3rd] OPERATION [GLOB]`, `on log REGEX`, `on leader-change`, `on restart`, \
+                      `on catch-up` or `at crash-points`";
+
+/// A fault that starts whenever an event occurs.
+#[derive(Clone, Debug)]
+pub(crate) struct Trigger {
+    pub fault: FaultKind,
+    /// `None` means the node of the event. For crash points it means all nodes now and then.
+    pub target: Option<Target>,
+    pub duration: Option<Duration>,
+    /// The time between the event and the fault.
+    pub delay: Option<Duration>,
+    pub is_once: bool,
+    pub event: Event,
+}
+
+/// The nodes that a triggered fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// The node on which the event occurred.
+    Node,
+    Leader,
+    Majority,
+    All,
+}
+
+const TARGETS: [(&str, Target); 4] = [
+    ("node", Target::Node),
+    ("leader", Target::Leader),
+    ("majority", Target::Majority),
+    ("all", Target::All),
+];
+
+/// Something that happens on a node.
+#[derive(Clone, Debug)]
+pub(crate) enum Event {
+    File {
+        is_before: bool,
+        nth: u32,
+        operation: &'static str,
+        glob: String,
+    },
+    Log(Regex),
+    /// A log line of this [kind](tribunal_history::log::kind).
+    LogKind(String),
+    LeaderChange,
+    Restart,
+    CatchUp,
+    CrashPoints,
+}
+
+impl Trigger {
+    /// Returns true if it chooses its own events.
+    pub fn is_search(&self) -> bool {
+        matches!(self.event, Event::CrashPoints)
+    }
+}
+
+/// Splits off the first word.
+fn word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+fn time(keyword: &str, text: &str) -> Result<Duration, String> {
+    let time = humantime::parse_duration(text).ok().filter(|time| *time <= TIME_MAX);
+    time.ok_or_else(|| format!("expected a time of up to 1h after `{keyword}`, such as 500ms, found {text:?}"))
+}
+
+fn check_line(text: &str) -> Result<&str, String> {
+    if text.len() > LENGTH_MAX || text.trim().contains(['\n', '\r']) {
+        return Err(format!("a trigger is one line of at most {LENGTH_MAX} bytes"));
+    }
+    Ok(text.trim())
+}
+
+impl FromStr for Trigger {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, mut rest) = match check_line(text)? {
+            "crash-points" => ("kill", "at crash-points"),
+            text => word(text),
+        };
+        let fault = FAULTS.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
+            format!(
+                "expected {} at the start, found {name:?}; for example, `kill before rename *.snap` or `crash-points`",
+                FAULTS.map(FaultKind::name).join(", ")
+            )
+        })?;
+        let (mut target, mut duration, mut delay, mut is_once) = (None, None, None, false);
+        loop {
+            let (keyword, after) = word(rest);
+            let (value, after_value) = word(after);
+            rest = match keyword {
+                "for" if duration.is_none() => {
+                    duration = Some(time(keyword, value)?);
+                    after_value
+                }
+                "delay" if delay.is_none() => {
+                    delay = Some(time(keyword, value)?);
+                    after_value
+                }
+                "once" if !is_once => {
+                    is_once = true;
+                    after
+                }
+                _ if target.is_none()
+                    && let Some((_, named)) = TARGETS.iter().find(|(name, _)| *name == keyword) =>
+                {
+                    target = Some(*named);
+                    after
+                }
+                _ => break,
+            };
+        }
+        let event = rest.parse()?;
+        if fault != FaultKind::Kill && matches!(target, Some(Target::Majority | Target::All)) {
+            return Err(format!("{fault} hits one node; use the target `node` or `leader`"));
+        }
+        Ok(Self {
+            fault,
+            target,
+            duration,
+            delay,
+            is_once,
+            event,
+        })
+    }
+}
+
+impl FromStr for Event {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (first, rest) = word(check_line(text)?);
+        match (first, word(rest)) {
+            ("before" | "after", _) => file_event(first == "before", rest),
+            ("on", ("log" | "log-kind", "")) => Err("expected a pattern, as in `on log became leader`".to_owned()),
+            ("on", ("log", pattern)) => Regex::new(pattern)
+                .map(Self::Log)
+                .map_err(|error| format!("invalid regular expression {pattern:?}: {error}")),
+            ("on", ("log-kind", kind)) => Ok(Self::LogKind(kind.to_owned())),
+            ("on", ("leader-change", "")) => Ok(Self::LeaderChange),
+            ("on", ("restart", "")) => Ok(Self::Restart),
+            ("on", ("catch-up", "")) => Ok(Self::CatchUp),
+            ("at", ("crash-points", "")) => Ok(Self::CrashPoints),
+            _ => Err(format!(
+                "expected an event, found {:?}; events are {EVENTS}",
+                text.trim()
+            )),
+        }
+    }
+}
+
+fn file_event(is_before: bool, text: &str) -> Result<Event, String> {
+    let (nth, text) = match word(text) {
+        (ordinal, rest) if ordinal.starts_with(|c: char| c.is_ascii_digit()) => {
+            let suffixes = ["st", "nd", "rd", "th"];
+            let digits = suffixes.iter().find_map(|suffix| ordinal.strip_suffix(suffix));
+            let nth = digits.unwrap_or(ordinal).parse().ok().filter(|nth| *nth > 0);
+            (
+                nth.ok_or_else(|| format!("expected an ordinal such as 1st or 3rd, found {ordinal:?}"))?,
+                rest,
+            )
+        }
+        _ => (1, text),
+    };
+    let (name, glob) = word(text);
+    let operation = OPERATIONS.into_iter().find(|operation| *operation == name);
+    let operation =
+        operation.ok_or_else(|| format!("unknown file operation {name:?}; expected {}", OPERATIONS.join(", ")))?;
+    if glob.contains(char::is_whitespace) {
+        return Err(format!(
+            "the glob {glob:?} must be the last word; put `for`, `delay` and `once` before the event"
+        ));
+    }
+    if glob.starts_with('/') {
+        return Err(format!(
+            "the glob {glob:?} must be relative to the node's data directory"
+        ));
+    }
+    glob::Pattern::new(glob).map_err(|error| format!("invalid glob {glob:?}: {}", error.msg))?;
+    let glob = if glob.is_empty() { "*" } else { glob }.to_owned();
+    Ok(Event::File {
+        is_before,
+        nth,
+        operation,
+        glob,
+    })
+}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.fault.name())?;
+        if let Some((name, _)) = TARGETS.iter().find(|(_, target)| Some(*target) == self.target) {
+            write!(f, " {name}")?;
+        }
+        for (keyword, time) in [("for", self.duration), ("delay", self.delay)] {
+            if let Some(time) = time {
+                write!(
+                    f,
+                    " {keyword} {}",
+                    humantime::format_duration(time).to_string().replace(' ', "")
+                )?;
+            }
+        }
+        write!(f, "{} {}", if self.is_once { " once" } else { "" }, self.event)
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File {
+                is_before,
+                nth,
+                operation,
+                glob,
+            } => {
+                let ordinal = match (nth % 10, nth % 100) {
+                    _ if *nth == 1 => String::new(),
+                    (_, 11..=13) | (0 | 4.., _) => format!(" {nth}th"),
+                    (last, _) => format!(" {nth}{}", ["st", "nd", "rd"][last as usize - 1]),
+                };
+                write!(
+                    f,
+                    "{}{ordinal} {operation} {glob}",
+                    if *is_before { "before" } else { "after" }
+                )
+            }
+            Self::Log(pattern) => write!(f, "on log {pattern}"),
+            Self::LogKind(kind) => write!(f, "{}{kind}", super::points::LOG_PREFIX),
+            Self::LeaderChange => f.write_str("on leader-change"),
+            Self::Restart => f.write_str("on restart"),
+            Self::CatchUp => f.write_str("on catch-up"),
+            Self::CrashPoints => f.write_str("at crash-points"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::seq::IndexedRandom as _;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    fn parsed(text: &str) -> Result<String, String> {
+        text.parse::<Trigger>().map(|trigger| trigger.to_string())
+    }
+
+    #[test]
+    fn triggers_are_printed_as_they_are_written() {
+        for text in [
+            "kill before rename *.snap",
+            "kill all for 1s500ms delay 5ms once after 12th sync wal/*",
+            "pause leader on log became (pre-)?leader at term \\d+",
+            "isolate-inbound node on catch-up",
+            "kill after 22nd write *",
+            "kill on log-kind # became leader",
+        ] {
+            assert_eq!(parsed(text).as_deref(), Ok(text));
+        }
+        assert_eq!(parsed(" crash-points ").as_deref(), Ok("kill at crash-points"));
+    }
+
+    #[test]
+    fn mistakes_name_the_remedy() {
+        for (text, remedy) in [
+            ("before sync", "expected kill, pause"),
+            ("kill", "events are"),
+            ("kill for soon on restart", "such as 500ms"),
+            ("kill before fsync", "expected create, write"),
+            ("kill before 0th sync", "such as 1st"),
+            ("kill before sync a once", "before the event"),
+            ("kill before sync /data/a", "relative"),
+            ("kill before sync [", "invalid glob"),
+            ("kill on log (", "invalid regular expression"),
+            ("pause all on restart", "hits one node"),
+            ("kill on log a\nb", "one line"),
+        ] {
+            assert!(
+                parsed(text).is_err_and(|error| error.contains(remedy)),
+                "{text}: {:?}",
+                parsed(text)
+            );
+        }
+    }
+
+    #[test]
+    fn random_words_are_rejected_or_printed_in_a_form_that_parses() {
+        let words: Vec<&str> =
+            "all for delay 0s 1.5s once before before after after on log log sync sync 4294967295th 13 * é ( \t restart"
+                .split(' ')
+                .collect();
+        let (mut rng, mut valid) = (rand_chacha::ChaCha8Rng::seed_from_u64(1), 0);
+        for _ in 0..20_000 {
+            let chosen: Vec<&str> = (0..rng.random_range(0..6))
+                .filter_map(|_| words.choose(&mut rng).copied())
+                .collect();
+            if let Ok(text) = parsed(&format!("kill {}", chosen.join(" "))) {
+                assert_eq!(parsed(&text), Ok(text));
+                valid += 1;
+            }
+        }
+        assert!(valid > 50, "{valid}");
+    }
+}

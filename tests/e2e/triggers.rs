@@ -1,0 +1,241 @@
+//! Triggers and crash points, on a toy store whose crash window is two consecutive system calls.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tribunal::world::process::try_own_disks;
+use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
+
+use crate::support;
+
+/// Returns a directory with the toy, or `None` if this machine cannot run it.
+fn toy(bug: &str, more: &str) -> Option<TempDir> {
+    if let Err(reason) = try_own_disks(Path::new(support::program())) {
+        support::skip(reason);
+        return None;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    // The wrapper of a version manager would take most of the time of each restart.
+    let python = Command::new("python3")
+        .args(["-c", "import sys; print(sys.executable)"])
+        .output()
+        .expect("Python");
+    let python = format!("'{}'", String::from_utf8_lossy(&python.stdout).trim());
+    let file = include_str!("crash_window/store.toml")
+        .replace("BUG", bug)
+        .replace("python3", &python)
+        + more;
+    let (server, client) = (include_str!("crash_window/server.py"), include_str!("toy/client.py"));
+    for (name, text) in [
+        ("store.toml", file.as_str()),
+        ("server.py", server),
+        ("client.py", client),
+    ] {
+        fs::write(directory.path().join(name), text).expect("written");
+    }
+    Some(directory)
+}
+
+/// Runs Tribunal, and returns its exit code and its output.
+fn tribunal(directory: &Path, arguments: &[&str]) -> (i32, String) {
+    let output = Command::new(support::program())
+        .args(arguments)
+        .current_dir(directory)
+        .output()
+        .expect("it runs");
+    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    (output.status.code().expect("an exit code"), text.concat())
+}
+
+struct Run {
+    code: i32,
+    output: String,
+    directory: PathBuf,
+}
+
+impl Run {
+    /// Runs a test with a light load, under a name that no other run in this directory has.
+    fn new(directory: &TempDir, name: &str, arguments: &[&str]) -> Self {
+        let common = [
+            "run",
+            "--name",
+            name,
+            "--no-sensitivity",
+            "--concurrency=2",
+            "--rate=50",
+            "--op-timeout=10s",
+        ];
+        let (code, output) = tribunal(directory.path(), &[&common, arguments].concat());
+        let runs = fs::read_dir(directory.path().join("runs").join(name)).expect(&output);
+        let directory = runs
+            .flatten()
+            .map(|entry| entry.path())
+            .find(|path| !path.is_symlink())
+            .expect("a run");
+        Self {
+            code,
+            output,
+            directory,
+        }
+    }
+
+    fn of_toy(directory: &TempDir, name: &str, arguments: &[&str]) -> Self {
+        Self::new(
+            directory,
+            name,
+            &[&["--system=store.toml", "--min-ok=10"], arguments].concat(),
+        )
+    }
+
+    fn report(&self) -> Report {
+        Report::load_within(&self.directory, "report.json").expect("a report")
+    }
+
+    fn property(&self, id: &str) -> Property {
+        self.report()
+            .properties
+            .into_iter()
+            .find(|property| property.id == id)
+            .expect(id)
+    }
+
+    fn triggers(&self) -> Value {
+        serde_json::from_slice(&fs::read(self.directory.join("triggers.json")).expect("a file")).expect("JSON")
+    }
+
+    /// Returns true if the run found lost writes. Any other outcome than a pass fails the test.
+    fn lost_writes(&self) -> bool {
+        assert!(
+            self.code == 0 || self.code == 1 && self.output.contains("lost"),
+            "{}",
+            self.output
+        );
+        self.code == 1
+    }
+}
+
+#[test]
+fn crash_points_find_a_window_that_random_kills_miss() {
+    let (Some(broken), Some(correct)) = (toy("early-delete", ""), toy("none", "")) else {
+        return;
+    };
+    let aimed = ["--nemesis=none", "--trigger=crash-points"];
+    let run = |toy: &TempDir, name: &str, seed: u64, faults: [&str; 2]| {
+        let (name, seed) = (format!("{name}-{seed}"), format!("--seed={seed}"));
+        Run::of_toy(toy, &name, &[&seed, "--time-limit=30s", faults[0], faults[1]])
+    };
+    let (run, broken, correct) = (&run, &broken, &correct);
+    std::thread::scope(|scope| {
+        let seeds = |name: &'static str, faults: [&'static str; 2]| -> Vec<_> {
+            (1..=10)
+                .map(|seed| scope.spawn(move || run(broken, name, seed, faults).lost_writes()))
+                .collect()
+        };
+        let groups = [
+            seeds("aimed", aimed),
+            seeds("random", ["--nemesis=kill", "--trigger=none"]),
+        ];
+        let fixed = run(correct, "fixed", 1, aimed);
+        let [aimed, random] = groups.map(|runs| {
+            runs.into_iter()
+                .map(|run| u32::from(run.join().expect("a run")))
+                .sum::<u32>()
+        });
+        println!("found by crash points in {aimed} of 10 seeds, by random kills in {random} of 10");
+        assert!(
+            aimed >= 9 && random <= 2,
+            "crash points: {aimed}, random kills: {random}"
+        );
+        assert!(!fixed.lost_writes(), "{}", fixed.output);
+        assert_eq!(fixed.property("crash-points").verdict, Outcome::Pass);
+        assert!(fixed.triggers()["points"]["after write log"]["seen"].as_u64() > Some(10));
+    });
+}
+
+#[test]
+fn a_finding_repeats_from_its_run_and_shrinks_to_its_trigger() {
+    let Some(toy) = toy("early-delete", "") else { return };
+    let triggers = [
+        "--trigger=kill once for 100ms after delete log",
+        "--trigger=pause on log never printed",
+    ];
+    let first = Run::of_toy(
+        &toy,
+        "first",
+        &["--nemesis=none", "--time-limit=6s", triggers[0], triggers[1]],
+    );
+    assert!(first.lost_writes(), "{}", first.output);
+    let detail = first.property("triggers").detail;
+    assert!(
+        detail.starts_with("not tried: `pause on log never printed` never fired"),
+        "{detail}"
+    );
+    assert!(first.report().faults[0].detail.starts_with("after delete log on n1"));
+
+    let directory = first.directory.to_str().expect("text");
+    let (code, output) = tribunal(toy.path(), &["run", "--from", directory, "--system=store.toml"]);
+    assert_eq!(code, 1, "{output}");
+    // The budget ends the search for a smaller run, which by then has dropped the idle trigger or not.
+    let (code, output) = tribunal(toy.path(), &["shrink", directory, "--system=store.toml", "--budget=8s"]);
+    assert!(
+        code == 0 && output.contains("--trigger 'kill for 100ms once after delete log'"),
+        "{output}"
+    );
+}
+
+#[test]
+fn a_run_whose_only_trigger_never_fires_is_not_a_pass() {
+    let Some(toy) = toy(
+        "none",
+        "[nemesis]\nfaults = []\ntriggers = ['kill before rename *.missing']\n",
+    ) else {
+        return;
+    };
+    let run = Run::of_toy(&toy, "idle", &["--time-limit=2s"]);
+    assert_eq!(
+        (run.code, run.property("triggers").verdict),
+        (3, Outcome::Fail),
+        "{}",
+        run.output
+    );
+}
+
+#[test]
+fn on_a_real_disk_a_trigger_loses_no_unsynced_write() {
+    let Some(toy) = toy("none", "") else { return };
+    let server = toy.path().join("server.py");
+    let careless = fs::read_to_string(&server)
+        .expect("read")
+        .replace("os.fdatasync(log)", "pass");
+    fs::write(server, careless).expect("written");
+    let run = |disk: &str| {
+        let trigger = "--trigger=kill for 100ms before create snapshot.tmp";
+        Run::of_toy(
+            &toy,
+            disk,
+            &["--disk", disk, "--nemesis=none", "--time-limit=5s", trigger],
+        )
+    };
+    std::thread::scope(|scope| {
+        let volatile = scope.spawn(|| run("volatile"));
+        assert!(!run("real").lost_writes());
+        assert!(volatile.join().expect("a run").lost_writes());
+    });
+}
+
+#[test]
+fn a_step_of_a_sequence_waits_for_its_event() {
+    let sequence = "[sequence.aimed]\nrest = '1h'\nsteps = [\
+        { fault = 'kill', when = 'after delete log', target = 'triggered', for = '100ms' }, { fault = 'pause', for = '1s' }]\n";
+    let Some(toy) = toy("early-delete", sequence) else {
+        return;
+    };
+    let run = Run::of_toy(&toy, "sequence", &["--nemesis=aimed", "--time-limit=8s"]);
+    assert!(run.lost_writes(), "{}", run.output);
+    let kinds: Vec<FaultKind> = run.report().faults.iter().map(|fault| fault.kind).collect();
+    assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
+}
