@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 21] = [
+const ARROWS: [(&str, &[&str]); 22] = [
     ("testing", &[]),
     (
         "runner",
@@ -35,6 +35,7 @@ const ARROWS: [(&str, &[&str]); 21] = [
     ("disk", &[]),
     ("switch", &[]),
     ("history", &[]),
+    ("image", &[]),
     ("maelstrom", &[]),
     ("proto", &[]),
     ("env", &["history"]),
@@ -67,6 +68,7 @@ const ARROWS: [(&str, &[&str]); 21] = [
             "disk",
             "env",
             "history",
+            "image",
             "maelstrom",
             "nemesis",
             "proto",

@@ -13,6 +13,7 @@
 mod campaign;
 mod cluster;
 mod extensions;
+mod images;
 mod lifecycle;
 mod maelstrom;
 mod models;

@@ -17,6 +17,7 @@ pub struct Job {
     pub(crate) data: Option<OsString>,
     pub(crate) data_at: Option<OsString>,
     pub(crate) disk_control: Option<OsString>,
+    pub(crate) image: Option<OsString>,
     pub(crate) leaves_others: bool,
 }
 
@@ -73,6 +74,16 @@ impl Job {
         self
     }
 
+    /// Runs the job with the unpacked image in `root` as its root directory. It gets the image's `environment` and its
+    /// own variables, and inherits none.
+    #[must_use]
+    pub fn image<'a>(mut self, root: PathBuf, environment: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        self.image = Some(absolute(root));
+        let environment = environment.map(|(name, value)| (name.into(), value.into()));
+        self.variables.splice(0..0, environment);
+        self
+    }
+
     /// Lets the processes that a command leaves behind run until the agent exits.
     #[must_use]
     pub fn leaves_others(mut self) -> Self {
@@ -97,7 +108,9 @@ impl Job {
 
     /// Returns the paths that must stay reachable for the job, whatever is mounted over their parents.
     pub(crate) fn needed_paths(&self) -> Vec<PathBuf> {
-        let own = [&self.directory, &self.data, &self.disk_control].into_iter().flatten();
+        let own = [&self.directory, &self.data, &self.disk_control, &self.image]
+            .into_iter()
+            .flatten();
         let inherited = std::env::var_os("PATH");
         let values = self.variables.iter().map(|(_, value)| value).chain(&inherited);
         let paths = own.chain(&self.words).chain([&self.log]).map(PathBuf::from);

@@ -27,7 +27,7 @@ use tribunal_disk::Control;
 use crate::job::Job;
 use crate::process::Process;
 use crate::user::{self, Ids};
-use crate::{FAILED, OWN_EXECUTABLE, cannot, exit_code, mounts, stage};
+use crate::{FAILED, OWN_EXECUTABLE, cannot, exit_code, mounts, root, stage};
 
 /// Exit code if the program exists but cannot be executed, as in a shell.
 pub const CANNOT_EXECUTE: u8 = 126;
@@ -91,6 +91,10 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
     }
     let mut command = program(&job.words);
     mounts::mount_data(job)?;
+    if let Some(image) = &job.image {
+        root::enter(Path::new(image), job)?;
+        command.env_clear();
+    }
     user::switch(job, assignment.real_ids, &mut command)?;
     // After the mounts, which may cover the directory.
     if let Some(directory) = &job.directory {

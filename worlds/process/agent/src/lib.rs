@@ -27,6 +27,7 @@ mod job;
 mod keeper;
 mod mounts;
 mod process;
+mod root;
 mod serve;
 mod tree;
 mod user;

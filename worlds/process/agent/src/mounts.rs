@@ -134,7 +134,7 @@ fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Re
     Ok(())
 }
 
-fn bind(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn bind(from: &Path, to: &Path) -> io::Result<()> {
     Ok(mount(
         Some(from),
         to,

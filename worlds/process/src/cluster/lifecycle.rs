@@ -29,6 +29,9 @@ impl Shared {
             self.start_all()?;
             self.wait_until_ready(within, true).await?;
         } else {
+            for image in self.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
+                image.unpack(&file.folder, &self.config.trampoline).await?;
+            }
             let members = self.membership.members().into_keys();
             try_join_all(members.map(|node| self.prepare_node(node))).await?;
             for (role, numbers) in self.details.roles.iter() {
@@ -93,11 +96,12 @@ impl Shared {
     /// Returns the job for a node's program or for one of its commands, with the user and the variables of its role.
     pub(super) fn described_job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
         let role = self.details.roles.of(node);
+        let starts_node = log == self.log(node);
         let mut job = self
             .job(node, words, log)
             .directory(&file.folder)
             .user(role.user.clone());
-        if let Some(path) = self.details.search_path() {
+        if let Some(path) = self.details.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
         }
         if !role.env.is_empty() {
@@ -106,7 +110,10 @@ impl Shared {
                 job = job.env(name, values.fill(value));
             }
         }
-        job
+        match &role.image {
+            Some(image) => image.enter(job, starts_node),
+            None => job,
+        }
     }
 
     /// Returns the members to which clients connect.

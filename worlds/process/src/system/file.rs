@@ -9,6 +9,7 @@ mod details;
 pub(crate) mod document;
 pub(crate) mod error;
 mod faults;
+mod image;
 mod node;
 pub(crate) mod options;
 mod references;

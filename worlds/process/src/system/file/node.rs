@@ -10,6 +10,7 @@ use tribunal_history::FaultKind;
 use super::NodeCommand;
 use super::command::{Words, command, probe, steps};
 use super::error::{Mistake, unknown};
+use super::image::RoleImage;
 use super::roles::{Role, Roles};
 use crate::system::template;
 
@@ -38,6 +39,9 @@ pub(crate) struct NodeTable {
     ready: Option<Spanned<Words>>,
     /// The user, by name or number, that runs the node and its commands and owns its data. Default: your own user.
     user: Option<Spanned<String>>,
+    /// A container image in which the node runs, without an engine: the path of a `.tar` archive or of an OCI layout, or
+    /// a name such as `"redis:7"`. Default: the node runs a program of this machine.
+    image: Option<String>,
     /// Environment variables for the node and its commands. The values may contain placeholders.
     #[serde(default)]
     env: BTreeMap<Spanned<String>, Spanned<String>>,
@@ -156,11 +160,13 @@ impl NodeTable {
             damage: self.damage.into_iter().map(pattern).collect::<Result<_, _>>()?,
         };
         let default = Role::default();
+        let user = self.user.map(Spanned::into_inner);
         Ok(Role {
             name: self.name.map_or(default.name, Spanned::into_inner),
             count: self.count.map_or(default.count, Spanned::into_inner),
             node: Some(node),
-            user: self.user.map(Spanned::into_inner),
+            image: self.image.map(|name| RoleImage::new(name, user.clone())),
+            user,
             env,
             init: steps(self.init, false)?,
             first_start: self.first_start.map(command).transpose()?,

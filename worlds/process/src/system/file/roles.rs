@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use tribunal_history::NodeId;
 
 use super::NodeCommand;
+use super::image::RoleImage;
 use crate::system::template::Template;
 
 /// A kind of node, with its lifecycle.
@@ -17,6 +18,7 @@ pub(crate) struct Role {
     /// The command and the files; `None` for the main role, which has them in [`SystemFile::nodes`](super::SystemFile).
     pub node: Option<NodeCommand>,
     pub user: Option<String>,
+    pub image: Option<RoleImage>,
     /// Environment variables; their values may contain placeholders.
     pub env: BTreeMap<String, String>,
     /// The commands that prepare the data directory.
@@ -36,6 +38,7 @@ impl Default for Role {
             count: 1,
             node: None,
             user: None,
+            image: None,
             env: BTreeMap::new(),
             init: Vec::new(),
             first_start: None,

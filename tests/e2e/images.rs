@@ -1,0 +1,88 @@
+//! Nodes that run from an image: the toy store passes, and its missing fsync is found on a volatile disk.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tribunal_history::{Record as _, Report};
+
+use crate::support::{program, skip};
+
+/// `/app/server.py` exists only in the image, and `test` only on this machine.
+const SYSTEM: &str = r#"
+build = "python3 make_image.py toy.tar"
+setup = "test ! -e /app/server.py"
+
+[node]
+count = 1
+image = "toy.tar"
+user = "toy"
+init = ["python3", "-S", "-c", "import os; assert os.getuid() == 4242 and 'OUTSIDE' not in os.environ; os.stat('/app')"]
+command = "python3 -S /app/server.py register BUG {name} {client} {peer} {n1} {data}"
+disk = "volatile"
+
+[client]
+command = "python3 -S client.py {client}"
+functions.register = ["read", "write", "cas"]
+"#;
+
+/// Runs the toy with a bug, and returns its directory and its report. Returns `None` if the machine cannot run it.
+fn run(bug: &str, flags: &str, code: i32) -> Option<(TempDir, Report)> {
+    if Command::new("python3").arg("--version").output().is_err() {
+        skip("there is no python3");
+        return None;
+    }
+    if let Err(reason) = tribunal_world_process::try_own_disks(Path::new(program())) {
+        skip(format!("there is no volatile disk: {reason}"));
+        return None;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    for (name, text) in [
+        ("store.toml", SYSTEM.replace("BUG", bug).as_str()),
+        ("make_image.py", include_str!("toy/make_image.py")),
+        ("server.py", include_str!("toy/server.py")),
+        ("client.py", include_str!("toy/client.py")),
+    ] {
+        fs::write(directory.path().join(name), text).expect("written");
+    }
+    let output = Command::new(program())
+        .args("run --system store.toml --seed 1 --min-ok 10 --keep-data --json".split(' '))
+        .args(flags.split(' '))
+        .current_dir(directory.path())
+        .env("XDG_CACHE_HOME", directory.path())
+        .env("OUTSIDE", "1")
+        .output()
+        .expect("the binary runs");
+    let text = String::from_utf8_lossy(&[&output.stderr[..], &output.stdout].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    let report = Report::from_json(&String::from_utf8_lossy(&output.stdout)).expect("a report");
+    Some((directory, report))
+}
+
+#[test]
+fn the_correct_toy_passes() {
+    let clock = if cfg!(target_arch = "x86_64") {
+        ",clock-jump"
+    } else {
+        ""
+    };
+    let flags = format!("--nemesis kill,pause{clock} --nemesis-interval 2s --time-limit 12s");
+    let Some((directory, report)) = run("none", &flags, 0) else {
+        return;
+    };
+    assert!(report.not_tried.is_empty(), "{:?}", report.not_tried);
+    if nix::unistd::geteuid().is_root() {
+        let data = fs::metadata(directory.path().join("runs/run/latest/nodes/n1/data"));
+        assert_eq!(data.expect("the data directory").uid(), 4242);
+    }
+}
+
+#[test]
+fn a_missing_fsync_is_found() {
+    if let Some((_, report)) = run("no-fsync", "--nemesis kill --time-limit 60s --fail-fast", 1) {
+        assert!(!report.findings.is_empty(), "{:#?}", report.properties);
+    }
+}

@@ -1,0 +1,148 @@
+//! Unpacks container images into a cache, so that a node can run from one without a container engine.
+//!
+//! An image comes from a `docker save` archive, an OCI archive or an OCI layout directory. For the name of an image,
+//! the user's Docker, Podman or skopeo produces such an archive. This crate never contacts a registry itself.
+
+mod archive;
+mod fetch;
+mod layer;
+mod manifest;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use archive::Archive;
+use manifest::{Config, Manifest};
+
+/// Maximum size of a file that is read into memory: a manifest, a configuration or `/etc/passwd`.
+const SMALL_FILE_MAX: u64 = 16 << 20;
+
+/// An unpacked image.
+#[derive(Clone, Debug)]
+pub struct Image {
+    directory: PathBuf,
+    config: Config,
+}
+
+impl Image {
+    /// Unpacks the archive or layout directory at `path` into `cache`, unless it is already there.
+    ///
+    /// # Errors
+    /// Returns an error if the image is malformed, corrupt or for another architecture, or if it cannot be written.
+    pub fn open(path: &Path, cache: &Path) -> io::Result<Self> {
+        create_cache(cache)?;
+        let archive = Archive::open(path, cache)?;
+        let manifest = Manifest::read(&archive)?;
+        let directory = cache.join(&manifest.id);
+        if !directory.exists() {
+            let partial = tempfile::tempdir_in(cache)?;
+            let root = partial.path().join("root");
+            DirBuilder::new().mode(0o755).create(&root)?;
+            for (name, digest) in &manifest.layers {
+                layer::apply(archive.file(name)?, digest, &root).map_err(context(format!("layer {name:?}")))?;
+            }
+            fs::write(partial.path().join("config.json"), &manifest.config)?;
+            // Another run may have unpacked the same image in the meantime.
+            if let Err(error) = fs::rename(partial.path(), &directory)
+                && !directory.exists()
+            {
+                return Err(error);
+            }
+        }
+        Self::cached(&directory)
+    }
+
+    /// Gets the image with this name, such as `redis:7`, through Docker, Podman or skopeo. `command` returns a command
+    /// for the program with the given name.
+    ///
+    /// # Errors
+    /// Returns an error with the message of each program that was tried, or the errors of [`Image::open`].
+    pub fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> std::process::Command) -> io::Result<Self> {
+        create_cache(cache)?;
+        fetch::fetch(name, cache, command)
+    }
+
+    fn cached(directory: &Path) -> io::Result<Self> {
+        Ok(Self {
+            config: Config::parse(&fs::read(directory.join("config.json"))?)?,
+            directory: directory.canonicalize()?,
+        })
+    }
+
+    /// Returns the directory with the image's files. It is shared between runs and must not be changed.
+    pub fn root(&self) -> PathBuf {
+        self.directory.join("root")
+    }
+
+    /// Returns the image's environment variables. They always include `PATH`.
+    pub fn environment(&self) -> impl Iterator<Item = (&str, &str)> {
+        let own = self.config.environment().filter_map(|entry| entry.split_once('='));
+        let path = ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        std::iter::once(path).chain(own)
+    }
+
+    /// Returns true if `program` is an absolute path in the image, or a name in the image's `PATH`.
+    pub fn has_program(&self, program: &Path) -> bool {
+        let exists = |path: &Path| layer::resolve(&self.root(), path).is_ok_and(|path| path.is_file());
+        if program.components().count() > 1 {
+            return program.is_absolute() && exists(program);
+        }
+        let path = self.environment().filter(|(name, _)| *name == "PATH").last();
+        std::env::split_paths(path.unwrap_or_default().1).any(|directory| exists(&directory.join(program)))
+    }
+
+    /// Returns the id of a user of the image, or of the image's own `USER` if `user` is `None`.
+    ///
+    /// # Errors
+    /// Returns an error if the image has no such user.
+    pub fn user_id(&self, user: Option<&str>) -> io::Result<u32> {
+        let user = user.unwrap_or(self.config.user());
+        let user = user.split(':').next().unwrap_or_default();
+        if user.is_empty() || user == "root" {
+            return Ok(0);
+        }
+        if let Ok(id) = user.parse() {
+            return Ok(id);
+        }
+        let file = layer::resolve(&self.root(), Path::new("/etc/passwd")).and_then(File::open);
+        let accounts = file.and_then(read_small).unwrap_or_default();
+        let accounts = String::from_utf8_lossy(&accounts);
+        let mut rows = accounts.lines().map(|line| line.split(':').collect::<Vec<_>>());
+        let id = rows.find(|row| row[0] == user).and_then(|row| row.get(2)?.parse().ok());
+        id.ok_or_else(|| {
+            invalid(format!(
+                "the image has no user {user:?}; set `user` to one from its /etc/passwd"
+            ))
+        })
+    }
+}
+
+/// Creates the cache with mode 0700, because images contain directories that every user can write to.
+fn create_cache(cache: &Path) -> io::Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(cache);
+    created.map_err(context(format!("cannot create {cache:?}")))
+}
+
+fn read_small(reader: impl io::Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if reader.take(SMALL_FILE_MAX + 1).read_to_end(&mut bytes)? as u64 > SMALL_FILE_MAX {
+        return Err(invalid("the file is larger than 16 MiB"));
+    }
+    Ok(bytes)
+}
+
+fn invalid(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
+}
+
+/// Returns a function that puts `subject` before an error's message.
+fn context<E: Into<io::Error>>(subject: String) -> impl FnOnce(E) -> io::Error {
+    move |error| {
+        let error = error.into();
+        io::Error::new(error.kind(), format!("{subject}: {error}"))
+    }
+}

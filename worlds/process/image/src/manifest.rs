@@ -1,0 +1,164 @@
+//! The JSON files that describe an image, in Docker's and in the OCI format.
+
+use std::io;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest as _, Sha256};
+
+use crate::archive::{Archive, NOT_AN_IMAGE};
+use crate::{context, invalid, read_small};
+
+/// Maximum depth of OCI indexes within indexes.
+const INDEX_DEPTH_MAX: usize = 4;
+
+/// The parts of one image in an archive.
+pub(crate) struct Manifest {
+    /// The SHA-256 of the configuration. It identifies the image, because the configuration has the layers' digests.
+    pub(crate) id: String,
+    /// The configuration, as JSON.
+    pub(crate) config: Vec<u8>,
+    /// The name of each layer in the archive and the digest of its uncompressed bytes, lowest layer first.
+    pub(crate) layers: Vec<(String, String)>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DockerManifest {
+    config: String,
+    layers: Vec<String>,
+}
+
+/// An OCI index, which has `manifests`, or an OCI manifest, which has `config` and `layers`.
+#[derive(Deserialize)]
+struct OciManifest {
+    #[serde(default)]
+    manifests: Vec<Descriptor>,
+    config: Option<Descriptor>,
+    #[serde(default)]
+    layers: Vec<Descriptor>,
+}
+
+#[derive(Deserialize)]
+struct Descriptor {
+    digest: String,
+    platform: Option<Platform>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Platform {
+    os: String,
+    architecture: String,
+}
+
+/// The configuration of an image.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Config {
+    #[serde(flatten)]
+    platform: Platform,
+    config: Option<Defaults>,
+    rootfs: RootFs,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Defaults {
+    env: Option<Vec<String>>,
+    user: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct RootFs {
+    diff_ids: Vec<String>,
+}
+
+/// Returns this machine's architecture by the name that images use.
+pub(crate) fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+impl Platform {
+    fn is_native(&self) -> bool {
+        self.os == "linux" && self.architecture == architecture()
+    }
+}
+
+impl Descriptor {
+    fn path(&self) -> String {
+        format!("blobs/{}", self.digest.replacen(':', "/", 1))
+    }
+}
+
+impl Config {
+    pub(crate) fn parse(bytes: &[u8]) -> io::Result<Self> {
+        serde_json::from_slice(bytes).map_err(context("the configuration is invalid".to_owned()))
+    }
+
+    pub(crate) fn environment(&self) -> impl Iterator<Item = &String> {
+        self.config.iter().flat_map(|defaults| &defaults.env).flatten()
+    }
+
+    pub(crate) fn user(&self) -> &str {
+        let user = self.config.as_ref().and_then(|defaults| defaults.user.as_deref());
+        user.unwrap_or_default()
+    }
+}
+
+impl Manifest {
+    pub(crate) fn read(archive: &Archive) -> io::Result<Self> {
+        let DockerManifest { config, layers } = if archive.file("manifest.json").is_ok() {
+            only(json(archive, "manifest.json")?)?
+        } else if archive.file("index.json").is_ok() {
+            from_oci(archive)?
+        } else {
+            return Err(invalid(NOT_AN_IMAGE));
+        };
+        let config = read_small(archive.file(&config)?)?;
+        let Config { platform, rootfs, .. } = Config::parse(&config)?;
+        if !platform.is_native() {
+            let (theirs, ours) = (format!("{}/{}", platform.os, platform.architecture), architecture());
+            return Err(invalid(format!(
+                "it is built for {theirs:?}; build or pull it with `--platform linux/{ours}`"
+            )));
+        }
+        if layers.len() != rootfs.diff_ids.len() {
+            return Err(invalid("its manifest and its configuration list different layers"));
+        }
+        Ok(Self {
+            id: hex::encode(Sha256::digest(&config)),
+            config,
+            layers: layers.into_iter().zip(rootfs.diff_ids).collect(),
+        })
+    }
+}
+
+fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
+    let mut name = "index.json".to_owned();
+    for _ in 0..INDEX_DEPTH_MAX {
+        let mut found: OciManifest = json(archive, &name)?;
+        if let Some(config) = found.config {
+            return Ok(DockerManifest {
+                config: config.path(),
+                layers: found.layers.iter().map(Descriptor::path).collect(),
+            });
+        }
+        let is_native = |image: &Descriptor| image.platform.as_ref().is_none_or(Platform::is_native);
+        found.manifests.retain(is_native);
+        name = only(found.manifests)?.path();
+    }
+    Err(invalid("its indexes are nested too deeply"))
+}
+
+fn only<T>(images: Vec<T>) -> io::Result<T> {
+    let (count, ours) = (images.len(), architecture());
+    let found = <[T; 1]>::try_from(images).map(|[image]| image);
+    found.map_err(|_| invalid(format!("it contains {count} images for linux/{ours}; save exactly one")))
+}
+
+fn json<T: DeserializeOwned>(archive: &Archive, name: &str) -> io::Result<T> {
+    serde_json::from_slice(&read_small(archive.file(name)?)?).map_err(context(format!("{name:?} is invalid")))
+}
