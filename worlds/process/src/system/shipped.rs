@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::SystemFile;
+use super::versions::releases::split_version;
 use super::versions::{NO_HOME, Versions};
 use crate::error::WorldError;
 
@@ -53,7 +54,7 @@ const MONGODB: Shipped = Shipped {
 
 const NATS: Shipped = Shipped {
     name: "nats",
-    about: "NATS JetStream; options: sync=periodic|always, reads=confirmed|leader, program; needs nats-server and nats-py",
+    about: "NATS JetStream; options: sync=periodic|always, reads=confirmed|leader, damage=messages|snapshots, program or a version; needs nats-server and nats-py",
     text: include_str!("../../systems/nats/nats.toml"),
     files: client!("nats"),
     variant: None,
@@ -106,7 +107,7 @@ const REDIS_WAIT: Shipped = Shipped {
 
 const ZOOKEEPER: Shipped = Shipped {
     name: "zookeeper",
-    about: "ZooKeeper; options: reads=sync|local, classpath; needs zookeeper and kazoo",
+    about: "ZooKeeper; options: reads=sync|local, classpath or a version; needs zookeeper and kazoo",
     text: include_str!("../../systems/zookeeper/zookeeper.toml"),
     files: client!("zookeeper"),
     variant: None,
@@ -165,13 +166,16 @@ impl Shipped {
 
     /// Returns true if one of these options accepts any text, and so may name a program.
     pub(super) fn may_name_program(&self, options: &str) -> bool {
-        !super::file::options::are_choices(self.text, options)
+        !super::file::options::are_choices(self.text, split_version(options).1)
     }
 
     /// Unpacks the system and loads its file with these options.
     pub(super) fn load(&self, options: &str) -> Result<SystemFile, WorldError> {
         let mut path = self.unpack()?.into_os_string();
-        if !options.is_empty() {
+        if let (Some(version), rest) = split_version(options) {
+            let release = Versions::of_user().release_option(self.name, version)?;
+            path.push(format!(":{release},{rest}"));
+        } else if !options.is_empty() {
             path.push(format!(":{options}"));
         }
         Ok(SystemFile::load(Path::new(&path))?)

@@ -5,6 +5,8 @@
 //! module has `replace` directives. A binary is put there atomically, and two runs that need the same version build it
 //! only once.
 
+pub(super) mod releases;
+
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io;
@@ -178,16 +180,18 @@ impl Versions {
         fs::rename(&partial, folder.join("etcd")).map_err(|_| cannot(folder))
     }
 
-    fn run(&self, arguments: &[&str], build: &Path, output: &File) -> io::Result<ExitStatus> {
-        let mut command = match &self.trampoline {
-            Some(trampoline) => {
-                let mut command = helper::command(trampoline, None);
-                command.arg(&self.go);
-                command
-            }
-            None => Command::new(&self.go),
+    /// Returns a command for a build tool that ends when Tribunal does.
+    fn command(&self, program: &Path) -> Command {
+        let Some(trampoline) = &self.trampoline else {
+            return Command::new(program);
         };
+        let mut command = helper::command(trampoline, None);
+        command.arg(program);
         command
+    }
+
+    fn run(&self, arguments: &[&str], build: &Path, output: &File) -> io::Result<ExitStatus> {
+        self.command(&self.go)
             .args(arguments)
             .current_dir(build)
             .env("CGO_ENABLED", "0")
@@ -277,7 +281,7 @@ mod tests {
     }
 
     /// Creates a cache whose `go` command is a script.
-    fn with_go(folder: &Path, script: &str) -> Versions {
+    pub(super) fn with_go(folder: &Path, script: &str) -> Versions {
         let go = folder.join("go");
         // A child writes it: one that another test spawns would inherit our descriptor, and keep the file busy.
         let mut write = Command::new("sh");
