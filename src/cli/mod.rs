@@ -121,7 +121,7 @@ enum Verb {
     Demo(demo::DemoArgs),
     /// Test nodes written for Maelstrom
     Maelstrom(maelstrom::MaelstromArgs),
-    /// Reproduce published etcd bugs and confirm their fixes
+    /// Reproduce published bugs and confirm their fixes
     Rediscover(rediscover::RediscoverArgs),
     /// Run a cluster, optionally with faults, to test your application
     Cluster(cluster::ClusterArgs),

@@ -1,15 +1,15 @@
-//! `tribunal rediscover`: finds published bugs of etcd again, and checks that their fixes work.
+//! `tribunal rediscover`: finds published bugs again, and checks that their fixes work.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use humantime::format_duration;
 use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::outcome::exit_code;
-use tribunal_runner::rediscover::{BUGS, Bug, Search};
+use tribunal_runner::rediscover::{Case, Search};
 
 use super::exit::{Exit, usage};
 use super::run::Terminal;
@@ -18,9 +18,21 @@ use super::values::positive_duration;
 /// Flags of `tribunal rediscover`.
 #[derive(Clone, Debug, Args)]
 pub struct RediscoverArgs {
-    /// etcd issue numbers of the bugs to reproduce [default: all]
-    #[arg(value_name = "ISSUE")]
-    issues: Vec<u32>,
+    /// Bugs to reproduce: names such as `nats-6888`, issue numbers, or stores [default: all that are found reliably]
+    #[arg(value_name = "BUG")]
+    bugs: Vec<String>,
+    /// Read the bugs from this campaign file [default: the built-in one]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// List the bugs without running anything
+    #[arg(long)]
+    list: bool,
+    /// Test only one of the two releases
+    #[arg(long, value_enum, value_name = "RELEASE")]
+    only: Option<Release>,
+    /// Leave out the triggers, and inject only random faults
+    #[arg(long)]
+    no_triggers: bool,
     /// Time limit for finding each bug
     #[arg(long, default_value = "3m", value_parser = positive_duration, value_name = "TIME")]
     budget: Duration,
@@ -41,12 +53,62 @@ pub struct RediscoverArgs {
     runs_dir: PathBuf,
 }
 
+/// One of the two releases of a bug.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Release {
+    Affected,
+    Fixed,
+}
+
+impl RediscoverArgs {
+    /// Returns the bugs among `all` that were requested, as the flags change them.
+    fn choose(&self, all: &[Case]) -> anyhow::Result<Vec<Case>> {
+        if let Some(unknown) = self
+            .bugs
+            .iter()
+            .find(|word| !all.iter().any(|case| case.is_called(word)))
+        {
+            let known = all.iter().map(|case| &case.name).join(", ");
+            return Err(anyhow!("unknown bug {unknown:?}; expected one of: {known}"));
+        }
+        let is_chosen = |case: &&Case| match self.bugs.as_slice() {
+            [] => self.list || !case.is_on_request,
+            words => words.iter().any(|word| case.is_called(word)),
+        };
+        let mut cases = all.iter().filter(is_chosen).cloned().collect_vec();
+        for case in &mut cases {
+            case.set_releases(self.affected.as_deref(), self.mended.as_deref());
+            match self.only {
+                Some(Release::Affected) => case.fixed = None,
+                Some(Release::Fixed) => case.affected = None,
+                None => {}
+            }
+            if self.no_triggers {
+                case.remove_triggers();
+            }
+        }
+        cases.retain(|case| case.affected.is_some() || case.fixed.is_some());
+        anyhow::ensure!(
+            !cases.is_empty(),
+            "there is no release to test; see `tribunal rediscover --list`"
+        );
+        Ok(cases)
+    }
+}
+
 /// Runs `tribunal rediscover`. Exits 0 if each bug was found in the affected release only.
 pub fn run(args: &RediscoverArgs) -> Exit {
-    let known = || BUGS.iter().map(|bug| bug.issue);
-    if let Some(unknown) = args.issues.iter().find(|issue| !known().contains(*issue)) {
-        let known = known().join(", ");
-        return Err(usage(anyhow!("unknown issue {unknown}; expected one of: {known}")));
+    let all = match &args.file {
+        Some(path) => Case::load(path).map_err(usage)?,
+        None => Case::built_in(),
+    };
+    let cases = args.choose(&all).map_err(usage)?;
+    if args.list {
+        for case in &cases {
+            let note = if case.is_on_request { " (on request)" } else { "" };
+            answer!("{:<16}{}{note}", case.name, case.effect);
+        }
+        return Ok(exit_code(RunOutcome::Pass));
     }
     let mut search = Search::default();
     (search.budget, search.silence) = (args.budget, args.silence);
@@ -54,32 +116,35 @@ pub fn run(args: &RediscoverArgs) -> Exit {
     answer!("| issue | effect | found in | not found in | flags |");
     answer!("|---|---|---|---|---|");
     let mut outcome = RunOutcome::Pass;
-    let is_chosen = |bug: &&Bug| args.issues.is_empty() || args.issues.contains(&bug.issue);
-    for bug in BUGS.iter().filter(is_chosen) {
-        let affected = args.affected.as_deref().unwrap_or(bug.affected);
-        let fixed = args.mended.as_deref().unwrap_or(bug.fixed);
-        let Some(result) = search.run(bug, affected, fixed, &mut Terminal)? else {
+    for case in &cases {
+        let Some(result) = search.check(case, &all, &mut Terminal)? else {
             return Ok(exit_code(RunOutcome::Interrupted));
         };
-        let found = match result.found_after {
-            Some(time) => format!("{affected}, after {:.1} s", time.as_secs_f64()),
-            None => format!("not found in {affected} within {}", format_duration(args.budget)),
+        let found = match (&case.affected, result.found_after) {
+            (None, _) => "not tested".to_owned(),
+            (Some(affected), Some(time)) => format!("{affected}, after {:.1} s", time.as_secs_f64()),
+            (Some(affected), None) => format!("not found in {affected} within {}", format_duration(args.budget)),
         };
         let silence = format_duration(args.silence);
-        let silent = match &result.later_bugs {
-            Ok(later) if later.is_empty() => format!("{fixed}, {silence}"),
-            Ok(later) => format!("{fixed}, {silence}; it still has {}", later.iter().join(" and ")),
-            Err(headline) => format!("{fixed}: {}", headline.replace('|', "/")),
+        let silent = match (&case.fixed, &result.later_bugs) {
+            (None, _) => "not tested".to_owned(),
+            (Some(fixed), Ok(later)) if later.is_empty() => format!("{fixed}, {silence}"),
+            (Some(fixed), Ok(later)) => format!("{fixed}, {silence}; it still has {}", later.iter().join(" and ")),
+            (Some(fixed), Err(headline)) => format!("{fixed}: {}", headline.replace('|', "/")),
         };
-        let (issue, effect, flags) = (bug.issue, bug.effect, bug.flags);
+        let Case { name, url, effect, .. } = case;
         answer!(
-            "| [{issue}](https://github.com/etcd-io/etcd/issues/{issue}) | {effect} | {found} | {silent} | `{flags}` |"
+            "| [{name}]({url}) | {effect} | {found} | {silent} | `{}` |",
+            case.flags()
         );
-        if result.found_after.is_none() || result.later_bugs.is_err() {
+        if case.affected.is_some() && result.found_after.is_none() || result.later_bugs.is_err() {
             outcome = RunOutcome::Violation;
         }
     }
     let result = match outcome {
+        RunOutcome::Pass if cases.iter().any(|case| case.affected.is_none() || case.fixed.is_none()) => {
+            "every release that was tested behaved as expected"
+        }
         RunOutcome::Pass => "every bug was found, and its fix works",
         _ => "a bug was not found, or its fixed release failed",
     };

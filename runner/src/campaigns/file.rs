@@ -78,6 +78,11 @@ pub struct Source {
 }
 
 impl Source {
+    /// Returns the text of the file.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Creates an error at a position.
     pub fn error(&self, at: &Range<usize>, message: impl fmt::Display) -> FileError {
         let before = self.text.get(..at.start).unwrap_or(&self.text);
@@ -228,6 +233,8 @@ fn block(at: Range<usize>, table: &DeTable<'_>, seeds: u64) -> Result<Block, Wro
         match key.get_ref().as_ref() {
             "name" => block.name = Some(name(value)?),
             "seeds" => block.seeds = count(value, RUNS_MAX)?,
+            // `tribunal rediscover` reads it.
+            "bug" => {}
             flag => block.settings.push(setting(flag, key.span(), value)?),
         }
     }
