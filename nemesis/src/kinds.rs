@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use tribunal_history::FaultKind;
+use tribunal_history::names::UnknownName;
 
 /// Parses a list such as `kill,partition`: single kinds, groups (`kill`, `pause`, `partition`, …), or one of `all` and
 /// `none` alone. Groups and `all` stand for those kinds that are `possible`.
@@ -27,12 +28,12 @@ pub fn parse_kinds(text: &str, possible: &BTreeSet<FaultKind>) -> Result<BTreeSe
         let is_named = |kind: &FaultKind| kind.name() == name || kind.group() == name;
         let named: BTreeSet<FaultKind> = possible.iter().copied().filter(is_named).collect();
         if named.is_empty() {
-            let refuse = if FaultKind::ALL.iter().any(is_named) {
+            let error = if FaultKind::ALL.iter().any(is_named) {
                 ParseKinds::NotHere
             } else {
                 ParseKinds::Unknown
             };
-            return Err(refuse(name.to_owned(), names(possible)));
+            return Err(error(name.to_owned(), names(possible)));
         }
         kinds.extend(named);
     }
@@ -70,57 +71,22 @@ pub enum ParseKinds {
 
 impl fmt::Display for ParseKinds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = match self {
-            Self::Empty(names) => {
-                f.write_str("a name is missing")?;
-                names
+        match self {
+            Self::Empty(_) => {
+                f.write_str("the list of faults has an empty name; remove the extra comma, or use \"none\"")
             }
-            Self::NotAlone(name, names) => {
-                write!(f, "{name:?} stands alone or not at all")?;
-                names
-            }
-            Self::Unknown(name, names) => {
-                write!(f, "no fault is called {name:?}")?;
-                if let Some(near) = nearest(name, names) {
-                    write!(f, "; did you mean {near:?}?")?;
-                }
-                names
-            }
-            Self::NotHere(name, names) => {
-                write!(f, "{name:?} is not possible in this world")?;
-                names
-            }
-        };
-        write!(f, " (there are: {})", names.join(", "))
+            Self::NotAlone(name, _) => write!(f, "{name:?} cannot be combined with other faults"),
+            Self::Unknown(name, names) => UnknownName::new("fault", name, names).listed_as("faults").fmt(f),
+            Self::NotHere(name, names) => write!(
+                f,
+                "the fault {name:?} is not available for this system; expected one of: {}",
+                names.join(", ")
+            ),
+        }
     }
 }
 
 impl std::error::Error for ParseKinds {}
-
-/// Returns the known name with the fewest edits, if they are few enough for a typo.
-fn nearest(name: &str, names: &[&'static str]) -> Option<&'static str> {
-    let (edits, near) = names
-        .iter()
-        .map(|known| (edits(name, known), *known))
-        .min_by_key(|(edits, _)| *edits)?;
-    (edits <= (near.len() / 3).max(1)).then_some(near)
-}
-
-/// Returns the number of insertions, removals and replacements of single characters between `a` and `b` (Levenshtein).
-fn edits(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
-}
 
 #[cfg(test)]
 mod tests {
@@ -159,46 +125,24 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_is_answered_with_what_there_is() {
+    fn a_wrong_name_gets_a_remedy() {
         let error = |text| {
             parse_kinds(text, &kinds_in("process"))
                 .expect_err("not a list of faults")
                 .to_string()
         };
-        let list = "(there are: all, none, kill, pause, load, slow-process, restart, upgrade, partition, isolate, \
-                    isolate-inbound, isolate-outbound, split, bridge, ring, link, link-delay, link-loss, link-slow, \
-                    link-hold, link-refuse, disk, slow-sync, sync-error, write-error, disk-full, bit-rot, \
-                    latent-sector, folder, cut-file, old-files, clock, clock-drift, clock-jump, wall-jump, membership, \
-                    member-replace, member-grow, member-shrink, maintenance, transfer-leader, compact, \
-                    snapshot, client, cut-clients)";
-        assert_eq!(
-            error("partitoin"),
-            format!("no fault is called \"partitoin\"; did you mean \"partition\"? {list}")
-        );
-        assert_eq!(error("weather"), format!("no fault is called \"weather\" {list}"));
-        assert_eq!(
-            error("lying-sync"),
-            format!("\"lying-sync\" is not possible in this world {list}")
-        );
-        assert_eq!(error("kill,,pause"), format!("a name is missing {list}"));
-        assert_eq!(error(""), format!("a name is missing {list}"));
-        assert_eq!(
-            error("kill,none"),
-            format!("\"none\" stands alone or not at all {list}")
-        );
-    }
-
-    #[test]
-    fn edits_are_counted() {
-        for (a, b, count) in [
-            ("", "", 0),
-            ("kill", "kill", 0),
-            ("kil", "kill", 1),
-            ("pasue", "pause", 2),
-            ("", "abc", 3),
+        for (text, expected) in [
+            ("partitoin", "unknown fault \"partitoin\"; did you mean \"partition\"?"),
+            ("weather", "tribunal list faults"),
+            (
+                "lying-sync",
+                "is not available for this system; expected one of: all, none, kill, pause,",
+            ),
+            ("kill,,pause", "has an empty name"),
+            ("", "has an empty name"),
+            ("kill,none", "\"none\" cannot be combined with other faults"),
         ] {
-            assert_eq!(edits(a, b), count, "{a} {b}");
-            assert_eq!(edits(b, a), count, "{b} {a}");
+            assert!(error(text).contains(expected), "{}", error(text));
         }
     }
 }

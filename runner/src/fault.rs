@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::{Direction, Fault as Scheduled, FaultKind, NodeId, Select, Step};
+use tribunal_nemesis::sequence::Role;
 use tribunal_nemesis::triggers::Triggers;
 use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target};
 
@@ -90,6 +91,8 @@ pub(crate) fn surrounding(kind: FaultKind, nodes: &[NodeId]) -> Option<Scheduled
 pub(crate) struct NamedFaults<T> {
     world: T,
     faults: Vec<Arc<dyn Fault>>,
+    /// Those of the faults whose commands the world runs, with their targets.
+    commanded: BTreeMap<String, Option<Role>>,
     composition: Composition,
     triggers: Option<Arc<dyn Triggers>>,
     nodes: BTreeMap<NodeId, Node>,
@@ -102,7 +105,11 @@ pub(crate) struct NamedFaults<T> {
 
 impl<T: Target> NamedFaults<T> {
     pub fn new(world: T, test: &Test, nodes: impl Iterator<Item = Node>) -> Self {
+        let commanded = test.extensions.faults.iter();
         Self {
+            commanded: commanded
+                .map(|(name, fault)| (name.clone(), fault.target.clone()))
+                .collect(),
             world,
             faults: test.faults.clone(),
             composition: test.composition.clone(),
@@ -123,14 +130,15 @@ impl<T: Target> NamedFaults<T> {
         self.faults.iter().find(|fault| fault.name() == name).cloned()
     }
 
-    /// Splits a step into the part that the world injects and the named part.
-    fn split(&self, fault: &Scheduled, nodes: &[NodeId]) -> (Option<Scheduled>, Option<Arc<dyn Fault>>) {
+    /// Splits a step into the parts that the world injects, from the outside in, and the part that is written in Rust.
+    fn split(&self, fault: &Scheduled, nodes: &[NodeId]) -> (Vec<Scheduled>, Option<Arc<dyn Fault>>) {
         let Scheduled::Recorded { name } = fault else {
-            return (Some(fault.clone()), None);
+            return (vec![fault.clone()], None);
         };
-        let named = self.find(name);
-        let during = named.as_ref().and_then(|named| named.during());
-        (during.and_then(|kind| surrounding(kind, nodes)), named)
+        let (named, is_commanded) = (self.find(name), self.commanded.contains_key(name));
+        let around = named.as_ref().and_then(|named| surrounding(named.during()?, nodes));
+        let parts = around.into_iter().chain(is_commanded.then(|| fault.clone()));
+        (parts.collect(), named.filter(|_| !is_commanded))
     }
 
     /// Stops a named fault if it is active on the node.
@@ -145,17 +153,18 @@ impl<T: Target> NamedFaults<T> {
         Ok(())
     }
 
-    /// Returns the target of a named fault. The members take turns, starting with one that the seed selects.
+    /// Returns the target of a named fault. By default the members take turns, starting with one that the seed selects.
     fn next_turn(&mut self, fault: &Scheduled, name: &str) -> Option<Select> {
         self.find(name)?;
         let members = self.world.nodes();
         let turn = self.turns.entry(name.to_owned()).or_insert(self.seed);
         *turn = turn.wrapping_add(1);
         let node = members[turn.checked_rem(members.len() as u64)? as usize];
+        let role = self.commanded.get(name).cloned().flatten();
         let exclusions = self.composition.exclusions.iter();
         exclusions
             .filter(|exclusion| exclusion.applies_to(fault))
-            .try_fold(Select::Nodes { nodes: vec![node] }, |select, exclusion| {
+            .try_fold(role.unwrap_or(Role::Random).select(node), |select, exclusion| {
                 exclusion.instead_of(&select, members.len() as u16)
             })
     }
@@ -214,17 +223,15 @@ impl<T: Target> Target for NamedFaults<T> {
 
     fn footprint(&self, fault: &Scheduled, nodes: &[NodeId]) -> Footprint {
         let all = self.nodes.keys().copied().collect_vec();
-        let around = self
-            .split(fault, nodes)
-            .0
-            .map(|around| Footprint::of(&around, nodes, &all));
-        Footprint::of(fault, nodes, &all).and(around.unwrap_or_default())
+        let parts = self.split(fault, nodes).0;
+        let parts = parts.iter().map(|part| Footprint::of(part, nodes, &all));
+        parts.fold(Footprint::of(fault, nodes, &all), Footprint::and)
     }
 
     async fn start(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let (built_in, named) = self.split(fault, nodes);
-        if let Some(built_in) = built_in {
-            self.world.start(&built_in, nodes).await?;
+        let (parts, named) = self.split(fault, nodes);
+        for part in parts {
+            self.world.start(&part, nodes).await?;
         }
         for (named, &id) in named.iter().cartesian_product(nodes) {
             let (key, node) = ((named.name().to_owned(), id), self.nodes[&id].clone());
@@ -237,10 +244,10 @@ impl<T: Target> Target for NamedFaults<T> {
     }
 
     async fn effect(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Effect {
-        let (built_in, named) = self.split(fault, nodes);
+        let (parts, named) = self.split(fault, nodes);
         let mut proofs = Vec::new();
-        if let Some(built_in) = built_in {
-            match self.world.effect(&built_in, nodes).await {
+        for part in parts {
+            match self.world.effect(&part, nodes).await {
                 Effect::Proved(proof) => proofs.push(proof),
                 not_yet @ Effect::NotYet(_) => return not_yet,
             }
@@ -252,14 +259,15 @@ impl<T: Target> Target for NamedFaults<T> {
     }
 
     async fn stop(&mut self, fault: &Scheduled, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let (built_in, named) = self.split(fault, nodes);
+        let (parts, named) = self.split(fault, nodes);
         for (named, &id) in named.iter().cartesian_product(nodes) {
             self.stop_named(named.name(), id).await?;
         }
-        match built_in {
-            Some(built_in) => self.world.stop(&built_in, nodes).await,
-            None => Ok(()),
+        let mut result = Ok(());
+        for part in parts.iter().rev() {
+            result = result.and(self.world.stop(part, nodes).await);
         }
+        result
     }
 
     async fn heal(&mut self) -> Result<(), FaultError> {

@@ -276,7 +276,7 @@ impl World for TestWorld<'_> {
     }
 
     fn target(&self) -> Self::Target {
-        let nodes = self.homes().into_iter().map(|id| Node::of(self.cluster, id));
+        let nodes = self.cluster.hosts().into_iter().map(|id| Node::of(self.cluster, id));
         NamedFaults::new(self.world.target(), self.test, nodes).with_triggers(self.triggers.clone())
     }
 

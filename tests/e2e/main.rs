@@ -12,6 +12,7 @@
 
 mod campaign;
 mod cluster;
+mod composed_faults;
 mod extensions;
 mod images;
 mod lifecycle;

@@ -4,6 +4,7 @@
 
 mod assertions;
 mod command_check;
+mod command_fault;
 mod command_workload;
 mod logs;
 mod table_workload;
@@ -19,9 +20,10 @@ use serde::Deserialize;
 use toml::Spanned;
 use tribunal_workload::Workload as BuiltIn;
 use tribunal_world_process::SystemFile;
-use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFileError, Words};
+use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, SystemFileError, Words};
 
 use self::command_check::CommandCheck;
+use self::command_fault::CommandFault;
 use self::command_workload::CommandWorkload;
 use self::logs::LogRules;
 use self::table_workload::{OperationTable, TableWorkload};
@@ -43,6 +45,8 @@ pub(crate) struct Extensions {
     /// Messages of the assertions that a run must exercise.
     required_assertions: Vec<String>,
     pub nemesis: NemesisTables,
+    /// The faults that the file defines under its own names.
+    pub faults: BTreeMap<String, NamedFault>,
 }
 
 #[derive(Clone)]
@@ -104,7 +108,10 @@ struct AssertionsTable {
 impl Extensions {
     /// Reads the extensions of a system file.
     pub fn load(file: &SystemFile) -> Result<Self, SystemFileError> {
-        Self::parse(file, &SystemFile::text(&file.path)?)
+        Ok(Self {
+            faults: file.details()?.named_faults,
+            ..Self::parse(file, &SystemFile::text(&file.path)?)?
+        })
     }
 
     fn parse(file: &SystemFile, text: &str) -> Result<Self, SystemFileError> {
@@ -179,8 +186,11 @@ impl Extensions {
         tables.flat_map(TableWorkload::functions).collect()
     }
 
-    /// Adds the file's workloads to a registry.
+    /// Adds the file's workloads and faults to a registry.
     pub fn register(&self, registry: &mut Registry) {
+        for (name, definition) in self.faults.clone() {
+            registry.add_fault(CommandFault { name, definition });
+        }
         for workload in self.workloads.clone() {
             match workload {
                 OwnWorkload::Table(table) => registry.add_workload(table),

@@ -1,6 +1,8 @@
 //! How the faults of a test compose: overlap, excluded targets and sequences.
 
 pub(crate) mod tables;
+#[cfg(test)]
+mod tests;
 pub(crate) mod triggers;
 
 use std::path::Path;
@@ -104,7 +106,12 @@ impl Test {
 
     fn check_exclusion(&self, exclusion: &Exclusion) -> anyhow::Result<()> {
         let kinds = FaultKind::ALL.into_iter().flat_map(|kind| [kind.group(), kind.name()]);
-        let own = self.fault_names().into_iter();
+        let own = self
+            .extensions
+            .faults
+            .keys()
+            .map(String::as_str)
+            .chain(self.fault_names());
         let known = kinds.map(|name| -> &str { name }).chain(own).unique().collect_vec();
         if let Some(name) = exclusion.fault().filter(|name| !known.contains(name)) {
             bail!("cannot exclude {exclusion}: {}", tables::unknown_fault(name, &known));

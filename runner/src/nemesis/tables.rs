@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use serde::Deserialize;
 use toml::Spanned;
+use tribunal_history::names::{UnknownName, with_suggestion};
 use tribunal_history::{Direction, FaultKind};
 use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
 use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
@@ -122,7 +123,12 @@ fn parse<T: for<'a> Deserialize<'a>, R>(
     check: impl FnOnce(T) -> Result<R, Mistake>,
 ) -> Result<R, SystemFileError> {
     let table = toml::from_str::<T>(text);
-    let table = table.map_err(|error| (error.span().unwrap_or_default(), error.message().replace('\n', "; ")));
+    let table = table.map_err(|error| {
+        (
+            error.span().unwrap_or_default(),
+            with_suggestion(&error.message().replace('\n', "; ")),
+        )
+    });
     let checked = table.and_then(check);
     checked.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
 }
@@ -223,7 +229,7 @@ impl SequenceFile {
 
 /// Returns the message for an unknown name of a fault.
 pub(super) fn unknown_fault(name: &str, known: &[&str]) -> String {
-    format!("unknown fault {name:?}; expected one of: {}", known.join(", "))
+    UnknownName::new("fault", name, known).listed_as("faults").to_string()
 }
 
 impl SequenceTable {

@@ -138,7 +138,13 @@ impl Settings {
             weather.drift_max_ppm = 0;
         }
         let sequence = sequence_named(self.nemesis(&profile), &extensions.nemesis, registry)?;
+        let all = || {
+            std::iter::once("all")
+                .chain(extensions.faults.keys().map(String::as_str))
+                .join(",")
+        };
         let listed = sequence.as_ref().map(SequenceFile::faults);
+        let listed = listed.or_else(|| (self.nemesis(&profile) == "all").then(all));
         let (nemesis, faults) = split_faults(listed.as_deref().unwrap_or(self.nemesis(&profile)), registry, selection)?;
         let script = script(&nemesis, &possible)?;
         let mut kinds = match script {

@@ -11,6 +11,7 @@ pub mod observer;
 
 mod admin;
 mod clocks;
+mod commanded;
 mod damage;
 mod described;
 mod disks;
@@ -19,6 +20,7 @@ mod leaders;
 mod lifecycle;
 mod links;
 mod log_summary;
+mod members;
 mod named;
 mod node;
 mod probes;

@@ -317,6 +317,9 @@ impl System {
                 let is_for_a_store = |kind: &FaultKind| ["membership", "maintenance", "client"].contains(&kind.group());
                 kinds.retain(|kind| !is_for_a_store(kind) && *kind != FaultKind::Upgrade && !self.is_running());
                 kinds.extend(file.faults.keys());
+                if file.details().is_ok_and(|details| details.membership.is_some()) {
+                    kinds.extend(FaultKind::ALL.iter().filter(|kind| kind.group() == "membership"));
+                }
             }
         }
         kinds

@@ -28,7 +28,7 @@ use crate::error::WorldError;
 use tribunal_world::operator::{ANSWER_WITHIN, AdminApi, Departure, Membership, Refusal};
 
 /// Minimum number of members after a shrink, unless there were fewer at the start: with three, one may still fail.
-const MEMBERS_MIN: u16 = 3;
+pub(super) const MEMBERS_MIN: u16 = 3;
 
 /// Separates the operator's random numbers from the schedule's.
 const MEMBERS_STREAM: u64 = 1 << 32;
@@ -111,12 +111,7 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn may_leave(&self, node: NodeId) -> Departure {
-        let mut members = self.shared.membership.members();
-        members.remove(&node);
-        let mut state = self.shared.lock();
-        self.shared.reap(&mut state);
-        let present = members.keys().filter(|member| is_present(&mut state, **member)).count();
-        departure(node, members.len(), present)
+        self.shared.may_leave(node)
     }
 
     fn is_lost(&self, _: NodeId) -> bool {
@@ -140,7 +135,7 @@ impl AdminApi for ProcessAdmin {
 }
 
 /// Returns whether a node is reachable, as far as our own faults decide that.
-fn is_present(state: &mut State, node: NodeId) -> bool {
+pub(super) fn is_present(state: &mut State, node: NodeId) -> bool {
     let is_cut_off = state.is_cut_off(node);
     let up = state.node(node).up();
     up.is_some_and(|up| up.ready && !up.paused && !up.killed) && !is_cut_off
@@ -185,8 +180,18 @@ where
 }
 
 impl Shared {
+    /// Returns whether the members other than `node` have a reachable majority.
+    pub(super) fn may_leave(&self, node: NodeId) -> Departure {
+        let mut members = self.membership.members();
+        members.remove(&node);
+        let mut state = self.lock();
+        self.reap(&mut state);
+        let present = members.keys().filter(|member| is_present(&mut state, **member)).count();
+        departure(node, members.len(), present)
+    }
+
     /// Stops a node whose member was removed, and deletes its data. Only [`Shared::join`] starts it again.
-    async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
+    pub(super) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
         {
             let mut state = self.lock();
             self.reap(&mut state);
@@ -206,7 +211,7 @@ impl Shared {
     }
 
     /// Starts a new member on a node without data.
-    fn join(&self, id: NodeId) -> Result<(), WorldError> {
+    pub(super) fn join(&self, id: NodeId) -> Result<(), WorldError> {
         let mut state = self.lock();
         let node = state.node(id);
         if let Lifecycle::Up(_) = node.lifecycle {

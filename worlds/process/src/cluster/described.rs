@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
-use tribunal_history::{FaultKind, NodeId, NodeState};
-use tribunal_nemesis::{Effect, FaultError};
+use tribunal_history::{NodeId, NodeState};
 
 use super::node::{Lifecycle, Node, log_tail};
 use super::probes::Request;
@@ -18,7 +17,7 @@ use crate::error::WorldError;
 use crate::host::{self, Output};
 use crate::messages::{ClientStart, MessageClient, Troubles};
 use crate::system::System;
-use crate::system::file::{ClientKind, FaultCommands, Route, SystemFile};
+use crate::system::file::{ClientKind, Route, SystemFile};
 use crate::system::template::{Place, Template, Values};
 
 /// Time within which the nemesis needs the leader; after 2 seconds it would choose another node.
@@ -240,7 +239,7 @@ impl Shared {
         Ok(Output { ending, stdout })
     }
 
-    fn hook_log(&self, node: NodeId) -> PathBuf {
+    pub(super) fn hook_log(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("commands.log")
     }
 
@@ -426,77 +425,21 @@ impl Shared {
         })
     }
 
-    /// Returns the commands of a fault, if the system's file has some.
-    pub(super) fn own_fault(&self, kind: FaultKind) -> Option<(&SystemFile, &FaultCommands)> {
-        let System::File(file) = &self.config.system else {
-            return None;
+    /// Runs a command that starts or ends a fault. What it leaves running stays.
+    pub(super) async fn run_fault_command(
+        &self,
+        file: &SystemFile,
+        command: &Template,
+        node: NodeId,
+    ) -> Result<String, String> {
+        let (values, log) = (self.values(file, node), self.hook_log(node));
+        let limits = Limits {
+            within: FAULT_WITHIN,
+            output_max: OUTPUT_MAX,
+            leaves_others: true,
         };
-        file.faults.get(&kind).map(|commands| (&**file, commands))
-    }
-
-    /// Starts or ends a fault with the system's own commands, on all nodes concurrently.
-    pub(super) async fn run_fault(&self, kind: FaultKind, nodes: &[NodeId], is_start: bool) -> Result<(), FaultError> {
-        let Some((file, commands)) = self.own_fault(kind) else {
-            return Ok(());
-        };
-        if is_start {
-            // Recorded before it starts, so that it is undone even if only a part of it succeeded.
-            self.lock().commanded.push((kind, nodes.to_vec()));
-        }
-        let command = if is_start { &commands.start } else { &commands.stop };
-        let runs = nodes.iter().map(|node| async move {
-            let (values, log) = (self.values(file, *node), self.hook_log(*node));
-            let limits = Limits {
-                within: FAULT_WITHIN,
-                output_max: OUTPUT_MAX,
-                leaves_others: true,
-            };
-            let ended = self
-                .command_with(file, command, Some(*node), &values, &log, limits)
-                .await;
-            ended.map_err(|reason| FaultError(format!("{node}: {reason}")))
-        });
-        let ended = futures_util::future::join_all(runs).await;
-        if !is_start {
-            let mut state = self.lock();
-            let of_this = |(other, at): &(FaultKind, Vec<NodeId>)| *other == kind && at == nodes;
-            if let Some(index) = state.commanded.iter().position(of_this) {
-                state.commanded.remove(index);
-            }
-        }
-        ended.into_iter().try_for_each(|ended| ended.map(drop))
-    }
-
-    /// Returns the effect of a fault by the system's own commands.
-    pub(super) async fn fault_effect(&self, kind: FaultKind, nodes: &[NodeId]) -> Effect {
-        let Some((file, commands)) = self.own_fault(kind) else {
-            return Effect::NotYet("it has no commands".to_owned());
-        };
-        let Some(check) = &commands.check else {
-            return Effect::Proved(format!("{:?} ended with exit status 0", commands.start.program()));
-        };
-        let mut proofs = Vec::new();
-        for node in nodes {
-            let (values, log) = (self.values(file, *node), self.hook_log(*node));
-            match self
-                .command(file, check, Some(*node), &values, &log, self.details.timeouts.probe)
-                .await
-            {
-                Ok(printed) => proofs.push(format!("{node}: {}", tribunal_maelstrom::excerpt(printed.as_bytes()))),
-                Err(reason) => return Effect::NotYet(format!("{node}: {reason}")),
-            }
-        }
-        Effect::Proved(proofs.join(", "))
-    }
-
-    /// Undoes every fault by the system's own commands.
-    pub(super) async fn undo_commanded(&self) -> Result<(), FaultError> {
-        let in_force = self.lock().commanded.clone();
-        let mut result = Ok(());
-        for (kind, nodes) in in_force {
-            result = self.run_fault(kind, &nodes, false).await.and(result);
-        }
-        result
+        self.command_with(file, command, Some(node), &values, &log, limits)
+            .await
     }
 }
 

@@ -89,7 +89,15 @@ impl Shared {
             .as_ref()
             .filter(|_| !joins && self.details.roles.is_first(node));
         let special = bootstrap.or(role.first_start.as_ref()).filter(|_| is_new);
-        let command = special.unwrap_or(&node_command(file, role)?.command);
+        let join = self
+            .details
+            .membership
+            .as_ref()
+            .and_then(|commands| commands.join.as_ref());
+        let command = join
+            .filter(|_| joins)
+            .or(special)
+            .unwrap_or(&node_command(file, role)?.command);
         Ok(self.described_job(file, node, command.render(&values), self.log(node)))
     }
 

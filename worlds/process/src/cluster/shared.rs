@@ -23,6 +23,7 @@ use super::damage::Damage;
 use super::disks::{DiskFault, USUAL};
 use super::leaders::{Claim, Leaders};
 use super::links::LinkFault;
+use super::members::MemberChanges;
 use super::named::NamedLeaders;
 use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
 use super::probes::Probes;
@@ -61,6 +62,7 @@ pub(super) struct Shared {
     pub(super) spawner: Arc<Spawner>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
     pub(super) troubles: Troubles,
+    pub(super) member_changes: MemberChanges,
     pub(super) probes: Probes,
     pub(super) client_cuts: ClientCuts,
     pub(super) dialer: Dialer,
@@ -95,7 +97,7 @@ pub(super) struct State {
     /// The faults in force that are requests to the store.
     pub(super) requests: Vec<PendingRequest>,
     /// The faults in force that are the system's own commands.
-    pub(super) commanded: Vec<(FaultKind, Vec<NodeId>)>,
+    pub(super) commanded: Vec<(tribunal_history::Fault, Vec<NodeId>)>,
     /// Damage to nodes' files that has not been undone.
     pub(super) damaged: BTreeMap<NodeId, Damage>,
     exits: Vec<UnexpectedExit>,
@@ -155,6 +157,7 @@ impl Shared {
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
             hosts: ids.iter().map(|&id| (id, host(id))).collect(),
             troubles: Troubles::default(),
+            member_changes: MemberChanges::default(),
             probes: Probes::default(),
             client_cuts: ClientCuts::new(dialer.clone()),
             recorder,

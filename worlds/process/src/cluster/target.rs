@@ -12,6 +12,7 @@ use tribunal_nemesis::{Effect, FaultError, Target};
 use super::admin::ProcessAdmin;
 use super::damage::is_damage;
 use super::links;
+use super::members::{MemberChanges, SETTLE_WITHIN};
 use super::node::{Lifecycle, UnexpectedExit};
 use super::restarts;
 use super::shared::{Shared, State};
@@ -162,6 +163,11 @@ impl ClusterTarget {
 
 /// Faults that are requests to the store.
 impl ClusterTarget {
+    /// Returns true if the fault changes the members through the commands of a system file.
+    fn is_commanded_change(&self, fault: &Fault) -> bool {
+        self.shared.details.membership.is_some() && fault.kind().group() == "membership"
+    }
+
     fn ask(&self, fault: &Fault, nodes: &[NodeId]) {
         let change = match fault {
             Fault::MemberReplace { .. } => Some(Change::Replace),
@@ -228,7 +234,10 @@ impl Target for ClusterTarget {
     }
 
     fn settles_within(&self) -> Duration {
-        self.operator.settles_within()
+        match self.shared.details.membership {
+            Some(_) => SETTLE_WITHIN,
+            None => self.operator.settles_within(),
+        }
     }
 
     fn may_hit(&self, fault: &Fault, node: NodeId) -> bool {
@@ -258,8 +267,8 @@ impl Target for ClusterTarget {
     }
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        if self.shared.own_fault(fault.kind()).is_some() {
-            return self.shared.run_fault(fault.kind(), nodes, true).await;
+        if self.shared.is_commanded(fault) {
+            return self.shared.start_commanded(fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => self.kill(nodes).await,
@@ -301,6 +310,10 @@ impl Target for ClusterTarget {
                 self.shared.client_cuts.cut(nodes, *direction);
                 Ok(())
             }
+            change if let (true, &[node]) = (self.is_commanded_change(change), nodes) => {
+                MemberChanges::start(&self.shared, change.kind(), node);
+                Ok(())
+            }
             request if is_admin_request(request) => {
                 self.ask(request, nodes);
                 Ok(())
@@ -310,8 +323,8 @@ impl Target for ClusterTarget {
     }
 
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        if self.shared.own_fault(fault.kind()).is_some() {
-            return self.shared.fault_effect(fault.kind(), nodes).await;
+        if self.shared.is_commanded(fault) {
+            return self.shared.commanded_effect(fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => self.shared.kill_effect(nodes).await,
@@ -323,14 +336,15 @@ impl Target for ClusterTarget {
             Fault::Disk { .. } => self.shared.disk_effect(fault, nodes),
             Fault::Clock { .. } => self.shared.clock_effect(nodes).await,
             Fault::CutClients { .. } => self.shared.client_cuts.effect(nodes),
+            change if self.is_commanded_change(change) => self.shared.member_changes.effect(),
             request if is_admin_request(request) => self.answer(request, nodes),
             other => Effect::NotYet(impossible(other)),
         }
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        if self.shared.own_fault(fault.kind()).is_some() {
-            return self.shared.run_fault(fault.kind(), nodes, false).await;
+        if self.shared.is_commanded(fault) {
+            return self.shared.stop_commanded(fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => {
@@ -373,6 +387,10 @@ impl Target for ClusterTarget {
                 self.wait_unless_disturbed(nodes).await;
                 ended.and(restarted)
             }
+            change if self.is_commanded_change(change) => {
+                self.shared.member_changes.abandon();
+                Ok(())
+            }
             request if is_admin_request(request) => {
                 self.end_of_asking(request, nodes);
                 Ok(())
@@ -407,7 +425,12 @@ impl Target for ClusterTarget {
             resumed.and(restarted)
         };
         let mended = self.shared.repair(&nodes).await.map_err(failed);
-        self.operator.settle().await.and(undone).and(mended).and(commanded)
+        let settled = self
+            .operator
+            .settle()
+            .await
+            .and(self.shared.member_changes.settle().await);
+        settled.and(undone).and(mended).and(commanded)
     }
 }
 

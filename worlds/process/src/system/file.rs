@@ -31,6 +31,8 @@ pub use command::Words;
 pub use details::Details;
 use document::Document;
 pub use error::SystemFileError;
+pub(crate) use faults::MembershipCommands;
+pub use faults::NamedFault;
 pub(crate) use roles::Role;
 pub use roles::Roles;
 pub use timeouts::Timeouts;

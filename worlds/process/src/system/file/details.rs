@@ -15,6 +15,11 @@ use crate::system::template::Template;
 pub struct Details {
     /// True if the file prefers a disk that loses unsynced writes.
     pub has_volatile_disk: bool,
+
+    /// The faults that the file defines under its own names.
+    pub named_faults: std::collections::BTreeMap<String, super::NamedFault>,
+    /// The commands that change the members.
+    pub(crate) membership: Option<super::MembershipCommands>,
     /// The network between the nodes, if the file chooses one.
     pub network: Option<crate::NetworkMode>,
     /// The kinds of node.

@@ -10,7 +10,7 @@ use toml::Spanned;
 use super::client::{ClientTable, workload_of};
 use super::command::{Words, command, probe, steps};
 use super::error::Mistake;
-use super::faults::{self, FaultTable};
+use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, endpoints_of};
 use super::options::Options;
 use super::requires::{self, Requires};
@@ -72,6 +72,8 @@ pub(crate) struct Document {
     /// Faults that your own commands inject, by name.
     #[serde(default)]
     fault: BTreeMap<Spanned<String>, FaultTable>,
+    /// The commands that add and remove members.
+    membership: Option<Spanned<MembershipTable>>,
 
     // The runner reads these.
     #[serde(default, rename = "model")]
@@ -143,11 +145,16 @@ impl Document {
             guarantees.insert(workload_of(&workload)?, model.into_inner());
         }
 
-        let faults = faults::check(self.fault)?;
+        let (faults, named_faults) = faults::check(self.fault)?;
+        let membership = self.membership.map(|table| faults::membership(table, &nodes));
 
         let details = Details {
             // The settings that `SystemFile` has no field for.
             has_volatile_disk,
+
+            named_faults,
+            membership: membership.transpose()?,
+
             network: self.network.map(Spanned::into_inner),
             roles,
             route,

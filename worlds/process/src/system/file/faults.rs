@@ -1,43 +1,176 @@
-//! The tables `[fault.NAME]`.
+//! The tables `[fault.NAME]` and `[membership]`.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use toml::Spanned;
 use tribunal_history::FaultKind;
+use tribunal_nemesis::Script;
+use tribunal_nemesis::sequence::Role;
 
-use super::FaultCommands;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
+use super::{FaultCommands, Nodes};
+use crate::system::template::Template;
 
-/// A fault that your own commands inject. Each command runs once for each affected node.
+/// The kinds that can surround a user's fault.
+const SURROUNDING: [FaultKind; 5] = [
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Isolate,
+    FaultKind::IsolateInbound,
+    FaultKind::IsolateOutbound,
+];
+
+/// A fault that your own commands inject. Each command runs once for each affected node. A table with the name of a
+/// built-in kind replaces that fault, and any other name defines a new one.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultTable {
     /// The command that starts the fault.
     pub start: Spanned<Words>,
-    /// The command that ends the fault.
-    pub stop: Spanned<Words>,
+    /// The command that ends the fault. Required for a built-in kind.
+    pub stop: Option<Spanned<Words>>,
     /// A command that exits 0 once the fault is in effect. Without it, the success of `start` is the proof.
     pub check: Option<Spanned<Words>>,
+    /// A one-line description of a new fault.
+    pub about: Option<Spanned<String>>,
+    /// The nodes that a new fault hits: `leader`, `follower`, `majority`, `all`, `restarted`, or nodes such as `n1,n2`.
+    /// Default: the nodes take turns.
+    pub target: Option<Spanned<String>>,
+    /// A fault that begins before `start` and ends after `stop`: `kill`, `pause`, `isolate`, `isolate-inbound` or
+    /// `isolate-outbound`. Default: none.
+    pub during: Option<Spanned<String>>,
 }
 
+/// The commands with which `--nemesis membership` changes the members. They have the placeholders of the node that
+/// changes, and run on another member.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MembershipTable {
+    /// The command that adds a node to the cluster. It is repeated until it succeeds or `list` shows the node.
+    add: Spanned<Words>,
+    /// The command that removes a node from the cluster. Tribunal then stops the node and deletes its data.
+    remove: Spanned<Words>,
+    /// A command that prints the members, each with its name or its peer address. Without it, the success of `add` or
+    /// `remove` is the proof, and both must succeed when the change has already been made.
+    list: Option<Spanned<Words>>,
+    /// The command of a node that was added. Default: the node's usual command.
+    join: Option<Spanned<Words>>,
+    /// If true, a new node is started and must be ready before `add` runs. Default: false.
+    #[serde(default)]
+    start_first: bool,
+}
+
+/// A fault that a system file defines under a name of its own.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NamedFault {
+    /// A one-line description; may be empty.
+    pub about: String,
+    /// The nodes that it hits; `None` if they take turns.
+    pub target: Option<Role>,
+    /// The built-in fault that surrounds it.
+    pub during: Option<FaultKind>,
+    pub(crate) start: Template,
+    pub(crate) stop: Option<Template>,
+    pub(crate) check: Option<Template>,
+}
+
+/// The checked table `[membership]`.
+#[derive(Clone, Debug)]
+pub(crate) struct MembershipCommands {
+    pub add: Template,
+    pub remove: Template,
+    pub list: Option<Template>,
+    pub join: Option<Template>,
+    pub start_first: bool,
+}
+
+/// The replaced kinds of faults, and the new faults by name.
+type Faults = (BTreeMap<FaultKind, FaultCommands>, BTreeMap<String, NamedFault>);
+
 /// Checks the names and the commands of the faults.
-pub(super) fn check(
-    tables: BTreeMap<Spanned<String>, FaultTable>,
-) -> Result<BTreeMap<FaultKind, FaultCommands>, Mistake> {
-    let mut faults = BTreeMap::new();
+pub(super) fn check(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Faults, Mistake> {
+    let (mut kinds, mut named) = Faults::default();
     for (name, table) in tables {
-        let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.name() == name.get_ref()) else {
-            let known = FaultKind::ALL.iter().map(|kind| kind.name());
-            return Err((name.span(), unknown("fault", name.get_ref(), known)));
+        let Ok(kind) = name.get_ref().parse::<FaultKind>() else {
+            check_name(&name, table.about.is_some())?;
+            named.insert(name.into_inner(), table.check_named()?);
+            continue;
         };
+        if let Some(key) = table.target.or(table.during).or(table.about) {
+            let message = format!("this key is only for new faults; remove it, or choose another name than {kind}");
+            return Err((key.span(), message));
+        }
+        let stop = table.stop;
+        let stop = stop.ok_or_else(|| (name.span(), format!("add a `stop` command that undoes {kind}")))?;
         let commands = FaultCommands {
             start: command(table.start)?,
-            stop: command(table.stop)?,
+            stop: command(stop)?,
             check: table.check.map(command).transpose()?,
         };
-        faults.insert(kind, commands);
+        kinds.insert(kind, commands);
     }
-    Ok(faults)
+    Ok((kinds, named))
+}
+
+/// Checks the name of a new fault. A name that resembles a built-in one counts as a typo unless it `is_described`.
+fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), Mistake> {
+    let text = name.get_ref().as_str();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let is_group = FaultKind::ALL.iter().any(|kind| kind.group() == text);
+    let message = if !(1..=60).contains(&text.len()) || !text.chars().all(is_plain) {
+        "expected a name of up to 60 letters, digits, `-` and `_`".to_owned()
+    } else if is_group || ["all", "none", "defragment"].contains(&text) || Script::named(text).is_some() {
+        format!("--nemesis {text} already has a meaning; choose another name, or that of a single kind such as isolate")
+    } else {
+        let typo = unknown("fault", text, FaultKind::ALL.map(FaultKind::name));
+        if is_described || !typo.contains("did you mean") {
+            return Ok(());
+        }
+        format!("{typo} To define a new fault with this name, describe it with the key `about`")
+    };
+    Err((name.span(), message))
+}
+
+impl FaultTable {
+    fn check_named(self) -> Result<NamedFault, Mistake> {
+        let target = self.target.map(|text| match text.get_ref().parse() {
+            Ok(Role::Step(_)) => Err((
+                text.span(),
+                "only a sequence has steps; use a target such as leader".into(),
+            )),
+            role => role.map_err(|message| (text.span(), message)),
+        });
+        let during = self.during.map(|text| {
+            let kind = SURROUNDING.into_iter().find(|kind| kind.name() == text.get_ref());
+            let names = SURROUNDING.map(FaultKind::name);
+            kind.ok_or_else(|| (text.span(), format!("expected one of: {}", names.join(", "))))
+        });
+        Ok(NamedFault {
+            about: self.about.map(Spanned::into_inner).unwrap_or_default(),
+            target: target.transpose()?,
+            during: during.transpose()?,
+            start: command(self.start)?,
+            stop: self.stop.map(command).transpose()?,
+            check: self.check.map(command).transpose()?,
+        })
+    }
+}
+
+/// Checks the commands that change the members.
+pub(super) fn membership(table: Spanned<MembershipTable>, nodes: &Nodes) -> Result<MembershipCommands, Mistake> {
+    if let Nodes::Running(_) = nodes {
+        let message = "Tribunal must start the nodes to change the members; use [node] instead of `endpoints`";
+        return Err((table.span(), message.to_owned()));
+    }
+    let table = table.into_inner();
+    Ok(MembershipCommands {
+        add: command(table.add)?,
+        remove: command(table.remove)?,
+        list: table.list.map(command).transpose()?,
+        join: table.join.map(command).transpose()?,
+        start_first: table.start_first,
+    })
 }

@@ -1,0 +1,126 @@
+//! Users' own faults, membership commands, sequences and overlap, with the store in `composed/`.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tribunal_history::{Event, FaultKind, NemesisAction, NemesisEvent, NodeId, Outcome, Record as _, Report, jsonl};
+
+/// A finished run of a copy of the store.
+struct Run {
+    directory: TempDir,
+    output: String,
+    report: Report,
+    faults: Vec<NemesisEvent>,
+}
+
+impl Run {
+    /// Returns `None` if Python is not installed. `edit` replaces a text in the system file.
+    fn new(flags: &str, edit: (&str, &str)) -> Option<Self> {
+        if Command::new("python3").arg("--version").output().is_err() {
+            crate::support::skip("there is no python3".to_owned());
+            return None;
+        }
+        let directory = tempfile::tempdir().expect("a directory");
+        for (name, text) in [
+            (
+                "store.toml",
+                &*include_str!("composed/store.toml").replace(edit.0, edit.1),
+            ),
+            ("server.py", include_str!("composed/server.py")),
+            ("client.py", include_str!("toy/client.py")),
+        ] {
+            fs::write(directory.path().join(name), text).expect("written");
+        }
+        let words = format!(
+            "run --system store.toml --seed 1 --concurrency 3 --rate 20 --min-ok 1 --liveness-bound 60s \
+             --no-sensitivity {flags}"
+        );
+        let mut command = Command::new(crate::support::program());
+        let output = command.args(words.split(' ')).current_dir(directory.path()).output();
+        let output = output.expect("the binary runs");
+        let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let run = directory.path().join("runs/run/latest");
+        let report = Report::load(&run.join("report.json")).unwrap_or_else(|_| panic!("{output}"));
+        let events = jsonl::read(&run.join("history.jsonl")).expect("a history");
+        let faults = events.into_iter().filter_map(|event| match event {
+            Event::Nemesis(event) => Some(event),
+            _ => None,
+        });
+        Some(Self {
+            faults: faults.collect(),
+            directory,
+            output,
+            report,
+        })
+    }
+
+    fn events(&self, action: NemesisAction) -> impl Iterator<Item = &NemesisEvent> {
+        self.faults.iter().filter(move |event| event.action == action)
+    }
+
+    fn exists(&self, path: &str) -> bool {
+        self.directory.path().join(path).exists()
+    }
+
+    fn coverage(&self) -> (Outcome, &str) {
+        let mut properties = self.report.properties.iter();
+        let property = properties.find(|property| property.id == "faults-effective");
+        let property = property.expect("every run has it");
+        (property.verdict, &property.detail)
+    }
+}
+
+const UNCHANGED: (&str, &str) = ("", "");
+
+#[test]
+fn a_sequence_takes_over_a_node_and_runs_named_faults() {
+    let Some(run) = Run::new("--nemesis nested --time-limit 20s", UNCHANGED) else {
+        return;
+    };
+    assert!(run.report.findings.is_empty(), "{}", run.output);
+    assert_eq!(run.coverage().0, Outcome::Pass, "{}", run.output);
+    let started: Vec<&NemesisEvent> = run.events(NemesisAction::Start).collect();
+    let [pause, kill, suspend, mark] = started.as_slice() else {
+        panic!("one round: {started:?}")
+    };
+    assert_eq!((kill.kind, &kill.nodes), (FaultKind::Kill, &pause.nodes));
+    let resumed = run.events(NemesisAction::Stop).next().expect("a stop");
+    assert!(resumed.kind == FaultKind::Pause && resumed.seq < kill.seq);
+    assert_eq!((suspend.nodes.len(), mark.nodes.as_slice()), (3, &[NodeId(2)][..]));
+    let is_proof = |event: &NemesisEvent| event.detail.contains("n3: suspended-n3");
+    assert!(run.events(NemesisAction::Effective).any(is_proof), "{:?}", run.faults);
+    assert!(run.exists("marked-n2") && run.exists("members/n3") && !run.exists("suspended-n3"));
+}
+
+#[test]
+fn a_named_fault_can_reveal_a_loss_or_fail_its_proof() {
+    let flags = "--nemesis forget,harmless --exclude n1 --nemesis-interval 2s --time-limit 10s";
+    let Some(run) = Run::new(flags, UNCHANGED) else { return };
+    assert!(!run.report.findings.is_empty(), "{}", run.output);
+    let (verdict, detail) = run.coverage();
+    assert!(verdict == Outcome::Fail && detail.contains("harmless 0 of"), "{detail}");
+    assert!(run.faults.iter().all(|event| !event.nodes.contains(&NodeId(1))));
+}
+
+#[test]
+fn members_change_through_commands_and_a_lossy_removal_is_found() {
+    let lossy = (
+        "\"rmdir members/{name}\"",
+        "\"sh -c 'rmdir members/{name} elements/*'\"",
+    );
+    let flags = "--nemesis member-replace,member-grow --nemesis-interval 3s --time-limit 14s";
+    for edit in [UNCHANGED, lossy] {
+        let Some(run) = Run::new(flags, edit) else { return };
+        let members = fs::read_dir(run.directory.path().join("members")).expect("a directory");
+        assert!(members.count() > 3, "{}", run.output);
+        let log = fs::read_to_string(run.directory.path().join("runs/run/latest/nodes/n4/log"));
+        assert!(log.expect("n4 was started").starts_with("started joined"));
+        // On a slow machine, the time may be over before the replacement begins.
+        let is_replaced = |event: &NemesisEvent| event.kind == FaultKind::MemberReplace;
+        if edit == UNCHANGED || run.events(NemesisAction::Effective).any(is_replaced) {
+            assert_eq!(run.report.findings.is_empty(), edit == UNCHANGED, "{}", run.output);
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Membership changes through the `add` and `remove` commands of a system file.
+//!
+//! Changes run one at a time, in the background, beside other faults. A change that has not begun when its time is over
+//! is abandoned. Once a command has run, the change may have taken effect whatever the command returned, so it is
+//! repeated until it is certain, and the heal waits for it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tribunal_history::{FaultKind, MemberId, NodeId};
+use tribunal_nemesis::{Effect, FaultError};
+use tribunal_world::operator::Departure;
+
+use super::admin::{MEMBERS_MIN, is_present};
+use super::shared::Shared;
+use crate::system::file::{MembershipCommands, SystemFile};
+use crate::system::template::Template;
+
+/// Time within which a change that has begun must complete after all other faults have ended.
+pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(60);
+
+/// Timeout of one command.
+const COMMAND_WITHIN: Duration = Duration::from_secs(15);
+
+/// Interval between attempts, and between checks for a condition.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The changes of one cluster.
+#[derive(Debug, Default)]
+pub(super) struct MemberChanges {
+    all: Mutex<Vec<Arc<Change>>>,
+    /// Held by the change whose turn it is.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Change {
+    kind: FaultKind,
+    node: NodeId,
+    is_abandoned: AtomicBool,
+    is_over: AtomicBool,
+    effect: Mutex<Effect>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MemberChanges {
+    /// Starts a change in the background.
+    pub(super) fn start(shared: &Arc<Shared>, kind: FaultKind, node: NodeId) {
+        let change = Arc::new(Change {
+            kind,
+            node,
+            is_abandoned: AtomicBool::new(false),
+            is_over: AtomicBool::new(false),
+            effect: Mutex::new(Effect::NotYet("an earlier change is still in progress".to_owned())),
+        });
+        {
+            let mut all = lock(&shared.member_changes.all);
+            all.retain(|change| !change.is_over.load(Ordering::SeqCst));
+            all.push(Arc::clone(&change));
+        }
+        shared.membership.set_changing(node, true);
+        let shared = Arc::clone(shared);
+        tokio::spawn(async move {
+            let _turn = shared.member_changes.turn.lock().await;
+            if let (Some(file), Some(commands)) = (shared.config.system.file(), &shared.details.membership) {
+                let task = Task {
+                    shared: &shared,
+                    file,
+                    commands,
+                    change: &change,
+                };
+                *lock(&change.effect) = task.run().await.map_or_else(Effect::NotYet, Effect::Proved);
+            }
+            shared.membership.set_changing(node, false);
+            change.is_over.store(true, Ordering::SeqCst);
+        });
+    }
+
+    /// Returns the effect of the latest change.
+    pub(super) fn effect(&self) -> Effect {
+        let latest = lock(&self.all).last().map(|change| lock(&change.effect).clone());
+        latest.unwrap_or_else(|| Effect::NotYet("no change was requested".to_owned()))
+    }
+
+    /// Abandons the changes that have not begun.
+    pub(super) fn abandon(&self) {
+        for change in lock(&self.all).iter() {
+            change.is_abandoned.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Waits for the changes that have begun.
+    pub(super) async fn settle(&self) -> Result<(), FaultError> {
+        self.abandon();
+        let deadline = Instant::now() + SETTLE_WITHIN;
+        let is_open = |change: &&Arc<Change>| !change.is_over.load(Ordering::SeqCst);
+        loop {
+            let Some(change) = lock(&self.all).iter().find(is_open).cloned() else {
+                return Ok(());
+            };
+            if Instant::now() > deadline {
+                let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
+                let Change { kind, node, .. } = *change;
+                return Err(FaultError(format!(
+                    "{kind} of {node} did not complete within {SETTLE_WITHIN:?}: {reason}"
+                )));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// A change whose turn it is. Its errors are the reasons why it had no effect.
+struct Task<'a> {
+    shared: &'a Shared,
+    file: &'a SystemFile,
+    commands: &'a MembershipCommands,
+    change: &'a Change,
+}
+
+impl Task<'_> {
+    async fn run(&self) -> Result<String, String> {
+        let Change { kind, node, .. } = *self.change;
+        let members = self.shared.membership.members();
+        if members.contains_key(&node) == (kind == FaultKind::MemberGrow) {
+            return Err(format!("an earlier change has already added or removed {node}"));
+        }
+        let fewest = usize::from(self.shared.config.nodes.min(MEMBERS_MIN));
+        if kind == FaultKind::MemberShrink && members.len() <= fewest {
+            return Err(format!("the cluster has only {} members", members.len()));
+        }
+        // An addition needs a quorum of the same nodes as a removal does: the members other than this one.
+        loop {
+            match self.shared.may_leave(node) {
+                Departure::Never(reason) => return Err(reason),
+                Departure::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => return Err(reason),
+                Departure::Later(reason) => self.wait(reason).await?,
+                Departure::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
+                    return Err("its time was over before it could begin".to_owned());
+                }
+                Departure::Now => break,
+            }
+        }
+        Ok(match kind {
+            FaultKind::MemberGrow => self.add().await?,
+            FaultKind::MemberShrink => self.remove().await?,
+            _ => format!("{}; then {}", self.remove().await?, self.add().await?),
+        })
+    }
+
+    async fn remove(&self) -> Result<String, String> {
+        let (shared, node) = (self.shared, self.change.node);
+        shared.lock().node(node).leaving = true;
+        let proof = self.apply("remove", &self.commands.remove, false).await?;
+        shared.membership.remove(node);
+        while let Err(error) = shared.wipe(node).await {
+            self.wait(error.to_string()).await?;
+        }
+        Ok(proof)
+    }
+
+    async fn add(&self) -> Result<String, String> {
+        let (shared, node) = (self.shared, self.change.node);
+        if self.commands.start_first {
+            self.start_node().await?;
+        }
+        let proof = self.apply("add", &self.commands.add, true).await?;
+        if !self.commands.start_first {
+            self.start_node().await?;
+        }
+        shared.membership.add(node, MemberId::default());
+        shared.membership.promote(node);
+        Ok(proof)
+    }
+
+    /// Starts the node with an empty data directory, and waits until it is ready or has exited. Faults do not hit it
+    /// meanwhile, because few stores promise that a first start can be interrupted.
+    async fn start_node(&self) -> Result<(), String> {
+        let (shared, node) = (self.shared, self.change.node);
+        loop {
+            let started = shared.prepare_node(node).await.and_then(|()| shared.join(node));
+            let Err(error) = started else { break };
+            self.wait(error.to_string()).await?;
+            shared.wipe(node).await.map_err(|error| error.to_string())?;
+        }
+        while shared.lock().node(node).up().is_some_and(|up| !up.ready) {
+            self.wait(format!("{node} was started and is not ready yet")).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a command until it is certain whether the node `is_member`, and returns the proof.
+    async fn apply(&self, key: &str, command: &Template, is_member: bool) -> Result<String, String> {
+        let node = self.change.node;
+        let mut has_succeeded = false;
+        loop {
+            let mut reason = format!("`{key}` succeeded, but `list` does not show the change");
+            if !has_succeeded {
+                match self.command(command).await {
+                    Ok(_) => has_succeeded = true,
+                    Err(error) => reason = format!("`{key}`: {error}"),
+                }
+            }
+            match &self.commands.list {
+                None if has_succeeded => return Ok(format!("`{key}` succeeded for {node}")),
+                None => {}
+                Some(list) => match self.command(list).await {
+                    // An empty list proves nothing.
+                    Ok(output) if !output.is_empty() && self.lists(&output) == is_member => {
+                        let verb = if is_member { "has" } else { "no longer has" };
+                        return Ok(format!("the list of members {verb} {node}"));
+                    }
+                    Err(error) if has_succeeded => reason = format!("`list`: {error}"),
+                    _ => {}
+                },
+            }
+            self.wait(reason).await?;
+        }
+    }
+
+    /// Returns true if the output of `list` has the name or a peer address of the node.
+    fn lists(&self, output: &str) -> bool {
+        let values = self.shared.values(self.file, self.change.node);
+        let mut names = ["{name}", "{link}", "{peer}"].into_iter();
+        names.any(|name| has_word(output, &values.fill(name)))
+    }
+
+    /// Runs a command on another member that is reachable, preferably the leader.
+    async fn command(&self, command: &Template) -> Result<String, String> {
+        let (shared, node) = (self.shared, self.change.node);
+        let members = shared.serving_nodes();
+        let leader = shared.probes.leader.get().filter(|leader| members.contains(leader));
+        let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
+        let via = others.find(|other| is_present(&mut shared.lock(), *other));
+        let via = via.ok_or("no other member is reachable")?;
+        let (values, log) = (shared.values(self.file, node), shared.hook_log(via));
+        shared
+            .command(self.file, command, Some(via), &values, &log, COMMAND_WITHIN)
+            .await
+    }
+
+    /// Records why the change is not complete, and waits before the next attempt.
+    async fn wait(&self, reason: String) -> Result<(), String> {
+        if self.shared.is_closed() {
+            return Err(reason);
+        }
+        *lock(&self.change.effect) = Effect::NotYet(reason);
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
+}
+
+/// Returns true if `word` occurs in `text`, and not as a part of a longer name or number.
+fn has_word(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(start, _)| {
+        let (before, after) = (&text[..start], &text[start + word.len()..]);
+        !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
+    })
+}
+
+#[test]
+fn a_member_is_listed_only_by_its_whole_name() {
+    let list = "8e9e05c5, started, n12, http://127.0.0.1:23801\n{\"name\":\"n2\"}";
+    for (word, expected) in [
+        ("n2", true),
+        ("n1", false),
+        ("127.0.0.1:23801", true),
+        ("127.0.0.1:2380", false),
+    ] {
+        assert_eq!(has_word(list, word), expected, "{word}");
+    }
+}
