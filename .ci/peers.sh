@@ -12,7 +12,7 @@ export PATH=$PATH:$NODE_PATH/.bin
 
 # Debian's package for each program.
 declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromium [python3]=python3 [go]=golang-go
-  [openssl]=openssl [curl]=curl [setpriv]=util-linux [node]=nodejs [npm]=npm)
+  [openssl]=openssl [curl]=curl [setpriv]=util-linux [sshd]=openssh-server [ssh]=openssh-client [ip]=iproute2 [node]=nodejs [npm]=npm)
 
 # Pinned, so that a new rule in a new release does not fail an unrelated change.
 linters=(ruff==0.17.8 mypy==2.5.0 check-jsonschema==0.40.0 kubernetes-validate==1.37.0)
@@ -25,10 +25,11 @@ tools=(actionlint=1.7.12 cargo-deny=0.19.0 mdbook=0.5.2 shellcheck=0.11.0)
 declare -A tests_that_need=(
   [etcd]="against_etcd:: every_answer_to_every_user_is_etcds a_snapshot_of_an_etcd process_world::cluster:: an_unmodified_etcd"
   [etcd-3.7.4]="rights::"
-  [python3]="images:: network::faults:: network::link_ network::a_ workloads:: models:: extensions::a_ extensions::log_lines extensions::doctor work_in_python own_store:: composed_faults::"
+  [python3]="ssh:: trees:: images:: network::faults:: network::link_ network::a_ workloads:: models:: extensions::a_ extensions::log_lines extensions::doctor work_in_python own_store:: composed_faults::"
   [go]="models:: work_in_go a_toy_in_go"
-  [fuse]="images:: process_world::disks:: triggers:: a_node_with_a_bad_disk on_a_disk_that_forgets"
-  [tun]="network::a_ network::the_ network::without_ network::link_ on_the_private_network"
+  [fuse]="ssh:: images:: process_world::disks:: triggers:: a_node_with_a_bad_disk on_a_disk_that_forgets"
+  [tun]="ssh:: of_an_ordinary_user network::a_ network::the_ network::without_ network::link_ on_the_private_network"
+  [sshd]="ssh::"
   [histories]="knossos_histories"
   [port-2379]="every_way_to_start_an_etcd a_folder_is_served_again"
 )
@@ -39,6 +40,7 @@ has() {
     etcd-*) [ -x "$TRIBUNAL_PEERS/${1#etcd-}/etcd" ] ;;
     fuse) [ -c /dev/fuse ] && (exec 3<>/dev/fuse) && { unshare -m true || unshare -Urm true; } ;;
     tun) (exec 3<>/dev/net/tun) && { unshare -n true || unshare -Urn true; } ;;
+    sshd) [ -x /usr/sbin/sshd ] && [ "$(id -u)" = 0 ] ;;
     histories) [ -d "${TRIBUNAL_HISTORIES:-}/knossos" ] ;;
     port-2379) ! (exec 3<>/dev/tcp/127.0.0.1/2379) ;;
     *) command -v "$1" ;;

@@ -31,7 +31,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
             "world-simulation",
         ],
     ),
-    ("agent", &["disk"]),
+    ("agent", &["disk", "switch"]),
     ("disk", &[]),
     ("switch", &[]),
     ("history", &[]),

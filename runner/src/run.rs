@@ -210,7 +210,7 @@ async fn run_cluster(
                 shown,
             };
             match prepare(test).await {
-                Ok(()) => phases.run(schedule, &mut seen).await,
+                Ok(()) => while_in_control(&cluster, stop, phases.run(schedule, &mut seen)).await,
                 Err(error) => {
                     seen.harness_errors.push(error);
                     stop.store(true, Ordering::SeqCst);
@@ -221,6 +221,7 @@ async fn run_cluster(
             if !stop.load(Ordering::SeqCst) {
                 seen.holdings = Holdings::at_rest(&cluster, plan.liveness_bound).await;
             }
+            seen.harness_errors.extend(cluster.lost_host());
             seen.troubles = cluster.troubles().all();
             seen.unexpected_exits = cluster.unexpected_exits().iter().map(exit_sentence).collect();
             if let Err(error) = cluster.shutdown().await {
@@ -241,6 +242,16 @@ async fn run_cluster(
         None => {}
     }
     seen
+}
+
+/// Runs the phases, and stops them early if a host is lost. They would take its silence for a failure of the system.
+async fn while_in_control(cluster: &Cluster, stop: &AtomicBool, phases: impl Future<Output = ()>) {
+    let mut phases = std::pin::pin!(phases);
+    while within(TICK, phases.as_mut()).await.is_none() {
+        if cluster.lost_host().is_some() {
+            stop.store(true, Ordering::SeqCst);
+        }
+    }
 }
 
 /// Lets the workload prepare the run, on a thread on which it may block.

@@ -2,6 +2,7 @@
 
 use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::run_dir::RunDirError;
+use tribunal_world_process::ssh::SshError;
 
 /// The result of a command.
 pub type Exit = Result<u8, Fatal>;
@@ -32,10 +33,14 @@ impl<E: Into<anyhow::Error>> From<E> for Fatal {
 
 /// Marks an error as wrong usage or malformed input.
 pub fn usage(error: impl Into<anyhow::Error>) -> Fatal {
-    Fatal {
-        error: error.into(),
-        code: EXIT_USAGE,
-    }
+    let error = error.into();
+    // Settings are resolved against the SSH hosts, and one that is down is no mistake of the user.
+    let code = if error.is::<SshError>() {
+        super::EXIT_HARNESS
+    } else {
+        EXIT_USAGE
+    };
+    Fatal { error, code }
 }
 
 /// Like [`usage`], unless the runs directory cannot be written.

@@ -25,7 +25,9 @@ mod process_world;
 mod received;
 mod requests;
 mod simulation_world;
+mod ssh;
 #[path = "../support.rs"]
 mod support;
+mod trees;
 mod triggers;
 mod workloads;

@@ -18,7 +18,7 @@ use tribunal_history::{Manifest, Record as _};
 use crate::support::{program, skip};
 
 /// Returns true if this machine allows the private network; otherwise skips the test.
-fn has_private_network() -> bool {
+pub(crate) fn has_private_network() -> bool {
     try_private_network(program().as_ref())
         .inspect_err(|error| skip(error))
         .is_ok()
@@ -38,7 +38,7 @@ fn without_tun(script: &str) -> Command {
 }
 
 /// Runs a test of this binary again as an ordinary user, with a TUN device of its own that has the usual permissions.
-fn as_ordinary_user(test: &str) {
+pub(crate) fn as_ordinary_user(test: &str) {
     if !has_private_network() || !nix::unistd::geteuid().is_root() {
         // Without root, the test itself has run as an ordinary user.
         return;

@@ -3,6 +3,7 @@
 mod extensions;
 mod host;
 mod network;
+mod ssh;
 mod system;
 
 pub use host::{FaultStatus, HostDiagnosis, check_host};

@@ -79,6 +79,7 @@ pub fn check_system(
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<Diagnosis>> {
     let file = Arc::new(file);
+    super::ssh::check(&System::File(file.clone()), on_step)?;
     let dir = RunDir::create(
         runs_dir,
         "doctor",

@@ -4,6 +4,7 @@
 pub mod maelstrom;
 mod network;
 mod resolve;
+mod ssh;
 pub mod values;
 
 use std::ffi::OsString;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{bail, ensure};
 use tribunal_history::FaultKind;
 use tribunal_world_process::network::{PRIVATE_FAULTS, try_private_network};
+use tribunal_world_process::ssh::Survey;
 use tribunal_world_process::{NetworkMode, System, helper};
 
 use super::Settings;
@@ -34,10 +35,11 @@ impl NetworkChoice {
                 system.name()
             );
         }
-        let resolved = match given
-            .or(NetworkMode::of(system))
-            .map(|mode| mode.resolve(&helper::path()))
-        {
+        let mut requested = given.or(NetworkMode::of(system));
+        if let Some((survey, mode)) = Survey::of(system)?.zip(requested) {
+            requested = Some(survey.network(mode)?);
+        }
+        let resolved = match requested.map(|mode| mode.resolve(&helper::path())) {
             Some(Err(error)) => bail!("this machine does not allow the private network: {error}"),
             Some(Ok(mode)) => Some(mode),
             None => None,
@@ -46,10 +48,16 @@ impl NetworkChoice {
     }
 
     /// Adds the faults of the private network to `possible`, or rejects a list of faults that names one without it.
-    pub(super) fn allow(&self, possible: &mut BTreeSet<FaultKind>, faults: &str) -> anyhow::Result<()> {
+    pub(super) fn allow(
+        &self,
+        system: &System,
+        possible: &mut BTreeSet<FaultKind>,
+        faults: &str,
+    ) -> anyhow::Result<()> {
         if self.resolved == Some(NetworkMode::Private) {
             possible.extend(PRIVATE_FAULTS);
         }
+        super::ssh::restrict(system, self.resolved.unwrap_or_default(), possible, faults)?;
         let is_named = |kind: &FaultKind| faults.split(',').any(|name| name.trim() == kind.name());
         match PRIVATE_FAULTS
             .into_iter()
@@ -81,6 +89,12 @@ impl Test {
         let requested = given.or_else(|| NetworkMode::of(self.backend.system()?))?;
         if (requested, self.network()) != (NetworkMode::Auto, NetworkMode::Proxy) {
             return None;
+        }
+        if let Some(survey) = Survey::of(self.backend.system()?).ok()? {
+            let lack = survey.lacks(FaultKind::Isolate, NetworkMode::Proxy)?;
+            return Some(format!(
+                "the nodes use the network of their hosts; network faults need {lack}"
+            ));
         }
         let error = try_private_network(&helper::path()).err()?;
         Some(format!("using proxies instead of the private network: {error}"))

@@ -131,7 +131,7 @@ impl Settings {
             WorldName::Simulation => tribunal_world_simulation::ABILITIES.into(),
         };
         let network = NetworkChoice::new(self, &system)?;
-        network.allow(&mut possible, self.nemesis(&profile))?;
+        network.allow(&system, &mut possible, self.nemesis(&profile))?;
         let mut weather = swarm::environment(seed);
         if profile.needs_steady_clocks {
             possible.retain(|kind| ![FaultKind::ClockDrift, FaultKind::ClockJump].contains(kind));
@@ -394,7 +394,11 @@ impl Settings {
                 system.name()
             );
         }
-        match try_own_disks(&helper::path()) {
+        let tried = match tribunal_world_process::ssh::Survey::of(system)? {
+            Some(survey) => survey.disk_error().map_or(Ok(()), Err),
+            None => try_own_disks(&helper::path()),
+        };
+        match tried {
             Ok(()) => Ok(true),
             Err(_) if !is_needed || !forgets && nemesis == "all" => {
                 kinds.retain(|kind| !is_fault(kind));

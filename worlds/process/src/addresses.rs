@@ -8,7 +8,7 @@
 //! On the private network node k is `10.77.0.k` in every run, and the block only has the forwarded client ports.
 
 use std::io::{self, Read};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 use tribunal_history::NodeId;
 
@@ -49,6 +49,8 @@ pub struct Addresses {
     /// The client port of n1 on 127.0.0.1, if one was given.
     base_port: Option<u16>,
     is_private: bool,
+    /// The address of the machine of each node, if the nodes use the network of other machines.
+    machines: Vec<IpAddr>,
     _claim: TcpListener,
 }
 
@@ -111,6 +113,7 @@ impl Addresses {
             client_port,
             base_port: None,
             is_private: false,
+            machines: Vec::new(),
             _claim: claim,
         };
         for node in (1..=nodes).map(NodeId) {
@@ -129,6 +132,19 @@ impl Addresses {
         Self { is_private, ..self }
     }
 
+    /// Returns the addresses of the same nodes on these machines, where they have no links. An empty list changes nothing.
+    pub(crate) fn on_machines(self, machines: Vec<IpAddr>) -> Self {
+        Self { machines, ..self }
+    }
+
+    /// Returns a node's address on its own machine, with this offset from its client port. Nodes that share a machine
+    /// are ten ports apart.
+    fn on_machine(&self, node: NodeId, port_offset: u16) -> Option<SocketAddr> {
+        let (own, earlier) = self.machines.get(..usize::from(node.0))?.split_last()?;
+        let sharing: u16 = earlier.iter().map(|other| u16::from(other == own)).sum();
+        Some((*own, CLIENT_PORTS[0] + 10 * sharing + port_offset).into())
+    }
+
     /// Returns the address at which a node serves clients.
     pub fn client(&self, node: NodeId) -> SocketAddr {
         match self.is_private {
@@ -139,6 +155,9 @@ impl Addresses {
 
     /// Returns the address at which programs on this machine's own network reach a node's client port.
     pub(crate) fn local(&self, node: NodeId) -> SocketAddr {
+        if let Some(address) = self.on_machine(node, 0) {
+            return address;
+        }
         match self.base_port {
             Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port + 2 * (node.0 - 1))),
             None => self.address(node.0, self.client_port),
@@ -167,6 +186,9 @@ impl Addresses {
 
     /// Returns the address with these offsets from a node's own address and its client port.
     fn for_peers(&self, node: NodeId, host_offset: u16, port_offset: u16) -> SocketAddr {
+        if let Some(address) = self.on_machine(node, port_offset) {
+            return address;
+        }
         match self.is_private {
             true => (private_address(node.0), CLIENT_PORTS[0] + port_offset).into(),
             false => self.address(node.0 + host_offset, self.client_port + port_offset),

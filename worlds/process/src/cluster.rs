@@ -23,6 +23,7 @@ mod log_summary;
 mod members;
 mod named;
 mod node;
+mod places;
 mod probes;
 mod ready;
 mod restarts;
@@ -281,6 +282,12 @@ impl Cluster {
     /// machine.
     pub fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.shared.unexpected_exits()
+    }
+
+    /// Returns the reason if Tribunal has lost control of a node, as when an SSH connection breaks. That says nothing
+    /// about the system, and the run cannot continue.
+    pub fn lost_host(&self) -> Option<String> {
+        self.hosts().into_iter().find_map(|node| self.shared.host(node).loss())
     }
 
     /// Waits until all nodes answer and agree on a leader, for example after a heal.

@@ -6,7 +6,7 @@ mod connection;
 mod local;
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use nix::sys::signal::Signal;
 pub(crate) use tribunal_agent::{Job, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind};
 
+pub(crate) use self::connection::{Connection, reason};
 pub(crate) use self::local::Local;
 use crate::children::{Ending, Process};
 use crate::error::WorldError;
@@ -33,6 +34,16 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
 
     /// Returns what a fault would need that this host does not have; none if the fault is possible.
     fn lacks(&self, fault: FaultKind) -> Option<String>;
+
+    /// Returns the path under which the node's commands find a path of the run directory or the system's directory.
+    fn locate(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
+
+    /// Returns the reason if Tribunal has lost control of the host. Its program then counts as killed.
+    fn loss(&self) -> Option<String> {
+        None
+    }
 
     /// Stops everything that runs here, and waits for that. Nothing can be started afterwards.
     fn close(&self);

@@ -5,7 +5,7 @@
 //! effect: a reaped pid, stopped threads, bytes held back. No child process outlives Tribunal, however that ends
 //! ([`children`]). Members are added and removed through the store's API ([`tribunal_world::operator`]).
 //!
-//! Not covered: several machines. Time is the machine's own, so a run can be repeated with the same schedule but not
+//! Nodes may also run on other machines ([`ssh`]). Time is the machine's own, so a run can be repeated with the same schedule but not
 //! replayed exactly.
 
 #![expect(
@@ -27,6 +27,7 @@ pub mod messages;
 pub mod network;
 mod procfs;
 mod sock_diag;
+pub mod ssh;
 pub mod system;
 mod world;
 

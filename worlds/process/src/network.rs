@@ -36,7 +36,8 @@ pub enum NetworkMode {
 impl NetworkMode {
     /// Returns the mode that a system asks for in its file, if any.
     pub fn of(system: &System) -> Option<Self> {
-        system.file()?.details().ok()?.network
+        let details = system.file()?.details().ok()?;
+        details.network.or(details.ssh.map(|_| Self::Auto))
     }
 
     /// Returns the name in flags and system files.

@@ -91,6 +91,18 @@ impl Job {
         self
     }
 
+    /// Replaces the paths of the working directory, the data and the disk, for a job that runs on another machine.
+    #[must_use]
+    pub fn relocated(mut self, locate: impl Fn(&Path) -> PathBuf) -> Self {
+        for path in [&mut self.directory, &mut self.data, &mut self.disk_control]
+            .into_iter()
+            .flatten()
+        {
+            *path = locate(Path::new(path)).into();
+        }
+        self
+    }
+
     /// Returns the program and its arguments.
     pub fn words(&self) -> &[OsString] {
         &self.words

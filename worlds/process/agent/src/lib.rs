@@ -15,6 +15,8 @@
 //! one-off commands. Where namespaces are not allowed, the keepers still find every descendant, but shared memory
 //! segments can outlive the run.
 //!
+//! The same agent runs on an SSH host. There it also holds a [lease](wire::LEASE), and sends output and packets back.
+//!
 //! Not covered: processes that a program has another service start for it, such as systemd or a container engine.
 #![expect(
     clippy::disallowed_methods,
@@ -25,8 +27,10 @@ mod clocks;
 mod enclosure;
 mod job;
 mod keeper;
+mod mirror;
 mod mounts;
 mod process;
+mod remote;
 mod root;
 mod serve;
 mod tree;
@@ -42,6 +46,7 @@ use std::process::Command;
 pub use enclosure::NAMESPACES_VARIABLE;
 pub use job::Job;
 pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
+pub use mirror::{Changes, Mirror};
 pub use process::{Process, ProcessState};
 pub use serve::serve_embedded;
 pub use tree::{Shape, Tree};
@@ -63,6 +68,7 @@ pub fn main(words: &[OsString]) -> u8 {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let result = match words[..] {
         ["serve"] => serve::serve(),
+        ["remote"] => remote::serve(),
         ["probe"] => enclosure::probe(),
         ["init"] => enclosure::init(),
         ["keep"] => keeper::keep_assigned(),

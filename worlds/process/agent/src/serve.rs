@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
@@ -22,6 +22,7 @@ use crate::enclosure::{self, Enclosure};
 use crate::job::Job;
 use crate::keeper::Assignment;
 use crate::process::Process;
+use crate::remote::Remote;
 use crate::tree::{Shape, Tree};
 use crate::user::Ids;
 use crate::wire::{self, GREETING, Id, Order, Reply};
@@ -32,6 +33,12 @@ const LOOK: Duration = Duration::from_millis(4);
 /// Time for killed processes to exit when the agent ends. One that is in an fsync exits after it.
 const END_WITHIN: Duration = Duration::from_secs(10);
 
+/// Time for the last output of a job to arrive. A process that it left behind may keep the pipe open for longer.
+const OUTPUT_WITHIN: Duration = Duration::from_millis(500);
+
+/// Number of replies that may wait for the connection. More output blocks its program, and more packets are lost.
+const QUEUE_MAX: usize = 512;
+
 /// Runs the agent on standard input and output.
 pub(crate) fn serve() -> io::Result<u8> {
     // The agent must survive Tribunal for long enough to clean up. The end of its input tells it when to do so.
@@ -39,7 +46,8 @@ pub(crate) fn serve() -> io::Result<u8> {
     set_child_subreaper(true)?;
     let means = Means::Keepers(enclosure::prepare());
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    Agent::new(means, output)?.obey(io::stdin());
+    serve_on(means, io::stdin(), output)?;
+    kill_descendants();
     Ok(0)
 }
 
@@ -49,12 +57,33 @@ pub(crate) fn serve() -> io::Result<u8> {
 /// # Errors
 /// Returns an error if `output` is closed or no thread can be created.
 pub fn serve_embedded(setpriv: PathBuf, input: impl Read, output: impl Write + Send + 'static) -> io::Result<()> {
-    Agent::new(Means::Setpriv(setpriv), output)?.obey(input);
+    serve_on(Means::Setpriv(setpriv), input, output)
+}
+
+fn serve_on(means: Means, input: impl Read, mut output: impl Write + Send + 'static) -> io::Result<()> {
+    output.write_all(GREETING.as_bytes())?;
+    let mut input = BufReader::new(input);
+    Agent::new(means, output)?.obey(std::iter::from_fn(|| wire::read(&mut input).ok()));
     Ok(())
 }
 
+/// Kills all descendants of this process, and waits until they have exited.
+pub(crate) fn kill_descendants() {
+    let deadline = Instant::now() + END_WITHIN;
+    while Instant::now() < deadline
+        && let Ok(own) = Process::with_pid(process::id())
+    {
+        let mut left = own.descendants();
+        left.retain(|process| process.is_alive() && process.signal(Signal::SIGKILL).is_ok());
+        if left.is_empty() {
+            return;
+        }
+        thread::sleep(LOOK);
+    }
+}
+
 /// The way in which jobs are started.
-enum Means {
+pub(crate) enum Means {
     /// Through keepers. The value is the result of [`enclosure::prepare`].
     Keepers(Result<Option<Ids>, String>),
     Setpriv(PathBuf),
@@ -62,37 +91,38 @@ enum Means {
 
 type Jobs = Arc<Mutex<BTreeMap<Id, Tree>>>;
 
-struct Agent {
+pub(crate) struct Agent {
     means: Means,
     /// Created for the first job, whose paths it must keep reachable.
     enclosure: Option<Enclosure>,
     jobs: Jobs,
-    replies: mpsc::Sender<(Id, Reply)>,
+    pub(crate) replies: mpsc::SyncSender<(Id, Reply)>,
+    pub(crate) remote: Option<Remote>,
 }
 
 impl Agent {
-    fn new(means: Means, mut output: impl Write + Send + 'static) -> io::Result<Self> {
-        output.write_all(GREETING.as_bytes())?;
-        let (replies, outbox) = mpsc::channel();
+    pub(crate) fn new(means: Means, mut output: impl Write + Send + 'static) -> io::Result<Self> {
+        let (replies, outbox) = mpsc::sync_channel(QUEUE_MAX);
         thread::Builder::new().spawn(move || outbox.iter().try_for_each(|reply| wire::write(&mut output, &reply)))?;
         Ok(Self {
             means,
             enclosure: None,
             jobs: Jobs::default(),
             replies,
+            remote: None,
         })
     }
 
-    fn obey(mut self, input: impl Read) {
-        let mut input = BufReader::new(input);
-        while let Ok((id, order)) = wire::read(&mut input) {
+    /// Carries out all orders, and then kills the jobs that are left.
+    pub(crate) fn obey(mut self, orders: impl IntoIterator<Item = (Id, Order)>) {
+        for (id, order) in orders {
             let reply = self.carry_out(id, order);
             if let Some(reply) = reply.unwrap_or_else(|error| Some(Reply::Failed(error.to_string()))) {
                 let _ = self.replies.send((id, reply));
             }
             self.reap_strays();
         }
-        self.kill_everything();
+        self.kill_jobs();
     }
 
     fn carry_out(&mut self, id: Id, order: Order) -> io::Result<Option<Reply>> {
@@ -130,15 +160,32 @@ impl Agent {
             Order::RestoreClocks(job) => clocks(job, &Tree::restore_clocks),
             Order::InspectClocks(job) => clocks(job, &|_| Ok(())),
             Order::WriteNew(path, contents) => write_new(Path::new(&path), &contents).map(|()| Some(Reply::Done)),
+            Order::Upload(name, mode, bytes) => {
+                self.remote()?.upload(Path::new(&name), mode, &bytes)?;
+                Ok(Some(Reply::Done))
+            }
+            Order::Mirror(changes) => {
+                let mirror = &mut self.remote()?.mirror;
+                mirror.apply(changes);
+                Ok(Some(Reply::Mirror(mirror.changes())))
+            }
+            Order::Open(_) | Order::Ping | Order::Frame(_) => Err(io::Error::other("unexpected order")),
         }
     }
 
+    fn remote(&mut self) -> io::Result<&mut Remote> {
+        self.remote
+            .as_mut()
+            .ok_or_else(|| io::Error::other("the agent is local"))
+    }
+
     fn start(&mut self, id: Id, job: Job) -> io::Result<()> {
-        let mut tree = self.spawn(job, true)?;
+        let (log, logged) = self.open_log(id, &job)?;
+        let mut tree = self.spawn(job, log, true)?;
         let (root, pid) = (tree.root(), tree.first().pid);
         lock(&self.jobs).insert(id, tree);
         let _ = self.replies.send((id, Reply::Started { root: root.pid, pid }));
-        self.watch(id, move |jobs| {
+        self.watch(id, logged, move |jobs| {
             loop {
                 let _ = waitid(WaitId::Pid(root.id()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
                 if let Some(status) = poll(jobs, id) {
@@ -150,13 +197,14 @@ impl Agent {
     }
 
     fn run(&mut self, id: Id, job: Job, within: Duration, output_max: usize) -> io::Result<()> {
-        let mut tree = self.spawn(job, false)?;
+        let (log, logged) = self.open_log(id, &job)?;
+        let mut tree = self.spawn(job, log, false)?;
         let (_, pipe) = tree.take_pipes();
         lock(&self.jobs).insert(id, tree);
         let mut pipe = pipe.ok_or_else(|| io::Error::other("the command has no pipe"))?;
         fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let began = Instant::now();
-        self.watch(id, move |jobs| {
+        self.watch(id, logged, move |jobs| {
             let (mut output, mut is_late) = (Vec::new(), false);
             loop {
                 // Processes that the command leaves behind may keep the pipe open, so its end is not waited for.
@@ -177,19 +225,41 @@ impl Agent {
     }
 
     /// Reports the end of a job once `wait` has returned its status and output, on another thread.
-    fn watch(&self, id: Id, wait: impl FnOnce(&Jobs) -> (Option<i32>, Vec<u8>) + Send + 'static) -> io::Result<()> {
+    fn watch(
+        &self,
+        id: Id,
+        logged: mpsc::Receiver<()>,
+        wait: impl FnOnce(&Jobs) -> (Option<i32>, Vec<u8>) + Send + 'static,
+    ) -> io::Result<()> {
         let (jobs, replies) = (Arc::clone(&self.jobs), self.replies.clone());
         let watch = move || {
             let (status, output) = wait(&jobs);
             lock(&jobs).remove(&id);
+            let _ = logged.recv_timeout(OUTPUT_WITHIN);
             let _ = replies.send((id, Reply::Ended { status, output }));
         };
         thread::Builder::new().spawn(watch).map(drop)
     }
 
-    fn spawn(&mut self, job: Job, is_node: bool) -> io::Result<Tree> {
-        let log = File::options().create(true).append(true).open(&job.log);
-        let log = log.map_err(cannot(format_args!("open {:?}", job.log)))?;
+    /// Returns the descriptor for a job's output, and a channel that closes when all output has been passed on. On
+    /// another machine, the output is sent to Tribunal.
+    fn open_log(&self, id: Id, job: &Job) -> io::Result<(OwnedFd, mpsc::Receiver<()>)> {
+        let (logging, logged) = mpsc::channel();
+        if self.remote.is_none() {
+            let log = File::options().create(true).append(true).open(&job.log);
+            return Ok((log.map_err(cannot(format_args!("open {:?}", job.log)))?.into(), logged));
+        }
+        let ((mut output, log), replies) = (io::pipe()?, self.replies.clone());
+        thread::Builder::new().spawn(move || {
+            let (_logging, mut bytes) = (logging, [0; 8_192]);
+            while let Ok(length @ 1..) = output.read(&mut bytes) {
+                let _ = replies.send((id, Reply::Log(bytes[..length].to_vec())));
+            }
+        })?;
+        Ok((log.into(), logged))
+    }
+
+    fn spawn(&mut self, job: Job, log: OwnedFd, is_node: bool) -> io::Result<Tree> {
         let enclosure = match &mut self.enclosure {
             Some(enclosure) => enclosure,
             empty => empty.insert(match self.means {
@@ -244,19 +314,12 @@ impl Agent {
         {}
     }
 
-    fn kill_everything(self) {
-        let deadline = Instant::now() + END_WITHIN;
-        let own = Process::with_pid(process::id()).ok();
-        let own = own.filter(|_| matches!(self.means, Means::Keepers(_)));
+    fn kill_jobs(&self) {
         for tree in lock(&self.jobs).values_mut() {
             let _ = tree.signal(Signal::SIGKILL);
         }
-        while Instant::now() < deadline {
-            let mut left = own.map(|own| own.descendants()).unwrap_or_default();
-            left.retain(|process| process.is_alive() && process.signal(Signal::SIGKILL).is_ok());
-            if left.is_empty() && lock(&self.jobs).is_empty() {
-                return;
-            }
+        let deadline = Instant::now() + END_WITHIN;
+        while !lock(&self.jobs).is_empty() && Instant::now() < deadline {
             thread::sleep(LOOK);
         }
     }

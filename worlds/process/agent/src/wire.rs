@@ -5,15 +5,28 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Job, ProcessState, Skew};
+use crate::{Changes, Job, ProcessState, Skew};
 
 /// The line that an agent prints before its first message.
 pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 1\n");
+
+/// The time without a message after which an agent on another machine kills everything that it started, and exits.
+pub const LEASE: Duration = Duration::from_secs(4);
+
+/// The node's data directory, within the directory of an agent on another machine.
+pub const DATA: &str = "data";
+
+/// The directory with the control files of the node's disk, in the same place.
+pub const DISK: &str = "disk";
+
+/// The directory with uploaded files, in the same place.
+pub const FILES: &str = "files";
 
 /// Maximum size of a message; the largest is the output of a command that prints a node's data.
 const BYTES_MAX: u32 = 80 << 20;
@@ -48,6 +61,44 @@ pub enum Order {
     InspectClocks(Id),
     /// Creates a file with these contents, unless it exists. The reply is [`Reply::Done`].
     WriteNew(OsString, Vec<u8>),
+
+    /// Sets up an agent on another machine, to which alone the following orders apply. The reply is [`Reply::Opened`].
+    Open(Setup),
+    /// Renews the [`LEASE`], as every order does. The reply is [`Reply::Done`], with the id 0.
+    Ping,
+    /// Appends to a file in [`FILES`], which is created with this mode. The reply is [`Reply::Done`].
+    Upload(OsString, u32, Vec<u8>),
+    /// Exchanges the changes to [`DISK`]. The reply is [`Reply::Mirror`], with the id 0.
+    Mirror(Changes),
+    /// Delivers an Ethernet frame to the node. There is no reply.
+    Frame(Vec<u8>),
+}
+
+/// The settings of an agent on another machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Setup {
+    /// The directory to create for the node, relative to the agent's working directory.
+    pub directory: OsString,
+    /// True if the directory remains when the agent exits.
+    pub keeps_directory: bool,
+    /// The node's place in the private network; none if it uses the machine's network.
+    pub network: Option<Network>,
+}
+
+/// A node's place in the private network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Network {
+    pub(crate) name: String,
+    pub(crate) address: Ipv4Addr,
+    pub(crate) names: Vec<(Ipv4Addr, String)>,
+}
+
+impl Network {
+    /// Creates the place of a node with this host name and address, which resolves `names`.
+    pub fn new(name: String, address: Ipv4Addr, names: Vec<(Ipv4Addr, String)>) -> Self {
+        Self { name, address, names }
+    }
 }
 
 /// A message from the agent, which is sent together with the [`Id`] of the order.
@@ -76,6 +127,20 @@ pub enum Reply {
     Processes(Vec<ProcessState>),
     /// The pids of the processes that have skewed clocks.
     Skewed(Vec<u32>),
+
+    /// An agent on another machine is ready. Only such an agent sends the following replies.
+    Opened {
+        /// The absolute path of its directory.
+        directory: OsString,
+        /// True if clock faults are possible there.
+        can_skew_clocks: bool,
+    },
+    /// Output of a job, to be appended to its log.
+    Log(Vec<u8>),
+    /// The changes to [`DISK`].
+    Mirror(Changes),
+    /// An Ethernet frame from the node, with the id 0.
+    Frame(Vec<u8>),
 }
 
 /// Writes a message.

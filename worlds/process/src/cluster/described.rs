@@ -125,7 +125,8 @@ impl Shared {
         };
         let places: Vec<Place> = self.hosts().into_iter().map(place).collect();
         let data = std::path::absolute(self.data(node)).unwrap_or_else(|_| self.data(node));
-        Values::of_node(node, (&file.folder, &data), self.addresses.client(node), &places).with_role(role)
+        let [folder, data] = [&file.folder, &data].map(|path| self.host(node).locate(path));
+        Values::of_node(node, (&folder, &data), self.addresses.client(node), &places).with_role(role)
     }
 
     /// Runs a command to its end, and returns the beginning of its output. It runs on `node`, if Tribunal
@@ -412,7 +413,9 @@ impl Shared {
         let ClientKind::Command(command, _) = &file.client else {
             return None;
         };
-        let mut words = command.render(&self.values(file, node)).into_iter();
+        let mut words = command
+            .render(&self.values(file, node).in_folder(&file.folder))
+            .into_iter();
         Some(ClientStart {
             launch: Launch {
                 program: words.next().unwrap_or_default().into(),

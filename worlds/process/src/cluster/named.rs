@@ -14,7 +14,7 @@ pub(super) struct NamedLeaders {
     looks: u64,
     /// For each node that is named at present, the poll since which it has been named.
     since: BTreeMap<NodeId, u64>,
-    /// The last recorded leader; none if there is no leader.
+    /// The last recorded leader.
     noted: Option<(NodeId, Incarnation)>,
     /// Number of recorded leaders, used in place of a term.
     terms: u64,
@@ -32,10 +32,11 @@ impl NamedLeaders {
         leader.map(|(node, _)| *node)
     }
 
-    /// Records the leader with its incarnation. Returns a new term if the leader has changed.
+    /// Records the leader with its incarnation. Returns a new term if the leader has changed. A poll in which no
+    /// node names a leader, as when all are paused, changes nothing.
     pub(super) fn note(&mut self, leader: Option<(NodeId, Incarnation)>) -> Option<Term> {
         let is_new = leader.is_some() && leader != self.noted;
-        self.noted = leader;
+        self.noted = leader.or(self.noted);
         self.terms += u64::from(is_new);
         is_new.then_some(Term(self.terms))
     }
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_has_a_new_term_when_it_comes_back() {
+    fn a_leader_has_a_new_term_after_a_restart_but_not_after_a_silence() {
         let mut leaders = NamedLeaders::default();
         let at = |node, incarnation| Some((NodeId(node), Incarnation(incarnation)));
         for (leader, term) in [
@@ -74,8 +75,8 @@ mod tests {
             (at(1, 0), None),
             (at(1, 1), Some(2)),
             (None, None),
-            (at(1, 1), Some(3)),
-            (at(2, 0), Some(4)),
+            (at(1, 1), None),
+            (at(2, 0), Some(3)),
         ] {
             assert_eq!(leaders.note(leader), term.map(Term), "{leader:?}");
         }

@@ -26,6 +26,7 @@ use super::links::LinkFault;
 use super::members::MemberChanges;
 use super::named::NamedLeaders;
 use super::node::{Lifecycle, Node, UnexpectedExit, Up, last_message};
+use super::places::open_hosts;
 use super::probes::Probes;
 use super::restarts::{Renewed, Slowed};
 use super::status::{NodeStatus, ask, channel, name_leaders};
@@ -35,10 +36,10 @@ use crate::addresses::Addresses;
 use crate::children::Spawner;
 use crate::client::ClientCuts;
 use crate::error::WorldError;
-use crate::host::{Host, Job, Local, Running};
+use crate::host::{Host, Job, Running};
 use crate::link::Links;
 use crate::messages::Troubles;
-use crate::network::{Dialer, NetworkMode, PrivateNetwork, Site};
+use crate::network::{Dialer, NetworkMode, PrivateNetwork};
 use crate::system::file::Details;
 use crate::system::{NodeStart, System};
 use tribunal_nemesis::links::Pair;
@@ -146,16 +147,10 @@ impl Shared {
             joined: false,
             leaving: false,
         };
-        let agents = Spawner::new(config.trampoline.clone())?;
-        let host = |id: NodeId| -> Box<dyn Host> {
-            let log = config.run_dir.join("nodes").join(id.to_string()).join("log");
-            let agents = Arc::new(agents.on_host(dialer.ticket(Site::Node(id))));
-            Box::new(Local::new(agents, config.trampoline.clone(), log))
-        };
         Ok(Self {
             details: config.system.details_for(config.nodes)?,
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
-            hosts: ids.iter().map(|&id| (id, host(id))).collect(),
+            hosts: open_hosts(&config, &ids, &dialer)?,
             troubles: Troubles::default(),
             member_changes: MemberChanges::default(),
             probes: Probes::default(),
@@ -263,7 +258,15 @@ impl Shared {
 
     /// Returns what a fault would need that some node's host does not have.
     pub(super) fn lacks(&self, fault: FaultKind) -> Option<String> {
-        self.hosts.values().find_map(|host| host.lacks(fault))
+        let is_own = self
+            .config
+            .system
+            .file()
+            .is_some_and(|file| file.faults.contains_key(&fault));
+        self.hosts
+            .values()
+            .find_map(|host| host.lacks(fault))
+            .filter(|_| !is_own)
     }
 
     /// Returns the job that runs a program or a command on a node.
@@ -413,6 +416,7 @@ impl Shared {
             let by_disk = state.disk_faults.iter().any(|fault| fault.may_end(node.id));
             let by_us = state.closed
                 || by_disk
+                || self.host(node.id).loss().is_some()
                 || up.asked_to_end
                 || up.killed && ending.signal() == Some(Signal::SIGKILL as i32);
             if let Some(links) = &state.links {

@@ -7,12 +7,14 @@ use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
 use super::ClusterConfig;
+use super::places::ssh_failed;
 use super::shared::Shared;
 use crate::addresses::Addresses;
 use crate::children::Spawner;
 use crate::error::WorldError;
 use crate::link::{LinkEnd, Links};
 use crate::network::{NetworkMode, PrivateNetwork, Site, forward};
+use crate::ssh::Survey;
 
 /// The addresses of the nodes, and either the proxies or the private network between them.
 pub(super) struct Wiring {
@@ -27,13 +29,22 @@ impl Wiring {
         let count = config.nodes.saturating_add(config.spares);
         let addresses = Addresses::claim_with_ports(count, config.base_port)?;
         let failed = |error| WorldError::Links(io::Error::other(error));
+        let survey = Survey::of(&config.system).map_err(ssh_failed)?;
+        let mode = match &survey {
+            Some(survey) => survey.fits(count).and(survey.network(mode)).map_err(ssh_failed)?,
+            None => mode,
+        };
         let mode = match mode {
             _ if config.system.is_running() => NetworkMode::Proxy,
             NetworkMode::Auto => mode.resolve(&config.trampoline).map_err(failed)?,
             mode => mode,
         };
         if mode == NetworkMode::Proxy {
-            let links = (!config.bypass_links).then(|| proxies(config, &addresses, nodes));
+            let machines = survey.map(|survey| survey.addresses()).transpose();
+            let machines = machines.map_err(ssh_failed)?.unwrap_or_default();
+            let has_proxies = !config.bypass_links && machines.is_empty();
+            let addresses = addresses.on_machines(machines);
+            let links = has_proxies.then(|| proxies(config, &addresses, nodes));
             return Ok(Self {
                 links: links.transpose().map_err(WorldError::Links)?,
                 addresses,

@@ -2,43 +2,69 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
-use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use nix::sys::signal::Signal;
+use socket2::SockRef;
 use tokio::sync::oneshot;
-use tribunal_agent::Skew;
-use tribunal_agent::wire::{self, GREETING, Id, Order, Reply};
+use tribunal_agent::wire::{self, GREETING, Id, Order, Reply, Setup};
+use tribunal_agent::{Mirror, Skew};
 use tribunal_history::ClockEffect;
 
 use super::{ClockChange, Job, Limits, Output, ProcessState, Running};
 use crate::children::{Ending, Process};
+use crate::cluster::log_tail;
 use crate::error::WorldError;
 
 /// Time for an agent to reply to an order that takes milliseconds, on a machine that is overloaded.
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
 
+/// Interval between the heartbeats that renew the lease of an agent on another machine.
+const HEARTBEAT: Duration = Duration::from_millis(200);
+
 /// Maximum number of bytes before the greeting, such as the output of a login script.
 const PREAMBLE_MAX: u64 = 64 << 10;
+
+/// Number of packets that may wait for the connection. More are lost, as on a full link.
+const FRAMES_MAX: usize = 512;
+
+/// Size of the largest Ethernet frame.
+const FRAME_BYTES_MAX: usize = 1 << 16;
 
 /// Receives the replies to one order, and returns whether more will follow.
 type Listener = Box<dyn FnMut(Reply) -> bool + Send>;
 
 /// A connection to an agent. Clones share it.
 #[derive(Clone)]
-pub(super) struct Connection(Arc<Mutex<State>>);
+pub(crate) struct Connection {
+    state: Arc<Mutex<State>>,
+    /// Number of packets that wait to be written.
+    frames: Arc<AtomicUsize>,
+}
 
 struct State {
-    /// None once the connection is closed.
+    /// None once the connection is closed or lost.
     orders: Option<mpsc::Sender<(Id, Order)>>,
     listeners: BTreeMap<Id, Listener>,
     last_id: Id,
     /// The log with the agent's own errors.
-    log: std::path::PathBuf,
+    log: PathBuf,
+    /// The reason why the connection ended before it was closed.
+    loss: Option<String>,
+    /// The time of the last reply.
+    heard: Instant,
+    /// For an agent on another machine: the controls of its disk, and the socket for its packets.
+    mirror: Option<Mirror>,
+    tunnel: Option<UnixDatagram>,
 }
 
 impl fmt::Debug for Connection {
@@ -49,46 +75,55 @@ impl fmt::Debug for Connection {
 
 impl Connection {
     /// Starts the threads that write to the agent's input and read from its output.
-    pub(super) fn new(
-        mut input: impl Write + Send + 'static,
+    pub(crate) fn new(
+        input: impl Write + Send + 'static,
         output: impl Read + Send + 'static,
         log: &Path,
     ) -> io::Result<Self> {
         let (orders, outbox) = mpsc::channel();
-        let connection = Self(Arc::new(Mutex::new(State {
-            orders: Some(orders),
-            listeners: BTreeMap::new(),
-            last_id: 0,
-            log: log.to_owned(),
-        })));
-        let thread = |name: &str| thread::Builder::new().name(name.to_owned());
-        thread("agent-orders").spawn(move || outbox.iter().try_for_each(|order| wire::write(&mut input, &order)))?;
-        let reader = connection.clone();
-        thread("agent-replies").spawn(move || reader.receive(output))?;
+        let connection = Self {
+            state: Arc::new(Mutex::new(State {
+                orders: Some(orders),
+                listeners: BTreeMap::new(),
+                last_id: 0,
+                log: log.to_owned(),
+                loss: None,
+                heard: Instant::now(),
+                mirror: None,
+                tunnel: None,
+            })),
+            frames: Arc::default(),
+        };
+        let (frames, reader) = (Arc::clone(&connection.frames), connection.clone());
+        named("agent-orders").spawn(move || write_orders(&outbox, input, &frames))?;
+        named("agent-replies").spawn(move || reader.receive(output))?;
         Ok(connection)
     }
 
     /// Closes the agent's input, after the orders so far. The agent then kills everything that it started.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.lock().orders = None;
     }
 
-    pub(super) fn start(&self, job: Job, is_local: bool) -> Result<Arc<dyn Running>, WorldError> {
+    /// Returns the reason why the connection ended, if it did so before it was closed.
+    pub(crate) fn loss(&self) -> Option<String> {
+        self.lock().loss.clone()
+    }
+
+    pub(crate) fn start(&self, job: Job, is_local: bool) -> Result<Arc<dyn Running>, WorldError> {
         let failed = failure(&job);
         let (ending, (started, answer)) = (Arc::new(OnceLock::new()), mpsc::channel());
         let ended = Arc::clone(&ending);
         let id = self.send(Order::Start(job), move |reply| {
-            let is_started = matches!(reply, Reply::Started { .. });
-            match reply {
-                Reply::Started { .. } => {}
-                Reply::Ended {
-                    status: Some(status), ..
-                } => drop(ended.set(Ending::from_raw(status))),
+            let status = match reply {
+                Reply::Started { .. } => None,
+                Reply::Ended { status, .. } => status,
                 // An agent takes its node with it.
-                _ => drop(ended.set(Ending::from_raw(Signal::SIGKILL as i32))),
-            }
+                _ => Some(Signal::SIGKILL as i32),
+            };
+            let _ = status.map(|status| ended.set(Ending::from_raw(status)));
             let _ = started.send(reply);
-            is_started
+            status.is_none()
         });
         match answer.recv_timeout(REPLY_WITHIN).ok() {
             Some(Reply::Started { root, pid }) => Ok(Arc::new(Program {
@@ -102,7 +137,7 @@ impl Connection {
         }
     }
 
-    pub(super) async fn run(&self, job: Job, limits: Limits) -> Result<Output, WorldError> {
+    pub(crate) async fn run(&self, job: Job, limits: Limits) -> Result<Output, WorldError> {
         let failed = failure(&job);
         let Limits { within, output_max } = limits;
         let (id, reply) = self.ask(
@@ -111,7 +146,7 @@ impl Connection {
                 within,
                 output_max,
             },
-            within + REPLY_WITHIN,
+            within.saturating_add(REPLY_WITHIN),
         );
         let _killed_if_dropped = Guard(self, id);
         match reply.await {
@@ -123,15 +158,73 @@ impl Connection {
         }
     }
 
-    pub(super) fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
+    /// Runs a short command and blocks until it has exited.
+    pub(crate) fn run_blocking(&self, job: Job) -> Result<Ending, String> {
+        let (within, output_max) = (REPLY_WITHIN, 0);
+        match self.call(Order::Run {
+            job,
+            within,
+            output_max,
+        }) {
+            Some(Reply::Ended {
+                status: Some(status), ..
+            }) => Ok(Ending::from_raw(status)),
+            other => Err(reason(other)),
+        }
+    }
+
+    pub(crate) fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
         match self.call(Order::WriteNew(path.into(), contents.to_vec())) {
             Some(Reply::Done) => Ok(()),
             other => Err(WorldError::file("write", path)(io::Error::other(reason(other)))),
         }
     }
 
+    /// Sets up an agent on another machine. Heartbeats follow from then on.
+    pub(crate) fn open(&self, setup: Setup) -> Option<Reply> {
+        self.call(Order::Open(setup))
+    }
+
+    /// Mirrors the controls of the node's disk at each [`Connection::exchange`], and before each start and signal.
+    pub(crate) fn mirror(&self, mirror: Mirror) {
+        self.lock().mirror = Some(mirror);
+    }
+
+    /// Mirrors the controls of the disk, and gives up on an agent that has been silent for too long. Returns whether
+    /// the connection is still open.
+    pub(crate) fn exchange(&self, silence_max: Duration) -> bool {
+        let mut state = self.lock();
+        if state.heard.elapsed() > silence_max {
+            state.end(format!("no response for {} s", silence_max.as_secs()));
+        }
+        state.flush();
+        state.orders.is_some()
+    }
+
+    /// Carries the datagrams of a socket to and from the node's network device, until the connection ends.
+    pub(crate) fn tunnel(&self, socket: UnixDatagram) -> io::Result<()> {
+        socket.set_read_timeout(Some(HEARTBEAT))?;
+        self.lock().tunnel = Some(socket.try_clone()?);
+        let connection = self.clone();
+        let carry = move || {
+            let mut frame = vec![0; FRAME_BYTES_MAX];
+            loop {
+                let received = socket.recv(&mut frame);
+                let state = connection.lock();
+                let Some(orders) = &state.orders else { return };
+                if let Ok(length) = received
+                    && connection.frames.load(Ordering::Relaxed) < FRAMES_MAX
+                {
+                    connection.frames.fetch_add(1, Ordering::Relaxed);
+                    let _ = orders.send((0, Order::Frame(frame[..length].to_vec())));
+                }
+            }
+        };
+        named("agent-tunnel").spawn(carry).map(drop)
+    }
+
     /// Sends an order and blocks until its reply arrives.
-    pub(super) fn call(&self, order: Order) -> Option<Reply> {
+    pub(crate) fn call(&self, order: Order) -> Option<Reply> {
         let (sender, reply) = mpsc::channel();
         self.send(order, move |reply| {
             let _ = sender.send(reply);
@@ -151,58 +244,140 @@ impl Connection {
         (id, async move { tokio::time::timeout(within, reply).await.ok()?.ok() })
     }
 
-    fn send(&self, order: Order, mut listener: impl FnMut(Reply) -> bool + Send + 'static) -> Id {
+    fn send(&self, order: Order, listener: impl FnMut(Reply) -> bool + Send + 'static) -> Id {
         let mut state = self.lock();
+        let mut listener: Listener = match &order {
+            Order::Start(job) | Order::Run { job, .. } => {
+                state.flush();
+                Box::new(logging(job.log().to_owned(), listener))
+            }
+            _ => Box::new(listener),
+        };
         state.last_id += 1;
         let id = state.last_id;
-        if state
-            .orders
-            .as_ref()
-            .is_some_and(|orders| orders.send((id, order)).is_ok())
-        {
-            state.listeners.insert(id, Box::new(listener));
+        if let Some(orders) = &state.orders {
+            // If the writer has ended, the reader is about to, and then fails all listeners.
+            let _ = orders.send((id, order));
+            state.listeners.insert(id, listener);
         } else {
-            listener(state.loss());
+            listener(Reply::Failed(
+                state.loss.clone().unwrap_or_else(|| WorldError::Closed.to_string()),
+            ));
         }
         id
     }
 
-    /// Sends an order that has no reply.
-    fn tell(&self, order: Order) {
-        let _ = self.lock().orders.as_ref().map(|orders| orders.send((0, order)));
+    fn signal(&self, job: Id, signal: Signal) {
+        let mut state = self.lock();
+        state.flush();
+        if let Some(orders) = &state.orders {
+            let _ = orders.send((0, Order::Signal(job, signal as i32)));
+        }
     }
 
     fn receive(&self, output: impl Read) {
         let mut output = BufReader::new(output);
         let mut lines = output.by_ref().take(PREAMBLE_MAX).split(b'\n').map_while(Result::ok);
-        if lines.any(|line| line.ends_with(GREETING.trim_end().as_bytes())) {
-            while let Ok((id, reply)) = wire::read::<(Id, Reply)>(&mut output) {
-                let mut state = self.lock();
-                if state.listeners.get_mut(&id).is_some_and(|listener| !listener(reply)) {
-                    state.listeners.remove(&id);
-                }
-            }
+        let greeting = GREETING.trim_end();
+        let greeted = lines.find_map(|line| {
+            let line = String::from_utf8_lossy(&line);
+            line.find("tribunal agent ").map(|at| line[at..].to_owned())
+        });
+        if let Some(other) = greeted.as_ref().filter(|greeted| *greeted != greeting) {
+            return self
+                .lock()
+                .end(format!("the agent is {other:?}, but {greeting:?} is needed"));
+        }
+        while greeted.is_some()
+            && let Ok((id, reply)) = wire::read(&mut output)
+        {
+            self.lock().take(id, reply);
         }
         let mut state = self.lock();
-        state.orders = None;
-        for mut listener in std::mem::take(&mut state.listeners).into_values() {
-            listener(state.loss());
-        }
+        let reason = match log_tail(&state.log, 1).trim() {
+            "" => "the agent has exited".to_owned(),
+            last => format!("the agent has exited: {last}"),
+        };
+        state.end(reason);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    /// Returns the reply to an order that the agent will not carry out.
-    fn loss(&self) -> Reply {
-        Reply::Failed(match crate::cluster::log_tail(&self.log, 1).as_str() {
-            "" => "the node's agent has exited".to_owned(),
-            last => format!("the node's agent has exited: {last}"),
-        })
+    fn take(&mut self, id: Id, reply: Reply) {
+        self.heard = Instant::now();
+        match (reply, &self.tunnel, &mut self.mirror) {
+            (Reply::Frame(frame), Some(tunnel), _) => {
+                let _ = SockRef::from(tunnel).send_with_flags(&frame, nix::libc::MSG_DONTWAIT);
+            }
+            (Reply::Mirror(changes), _, Some(mirror)) => mirror.apply(changes),
+            (reply, ..) => {
+                if self.listeners.get_mut(&id).is_some_and(|listener| !listener(reply)) {
+                    self.listeners.remove(&id);
+                }
+            }
+        }
     }
+
+    /// Sends the changes to the controls of the disk, and so asks for those on the other side.
+    fn flush(&mut self) {
+        if let (Some(orders), Some(mirror)) = (&self.orders, &mut self.mirror) {
+            let _ = orders.send((0, Order::Mirror(mirror.changes())));
+        }
+    }
+
+    /// Ends the connection, and fails the orders that have no reply yet.
+    fn end(&mut self, reason: String) {
+        if self.orders.take().is_some() {
+            self.loss = Some(reason.clone());
+        }
+        for mut listener in std::mem::take(&mut self.listeners).into_values() {
+            listener(Reply::Failed(reason.clone()));
+        }
+    }
+}
+
+/// Writes orders until the connection is closed. This thread also writes the heartbeats, because it takes no lock and
+/// touches no file, and so does not stall with the rest of Tribunal.
+fn write_orders(orders: &mpsc::Receiver<(Id, Order)>, mut input: impl Write, frames: &AtomicUsize) -> io::Result<()> {
+    let mut next_beat: Option<Instant> = None;
+    loop {
+        if next_beat.is_some_and(|next| next <= Instant::now()) {
+            wire::write(&mut input, &(0 as Id, Order::Ping))?;
+            next_beat = Some(Instant::now() + HEARTBEAT);
+        }
+        let order = match orders.recv_timeout(next_beat.map_or(Duration::MAX, |_| HEARTBEAT)) {
+            Ok(order) => order,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        };
+        match order.1 {
+            Order::Open(_) => next_beat = Some(Instant::now()),
+            Order::Frame(_) => drop(frames.fetch_sub(1, Ordering::Relaxed)),
+            _ => {}
+        }
+        wire::write(&mut input, &order)?;
+    }
+}
+
+/// Returns a listener that appends a job's output to its log, and passes all other replies on.
+fn logging(log: PathBuf, mut listener: impl FnMut(Reply) -> bool) -> impl FnMut(Reply) -> bool {
+    let mut file = None;
+    move |reply| {
+        let Reply::Log(bytes) = reply else {
+            return listener(reply);
+        };
+        let file = file.get_or_insert_with(|| File::options().create(true).append(true).open(&log));
+        let _ = file.as_mut().map(|file| file.write_all(&bytes));
+        true
+    }
+}
+
+fn named(name: &str) -> thread::Builder {
+    thread::Builder::new().name(name.to_owned())
 }
 
 /// Kills a command when it is dropped. The agent ignores this if the command has exited.
@@ -210,7 +385,7 @@ struct Guard<'a>(&'a Connection, Id);
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {
-        self.0.tell(Order::Signal(self.1, Signal::SIGKILL as i32));
+        self.0.signal(self.1, Signal::SIGKILL);
     }
 }
 
@@ -238,7 +413,7 @@ impl Running for Program {
     }
 
     fn signal(&self, signal: Signal) -> Result<(), WorldError> {
-        self.connection.tell(Order::Signal(self.id, signal as i32));
+        self.connection.signal(self.id, signal);
         Ok(())
     }
 
@@ -271,7 +446,7 @@ impl Running for Program {
 }
 
 /// Returns the reason why a reply is not the expected one.
-pub(super) fn reason(reply: Option<Reply>) -> String {
+pub(crate) fn reason(reply: Option<Reply>) -> String {
     match reply {
         Some(Reply::Failed(reason)) => reason,
         Some(_) => "the node's agent sent an unexpected reply".to_owned(),

@@ -114,6 +114,13 @@ impl Host for Local {
         (fault.group() == "clock" && !tribunal_agent::CAN_SKEW_CLOCKS).then(|| "an x86-64 machine".to_owned())
     }
 
+    fn loss(&self) -> Option<String> {
+        match &*self.agent.lock().unwrap_or_else(PoisonError::into_inner) {
+            Agent::Process(connection, _) | Agent::Thread(connection, _) => connection.loss(),
+            Agent::NotStarted | Agent::Closed => None,
+        }
+    }
+
     fn close(&self) {
         let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut *agent, Agent::Closed) {

@@ -1,18 +1,18 @@
 //! The private network: a host for each node and one for the clients, connected by a switch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use socket2::Socket;
 use tokio::net::{TcpSocket, TcpStream};
 use tribunal_history::NodeId;
-use tribunal_switch::{Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
+use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
 
 use crate::addresses::private_address;
 use crate::helper;
@@ -54,6 +54,8 @@ pub(crate) struct PrivateNetwork {
     switch: Switch,
     sites: BTreeMap<Site, Host>,
     hosts: Hosts,
+    /// The nodes that run on other machines.
+    tunneled: Mutex<BTreeSet<NodeId>>,
 }
 
 impl PrivateNetwork {
@@ -74,7 +76,21 @@ impl PrivateNetwork {
             switch.plug(site.address(), device);
             sites.insert(site, host);
         }
-        Ok(Self { switch, sites, hosts })
+        Ok(Self {
+            switch,
+            sites,
+            hosts,
+            tunneled: Mutex::default(),
+        })
+    }
+
+    /// Replaces the host of a node by a device that leads to another machine.
+    pub(crate) fn tunnel(&self, node: NodeId, device: Device) {
+        self.switch.plug(Site::Node(node).address(), device);
+        self.tunneled
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(node);
     }
 
     /// Returns the ticket with which a child joins a host.
@@ -97,6 +113,16 @@ impl PrivateNetwork {
     }
 
     fn socket(&self, site: Site) -> Result<Socket, SetupError> {
+        let is_tunneled = |node| {
+            self.tunneled
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .contains(&node)
+        };
+        let site = match site {
+            Site::Node(node) if is_tunneled(node) => Site::Clients,
+            site => site,
+        };
         self.hosts.tcp_socket(&self.sites[&site]).map(Socket::from)
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod options;
 mod references;
 mod requires;
 mod roles;
+mod ssh;
 mod timeouts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,7 @@ pub(crate) use faults::MembershipCommands;
 pub use faults::NamedFault;
 pub(crate) use roles::Role;
 pub use roles::Roles;
+pub(crate) use ssh::SshHosts;
 pub use timeouts::Timeouts;
 
 /// Maximum size of a system file; usual ones have a kilobyte or two.

@@ -134,6 +134,12 @@ pub struct Values {
 }
 
 impl Values {
+    /// Returns the values for a client, which runs in this directory even if its node runs on another machine.
+    pub(crate) fn in_folder(mut self, folder: &Path) -> Self {
+        self.extend([("folder", folder.display().to_string())]);
+        self
+    }
+
     /// Returns the values for a node that we start, which serves clients at `client`.
     pub fn of_node(node: NodeId, (folder, data): (&Path, &Path), client: SocketAddr, nodes: &[Place]) -> Self {
         let all = |of: fn(&Place) -> SocketAddr| {

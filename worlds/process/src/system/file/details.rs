@@ -22,6 +22,8 @@ pub struct Details {
     pub(crate) membership: Option<super::MembershipCommands>,
     /// The network between the nodes, if the file chooses one.
     pub network: Option<crate::NetworkMode>,
+    /// The SSH hosts on which the nodes run.
+    pub(crate) ssh: Option<super::SshHosts>,
     /// The kinds of node.
     pub roles: Roles,
     /// The nodes to which clients send their requests.

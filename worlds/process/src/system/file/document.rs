@@ -14,6 +14,7 @@ use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, endpoints_of};
 use super::options::Options;
 use super::requires::{self, Requires};
+use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
 use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
 use crate::NetworkMode;
@@ -53,6 +54,11 @@ pub(crate) struct Document {
     /// The network between the nodes: "private" gives each node its own host, "proxy" uses TCP proxies on loopback
     /// addresses, and "auto" is private where the machine allows it. Default: "proxy".
     network: Option<Spanned<NetworkMode>>,
+
+    /// The SSH host of each node, as "user@host". Default: the nodes run on this machine.
+    hosts: Option<Spanned<Vec<Spanned<String>>>>,
+    /// How Tribunal uses the SSH hosts.
+    ssh: Option<Spanned<SshTable>>,
 
     /// A command that exits 0 once a node is ready, or `@client`. Default: a node is ready when its client port is open.
     ready: Option<Spanned<Words>>,
@@ -123,6 +129,9 @@ impl Document {
             return Err((network.span(), message.to_owned()));
         }
 
+        let mut nodes = nodes;
+        let ssh = ssh::check(self.hosts, self.ssh, (&mut nodes, &roles), &folder)?;
+
         let name = match self.name {
             Some(name) if name.get_ref().trim().is_empty() => {
                 return Err((name.span(), "the name is empty; enter one or remove the key".to_owned()));
@@ -155,6 +164,7 @@ impl Document {
             named_faults,
             membership: membership.transpose()?,
 
+            ssh,
             network: self.network.map(Spanned::into_inner),
             roles,
             route,

@@ -1,0 +1,52 @@
+//! Nodes on SSH hosts. `ssh/hosts.sh` makes three hosts in network namespaces, and `ssh/scenarios.sh` has the tests.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::network::has_private_network;
+use crate::support::{program, skip};
+
+fn scenario(words: &str) {
+    let has_tools = Command::new("ip").arg("-V").output().is_ok() && Path::new("/usr/sbin/sshd").exists();
+    if !has_tools || !nix::unistd::geteuid().is_root() || !Path::new("/dev/fuse").exists() {
+        return skip("SSH hosts need root, sshd, ip and /dev/fuse");
+    }
+    if !has_private_network() {
+        return;
+    }
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/ssh");
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(scripts.join("hosts.sh"));
+    command.arg(scripts.join("scenarios.sh")).arg(program());
+    let output = command.args(words.split(' ')).current_dir(&directory).output();
+    let output = output.expect("it runs");
+    let text = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
+}
+
+#[test]
+fn the_toy_passes_and_its_bug_is_found() {
+    scenario("passes_and_finds_the_bug");
+}
+
+#[test]
+fn a_user_without_privileges_gets_the_faults_that_need_none() {
+    scenario("works_without_privileges");
+}
+
+#[test]
+fn bad_hosts_are_reported_before_anything_starts() {
+    scenario("reports_bad_hosts_before_anything_starts");
+}
+
+/// One fault of each mechanism; `.ci/evidence/ssh-hosts` does this for every fault.
+#[test]
+fn a_killed_tribunal_leaves_nothing() {
+    scenario("leaves_nothing_when_killed kill pause slow-process isolate slow-sync clock-jump");
+}
+
+#[test]
+fn a_silent_loss_of_the_connection_leaves_nothing() {
+    scenario("leaves_nothing_after_a_silent_loss");
+}

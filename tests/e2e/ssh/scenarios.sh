@@ -1,0 +1,130 @@
+#!/usr/bin/env bash
+# Usage: hosts.sh scenarios.sh TRIBUNAL SCENARIO [ARGUMENT…]
+#
+# Runs one of the scenarios below in the working directory, with the toy store on the hosts that hosts.sh made.
+set -u
+toy=$(dirname "$0")/../toy
+tribunal=$1
+
+fail() {
+  echo "$*"
+  tail -n 30 out
+  exit 1
+}
+
+# Usage: system USER BUG. Writes the toy's system file, in a directory whose name a shell would misread.
+system() {
+  directory="it's \$(a) toy"
+  file=$directory/store.toml
+  mkdir -p "$directory"
+  cp "$toy"/*.py "$directory"
+  {
+    echo "hosts = ['$1@db1', '$1@db2', '$1@db3']"
+    echo "ssh.upload = ['server.py']"
+    sed "s/WORKLOAD BUG/register $2/; /^count/d; /^functions.[^r]/d" "$toy/store.toml"
+  } >"$file"
+}
+
+# Usage: expect CODE TEXT ARGUMENT…. Runs Tribunal, and checks its exit code and its output.
+expect() {
+  local expected=$1 text=$2 code
+  shift 2
+  "$tribunal" "$@" >out 2>&1
+  code=$?
+  [ $code = "$expected" ] || fail "$*: exit code $code, not $expected"
+  grep -qE -- "$text" out || fail "$*: the output lacks: $text"
+}
+
+# Prints what Tribunal has on the given hosts: processes and the directories of nodes. Mounts, devices and clocks belong
+# to those processes.
+traces() {
+  local host
+  for host in "$@"; do
+    nsenter -t "$(cat "$HOSTS/$host/pid")" -p -m ps -eo args= | grep -vE '^(ps |bash -ec serve|sshd|.*<defunct>)'
+    find "$HOSTS/$host/home" -maxdepth 4 -path '*/.cache/tribunal/*' -type d
+  done
+}
+
+# Usage: is_clean_within SECONDS HOST…
+is_clean_within() {
+  local deadline=$((${EPOCHREALTIME/[.,]/} + $1 * 1000000))
+  shift
+  until [ -z "$(traces "$@")" ]; do
+    [ "${EPOCHREALTIME/[.,]/}" -lt $deadline ] || fail "left behind: $(traces "$@")"
+    sleep 0.05
+  done
+}
+
+# Usage: start_until FAULT. Starts a run in the background, and returns while that fault is in effect.
+start_until() {
+  rm -rf runs
+  "$tribunal" run --system "$file" --nemesis "$1" --nemesis-interval 3s --time-limit 120s --rate 20 --concurrency 3 --seed 1 >out 2>&1 &
+  for _ in $(seq 1200); do
+    if grep -hs '"type":"nemesis"' runs/run/*-1/history.jsonl | tail -n 1 | grep -q '"action":"\(effective\|start","kind":"restart\)"'; then
+      [ -n "$(traces db1 db2 db3)" ] || fail "the nodes are not where this test looks for them"
+      return
+    fi
+    kill -0 $! 2>/dev/null || break
+    sleep 0.1
+  done
+  fail "$1 had no effect"
+}
+
+passes_and_finds_the_bug() {
+  system ops none
+  expect 0 'Faults took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
+    --time-limit 12s --rate 40 --seed 1 --verbose
+  is_clean_within 0 db1 db2 db3
+  system ops stale-reads
+  expect 1 'stale' run --system "$file" --nemesis isolate --nemesis-interval 1s --time-limit 60s --fail-fast --rate 100 --seed 1
+}
+
+works_without_privileges() {
+  system guest none
+  expect 0 '/dev/net/tun' doctor "$file"
+  grep -q 'faults on these hosts: kill, pause' out || fail "doctor does not list the faults"
+  expect 64 'isolate needs the private network' run --system "$file" --nemesis isolate
+  expect 0 '^PASS' run --system "$file" --nemesis kill,pause --nemesis-interval 1s --time-limit 6s --rate 40 --seed 1
+  is_clean_within 0 db1 db2 db3
+}
+
+reports_bad_hosts_before_anything_starts() {
+  system ops none
+  sed -i 's/ops@db[12]/ops@absent/g; s/ops@db3/ops@stranger/' "$file"
+  expect 4 'SSH host ops@absent: cannot log in' run --system "$file"
+  sed -i 's/ops@absent/ops@stranger/g' "$file"
+  expect 4 'Host key verification failed' run --system "$file"
+  system ops none
+  # The header of a program for RISC-V.
+  printf '\177ELF\2\1\1\0\0\0\0\0\0\0\0\0\2\0\363\0' >"$directory/agent"
+  sed -i '2i ssh.agent = "agent"' "$file"
+  expect 4 'the agent is built for riscv64' run --system "$file"
+  [ ! -e runs/run ] || fail "a run was started"
+  is_clean_within 0 db1 db2 db3
+}
+
+# The arguments are the faults during which Tribunal is killed.
+leaves_nothing_when_killed() {
+  local fault
+  system ops none
+  for fault in "$@"; do
+    start_until "$fault"
+    kill -KILL $!
+    wait $! 2>/dev/null
+    is_clean_within 5 db1 db2 db3
+    echo "$fault: nothing is left"
+  done
+}
+
+leaves_nothing_after_a_silent_loss() {
+  system ops none
+  start_until pause
+  # Without a bridge, the packets of each host vanish, and neither side gets an error.
+  for host in db1 db2 db3; do ip link set $host nomaster; done
+  is_clean_within 5 db1 db2 db3
+  wait $!
+  [ $? = 4 ] || fail "the loss of a host must not count against the system"
+  grep -q 'lost the connection to SSH host' out || fail "the loss is not reported"
+}
+
+"${@:2}"

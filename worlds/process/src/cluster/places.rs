@@ -1,0 +1,60 @@
+//! Chooses the host of each node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tribunal_history::NodeId;
+
+use super::ClusterConfig;
+use crate::children::Spawner;
+use crate::error::WorldError;
+use crate::host::{Host, Local};
+use crate::network::{Dialer, Site};
+use crate::ssh::{Remote, SshError, Survey, concurrently};
+
+/// Returns the host of each node.
+pub(super) fn open_hosts(
+    config: &ClusterConfig,
+    nodes: &[NodeId],
+    dialer: &Dialer,
+) -> Result<BTreeMap<NodeId, Box<dyn Host>>, WorldError> {
+    let directory = |node: &NodeId| config.run_dir.join("nodes").join(node.to_string());
+    let hosts = match Survey::of(&config.system).map_err(ssh_failed)? {
+        Some(survey) => {
+            let network = dialer.network();
+            let open = |node: &NodeId| -> Result<Box<dyn Host>, SshError> {
+                let remote = Remote::open(
+                    &survey,
+                    (*node, nodes),
+                    &directory(node),
+                    network.as_ref(),
+                    config.own_disks,
+                );
+                Ok(Box::new(remote?))
+            };
+            concurrently(nodes, open).map_err(ssh_failed)?
+        }
+        None => {
+            let agents = Spawner::new(config.trampoline.clone())?;
+            let open = |node: &NodeId| -> Box<dyn Host> {
+                let agents = Arc::new(agents.on_host(dialer.ticket(Site::Node(*node))));
+                Box::new(Local::new(
+                    agents,
+                    config.trampoline.clone(),
+                    directory(node).join("log"),
+                ))
+            };
+            nodes.iter().map(open).collect()
+        }
+    };
+    Ok(nodes.iter().copied().zip(hosts).collect())
+}
+
+pub(super) fn ssh_failed(error: SshError) -> WorldError {
+    WorldError::Spawn {
+        program: PathBuf::from("ssh"),
+        source: io::Error::other(error),
+    }
+}

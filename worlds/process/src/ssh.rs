@@ -1,0 +1,159 @@
+//! Nodes on other machines, reached through the system's `ssh`.
+//!
+//! Before a run, a [`Survey`] connects to every host, copies the agent there, and tries what the host allows. During the
+//! run, each node has one connection, on which its agent takes orders (`tribunal-agent`).
+
+mod install;
+mod session;
+mod upload;
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+
+use tribunal_history::{FaultKind, NodeId};
+
+use self::install::Login;
+pub(crate) use self::session::Remote;
+use self::session::{Abilities, try_abilities};
+use crate::network::{NetworkMode, PRIVATE_FAULTS};
+use crate::system::System;
+use crate::system::file::SshHosts;
+
+/// An SSH host cannot be used. The message names the host, the cause and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SshError(String);
+
+impl SshError {
+    fn at(destination: &str) -> impl Fn(String) -> Self {
+        move |reason| Self(format!("SSH host {destination}: {reason}"))
+    }
+}
+
+/// The SSH hosts of a system, each with the agent installed, and what they allow.
+#[derive(Debug)]
+pub struct Survey {
+    settings: SshHosts,
+    hosts: Vec<(Login, Abilities)>,
+}
+
+impl Survey {
+    /// Connects to the hosts of a system; none if it has no `hosts`. A success is remembered for the life of the process.
+    ///
+    /// # Errors
+    /// Returns an error if a host cannot be reached or cannot run the agent.
+    pub fn of(system: &System) -> Result<Option<Arc<Self>>, SshError> {
+        static KNOWN: Mutex<Vec<Arc<Survey>>> = Mutex::new(Vec::new());
+        let Some(settings) = system.details().ok().and_then(|details| details.ssh) else {
+            return Ok(None);
+        };
+        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(survey) = known.iter().find(|survey| survey.settings == settings) {
+            return Ok(Some(Arc::clone(survey)));
+        }
+        let hosts = concurrently(&settings.destinations, |destination| {
+            let login = Login::new(&settings, destination).map_err(SshError::at(destination))?;
+            let abilities = try_abilities(&login, &settings).map_err(SshError::at(destination))?;
+            Ok((login, abilities))
+        })?;
+        let survey = Arc::new(Self { settings, hosts });
+        known.push(Arc::clone(&survey));
+        Ok(Some(survey))
+    }
+
+    /// Returns a line for each host: its name, its address and its architecture.
+    pub fn descriptions(&self) -> Vec<String> {
+        self.hosts.iter().map(|(login, _)| login.to_string()).collect()
+    }
+
+    /// Checks that there is a host for each of this many nodes.
+    ///
+    /// # Errors
+    /// Returns an error if there are too few.
+    pub fn fits(&self, nodes: u16) -> Result<(), SshError> {
+        match self.hosts.len() {
+            hosts if hosts < usize::from(nodes) => Err(SshError(format!(
+                "the run needs {nodes} nodes, but `hosts` lists {hosts}; add hosts, or list a host more than once"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the network to request from this machine when the user asks for `mode`. On SSH hosts,
+    /// [`NetworkMode::Proxy`] stands for the hosts' own network.
+    ///
+    /// # Errors
+    /// Returns an error if the private network is required and a host does not allow it.
+    pub fn network(&self, mode: NetworkMode) -> Result<NetworkMode, SshError> {
+        match (mode, self.first_lack(|abilities| &abilities.network)) {
+            (NetworkMode::Private, Some(reason)) => Err(SshError(format!("no private network on {reason}"))),
+            (_, Some(_)) => Ok(NetworkMode::Proxy),
+            (mode, None) => Ok(mode),
+        }
+    }
+
+    /// Returns the reason why the nodes cannot have volatile disks, if they cannot.
+    pub fn disk_error(&self) -> Option<String> {
+        self.first_lack(|abilities| &abilities.disk)
+    }
+
+    /// Returns what a fault would need that the hosts do not have; none if it is possible on this network.
+    pub fn lacks(&self, fault: FaultKind, network: NetworkMode) -> Option<String> {
+        let is_of_network = ["partition", "link"].contains(&fault.group()) || PRIVATE_FAULTS.contains(&fault);
+        match (fault, fault.group()) {
+            (FaultKind::BitRot | FaultKind::CutFile | FaultKind::OldFiles, _) | (_, "membership") => {
+                Some("a data directory on this machine".to_owned())
+            }
+            _ if is_of_network && network != NetworkMode::Private => {
+                Some(match self.first_lack(|abilities| &abilities.network) {
+                    Some(reason) => format!("the private network, which is not possible on {reason}"),
+                    None => "the private network (--network private)".to_owned(),
+                })
+            }
+            (_, "disk") => self
+                .disk_error()
+                .map(|reason| format!("a volatile disk, which is not possible on {reason}")),
+            (_, "clock") if self.hosts.iter().any(|(_, abilities)| !abilities.can_skew_clocks) => {
+                Some("x86-64 hosts".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the address of each host, as seen from this machine.
+    pub(crate) fn addresses(&self) -> Result<Vec<IpAddr>, SshError> {
+        let unknown = || "its SSH server does not report its address; use --network private".to_owned();
+        let address = |login: &Login| {
+            login
+                .address
+                .ok_or_else(unknown)
+                .map_err(SshError::at(&login.destination))
+        };
+        self.hosts.iter().map(|(login, _)| address(login)).collect()
+    }
+
+    fn login(&self, node: NodeId) -> &Login {
+        &self.hosts[usize::from(node.0) - 1].0
+    }
+
+    /// Returns the first host that lacks an ability, with the reason.
+    fn first_lack(&self, ability: fn(&Abilities) -> &Result<(), String>) -> Option<String> {
+        self.hosts.iter().find_map(|(login, abilities)| {
+            let reason = ability(abilities).as_ref().err()?;
+            Some(format!("{}: {reason}", login.destination))
+        })
+    }
+}
+
+/// Calls a function for each item on a thread of its own, and returns the results or the first error.
+pub(crate) fn concurrently<T: Sync, R: Send>(
+    items: &[T],
+    each: impl Fn(&T) -> Result<R, SshError> + Sync,
+) -> Result<Vec<R>, SshError> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| each(item))).collect();
+        let results = threads.into_iter().map(|thread| thread.join().expect("no panic"));
+        results.collect::<Vec<_>>().into_iter().collect()
+    })
+}

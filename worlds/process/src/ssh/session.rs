@@ -1,0 +1,282 @@
+//! One node on an SSH host: the connection to its agent, the tunnel to the switch, and the mirror of its disk's controls.
+
+use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tribunal_agent::Mirror;
+use tribunal_agent::wire::{self, LEASE, Reply, Setup};
+use tribunal_history::{FaultKind, NodeId};
+use tribunal_switch::Device;
+
+use super::install::{CACHE, Login};
+use super::upload::upload;
+use super::{SshError, Survey};
+use crate::children::{Child, Spawner};
+use crate::cluster::log_tail;
+use crate::error::WorldError;
+use crate::helper;
+use crate::host::{Connection, Host, Job, Limits, Output, Running, reason};
+use crate::network::{NetworkMode, PrivateNetwork, Site};
+use crate::system::file::SshHosts;
+
+/// Interval at which the controls of a disk are mirrored. It adds to the delay of disk faults and triggers.
+const MIRROR_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Interval between checks whether the agent still responds.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The silence after which a host counts as lost. Its agent has stopped the node by then.
+const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
+
+/// Time for an agent to stop its node, remove the data and exit.
+const EXIT_WITHIN: Duration = Duration::from_secs(15);
+
+/// Size of the tunnel's socket buffers, as far as the machine allows it. A full buffer loses packets.
+const TUNNEL_BYTES: usize = 4 << 20;
+
+/// What a host allows. The errors are human-readable.
+#[derive(Debug)]
+pub(super) struct Abilities {
+    pub(super) network: Result<(), String>,
+    pub(super) disk: Result<(), String>,
+    pub(super) can_skew_clocks: bool,
+}
+
+/// Runs an agent on a host and tries what it can do there.
+pub(super) fn try_abilities(login: &Login, settings: &SshHosts) -> Result<Abilities, String> {
+    let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let open = |network| {
+        let mut setup = setup(settings, "trial");
+        (setup.network, setup.keeps_directory) = (network, false);
+        Session::open(login, setup, &scratch.path().join("ssh.log"))
+    };
+    let (session, network) = match open(Some(place(NodeId(1), &[]))) {
+        Ok(session) => (session, Ok(())),
+        Err(reason) => (
+            open(None).map_err(|reason| format!("the agent does not start: {reason}"))?,
+            Err(reason),
+        ),
+    };
+    let log = scratch.path().join("log");
+    let job = Job::new(["true"], &log).data(session.directory.join(wire::DATA));
+    let ending = session
+        .connection
+        .run_blocking(job.disk(session.directory.join(wire::DISK)))?;
+    let disk = match ending.code() {
+        Some(0) => Ok(()),
+        _ => Err(log_tail(&log, 1).trim_start_matches("tribunal: ").to_owned()),
+    };
+    Ok(Abilities {
+        network,
+        disk,
+        can_skew_clocks: session.can_skew_clocks,
+    })
+}
+
+/// Returns the settings of an agent with a directory of its own.
+fn setup(settings: &SshHosts, name: &str) -> Setup {
+    // Runs with the same seed may share a host, so the name does not depend on the seed.
+    let name = format!("{name}-{:016x}", RandomState::new().hash_one(name));
+    let mut setup = Setup::default();
+    setup.directory = settings
+        .directory
+        .as_deref()
+        .unwrap_or(Path::new(CACHE))
+        .join(name)
+        .into();
+    setup.keeps_directory = settings.keeps_data;
+    setup
+}
+
+/// Returns the place of a node in a private network with these nodes.
+fn place(node: NodeId, nodes: &[NodeId]) -> wire::Network {
+    let sites = nodes.iter().copied().map(Site::Node).chain([Site::Clients]);
+    let names = sites.map(|site| (site.address(), site.name())).collect();
+    wire::Network::new(node.to_string(), Site::Node(node).address(), names)
+}
+
+/// An `ssh` process with an agent at its other end. Dropping it ends both.
+#[derive(Debug)]
+struct Session {
+    connection: Connection,
+    ssh: Mutex<Child>,
+    /// The agent's directory on the host.
+    directory: PathBuf,
+    can_skew_clocks: bool,
+    _spawner: Spawner,
+}
+
+impl Session {
+    fn open(login: &Login, setup: Setup, log: &Path) -> Result<Self, String> {
+        let spawner = Spawner::new(helper::path()).map_err(|error| error.to_string())?;
+        let mut ssh = login.start_agent(&spawner, log)?;
+        let (input, output) = ssh.take_pipes().ok_or("ssh has no pipes")?;
+        let mut session = Self {
+            connection: Connection::new(input, output, log).map_err(|error| error.to_string())?,
+            ssh: Mutex::new(ssh),
+            directory: PathBuf::new(),
+            can_skew_clocks: false,
+            _spawner: spawner,
+        };
+        match session.connection.open(setup) {
+            Some(Reply::Opened {
+                directory,
+                can_skew_clocks,
+            }) => (session.directory, session.can_skew_clocks) = (directory.into(), can_skew_clocks),
+            other => return Err(reason(other)),
+        }
+        Ok(session)
+    }
+
+    fn close(&self) {
+        let is_lost = self.connection.loss().is_some();
+        self.connection.close();
+        let mut ssh = self.ssh.lock().unwrap_or_else(PoisonError::into_inner);
+        let deadline = Instant::now() + EXIT_WITHIN;
+        while !is_lost && ssh.poll().is_none() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(2));
+        }
+        ssh.kill_and_reap();
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// A node on an SSH host.
+#[derive(Debug)]
+pub(crate) struct Remote {
+    session: Session,
+    survey: Arc<Survey>,
+    node: NodeId,
+    network: NetworkMode,
+    /// The node's directory in the run directory.
+    directory: PathBuf,
+    /// The result of the upload, which waits for the first job because the system's build comes first.
+    uploaded: OnceLock<Result<(), String>>,
+}
+
+impl Remote {
+    /// Starts the agent of `node`, and plugs it into the private network if there is one. `directory` is the node's
+    /// directory in the run directory.
+    pub(crate) fn open(
+        survey: &Arc<Survey>,
+        (node, nodes): (NodeId, &[NodeId]),
+        directory: &Path,
+        network: Option<&Arc<PrivateNetwork>>,
+        has_disk: bool,
+    ) -> Result<Self, SshError> {
+        let login = survey.login(node);
+        let failed = SshError::at(&login.destination);
+        let local = |error: io::Error| failed(error.to_string());
+        let directory = std::path::absolute(directory).map_err(local)?;
+        fs::create_dir_all(&directory).map_err(local)?;
+        let mut setup = setup(&survey.settings, &node.to_string());
+        setup.network = network.map(|_| place(node, nodes));
+        let session = Session::open(login, setup, &directory.join("ssh.log")).map_err(&failed)?;
+        let connection = &session.connection;
+        if let Some(network) = network {
+            network.tunnel(node, tunnel(connection).map_err(local)?);
+        }
+        if has_disk {
+            connection.mirror(Mirror::new(directory.join(wire::DISK)));
+        }
+        let (watched, interval) = (
+            connection.clone(),
+            if has_disk { MIRROR_INTERVAL } else { WATCH_INTERVAL },
+        );
+        let watch = move || {
+            while watched.exchange(SILENCE_MAX) {
+                thread::sleep(interval);
+            }
+        };
+        thread::Builder::new()
+            .name("ssh-watch".to_owned())
+            .spawn(watch)
+            .map_err(local)?;
+        Ok(Self {
+            session,
+            survey: Arc::clone(survey),
+            node,
+            network: network.map_or(NetworkMode::Proxy, |_| NetworkMode::Private),
+            directory,
+            uploaded: OnceLock::new(),
+        })
+    }
+
+    /// Returns a job as the host needs it, once the files are there.
+    fn prepare(&self, job: Job) -> Result<Job, WorldError> {
+        let uploaded = self
+            .uploaded
+            .get_or_init(|| upload(&self.session.connection, &self.survey.settings));
+        match uploaded {
+            Ok(()) => Ok(job.relocated(|path| self.locate(path))),
+            Err(reason) => Err(WorldError::Spawn {
+                program: job.program().to_owned(),
+                source: io::Error::other(SshError::at(&self.survey.login(self.node).destination)(reason.clone())),
+            }),
+        }
+    }
+}
+
+/// Returns a device for the switch whose frames travel through the connection.
+fn tunnel(connection: &Connection) -> io::Result<Device> {
+    let (ours, theirs) = UnixDatagram::pair()?;
+    for socket in [&ours, &theirs] {
+        socket2::SockRef::from(socket).set_send_buffer_size(TUNNEL_BYTES)?;
+    }
+    connection.tunnel(ours)?;
+    Device::ethernet(theirs.into())
+}
+
+impl Host for Remote {
+    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
+        self.session.connection.start(self.prepare(job)?, false)
+    }
+
+    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>> {
+        Box::pin(async move { self.session.connection.run(self.prepare(job)?, limits).await })
+    }
+
+    fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
+        self.session.connection.write_new(&self.locate(path), contents)
+    }
+
+    fn locate(&self, path: &Path) -> PathBuf {
+        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        // The run directory may be inside the system's directory, so it comes first.
+        let places = [
+            (&self.directory, self.session.directory.clone()),
+            (&self.survey.settings.folder, self.session.directory.join(wire::FILES)),
+        ];
+        let located = places.into_iter().find_map(|(here, mut there)| {
+            there.extend(absolute.strip_prefix(here).ok()?);
+            Some(there)
+        });
+        located.unwrap_or(absolute)
+    }
+
+    fn lacks(&self, fault: FaultKind) -> Option<String> {
+        self.survey.lacks(fault, self.network)
+    }
+
+    fn loss(&self) -> Option<String> {
+        let destination = &self.survey.login(self.node).destination;
+        let reason = self.session.connection.loss()?;
+        Some(format!("lost the connection to SSH host {destination}: {reason}"))
+    }
+
+    fn close(&self) {
+        self.session.close();
+    }
+}
