@@ -266,11 +266,27 @@ async fn a_node_that_keeps_responding_was_neither_paused_nor_killed() {
     }
 }
 
+/// The commands of this pause do nothing, and exit with 0.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_by_commands_has_no_effect_while_the_node_responds() {
+    let folder = Folder::new(
+        "[node]\ncommand = 'python3 -S tree.py {folder} {name} {client}'\n[fault.pause]\nstart = 'true'\nstop = 'true'\n",
+    );
+    let cluster = folder.start(NetworkMode::Proxy, program().as_ref()).await;
+    let (mut target, pause) = (cluster.target(), Fault::Pause { select: Select::All });
+    target.start(&pause, N1).await.expect("it starts");
+    let deadline = Instant::now() + BOUND;
+    while !matches!(target.effect(&pause, N1).await, Effect::NotYet(reason) if reason.contains("still responds")) {
+        assert!(Instant::now() < deadline, "the pause counts as proved");
+    }
+}
+
 /// The node, its client and a fault's command each leave a daemon, and the node has shared memory of both kinds.
 #[test]
 fn nothing_outlives_a_killed_tribunal() {
     let has_namespaces = Command::new("unshare").args(["-rpf", "--mount-proc", "true"]).status();
-    let has_namespaces = has_namespaces.is_ok_and(|status| status.success());
+    // An ordinary user's nodes have no namespaces if the system has fault commands.
+    let has_namespaces = has_namespaces.is_ok_and(|status| status.success()) && nix::unistd::geteuid().is_root();
     for namespaces in ["on", "off"] {
         let folder = Folder::new(
             "[node]\ncount = 1\ncommand = 'python3 -S tree.py {folder} {name} {client}'\n\

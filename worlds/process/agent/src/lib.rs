@@ -67,7 +67,8 @@ const FAILED: u8 = 125;
 pub fn main(words: &[OsString]) -> u8 {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let result = match words[..] {
-        ["serve"] => serve::serve(),
+        ["serve"] => serve::serve(enclosure::prepare()),
+        ["serve-open"] => serve::serve(Err("the node is to have no namespaces".to_owned())),
         ["remote"] => remote::serve(),
         ["probe"] => enclosure::probe(),
         ["init"] => enclosure::init(),

@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id as WaitId, WaitPidFlag, waitid, waitpid};
 
 use crate::cannot;
-use crate::enclosure::{self, Enclosure};
+use crate::enclosure::Enclosure;
 use crate::job::Job;
 use crate::keeper::Assignment;
 use crate::process::Process;
@@ -39,12 +39,12 @@ const OUTPUT_WITHIN: Duration = Duration::from_millis(500);
 /// Number of replies that may wait for the connection. More output blocks its program, and more packets are lost.
 const QUEUE_MAX: usize = 512;
 
-/// Runs the agent on standard input and output.
-pub(crate) fn serve() -> io::Result<u8> {
+/// Runs the agent on standard input and output. `prepared` is the result of `enclosure::prepare`.
+pub(crate) fn serve(prepared: Result<Option<Ids>, String>) -> io::Result<u8> {
     // The agent must survive Tribunal for long enough to clean up. The end of its input tells it when to do so.
     set_pdeathsig(None)?;
     set_child_subreaper(true)?;
-    let means = Means::Keepers(enclosure::prepare());
+    let means = Means::Keepers(prepared);
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     serve_on(means, io::stdin(), output)?;
     kill_descendants();
@@ -84,7 +84,7 @@ pub(crate) fn kill_descendants() {
 
 /// The way in which jobs are started.
 pub(crate) enum Means {
-    /// Through keepers. The value is the result of [`enclosure::prepare`].
+    /// Through keepers. The value is the result of `enclosure::prepare`.
     Keepers(Result<Option<Ids>, String>),
     Setpriv(PathBuf),
 }

@@ -80,6 +80,11 @@ impl Shared {
             return Effect::NotYet("it has no commands".to_owned());
         };
         let Some(check) = check else {
+            if matches!(fault, Fault::Kill { .. } | Fault::Pause { .. })
+                && let Some(node) = self.first_responding(nodes).await
+            {
+                return Effect::NotYet(format!("{node} still responds on its client port"));
+            }
             return Effect::Proved(format!("{:?} exited 0", start.program()));
         };
         let mut proofs = Vec::new();

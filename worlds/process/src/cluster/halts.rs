@@ -63,11 +63,19 @@ impl Shared {
             };
             proofs.push(format!("{id} ({which}) has all of its {all} threads stopped"));
         }
-        let responses = futures_util::future::join_all(nodes.iter().map(|id| self.responds(*id))).await;
-        match nodes.iter().zip(responses).find(|(_, responds)| *responds) {
-            Some((id, _)) => escaped(*id, "responds"),
+        match self.first_responding(nodes).await {
+            Some(id) => escaped(id, "responds"),
             None => Effect::Proved(proofs.join(", ")),
         }
+    }
+
+    /// Returns the first of these nodes whose client port is served.
+    pub(super) async fn first_responding(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        let responses = futures_util::future::join_all(nodes.iter().map(|id| self.responds(*id))).await;
+        nodes
+            .iter()
+            .zip(responses)
+            .find_map(|(id, responds)| responds.then_some(*id))
     }
 
     /// Returns whether a program serves the node's client port. The kernel accepts connections for a stopped program,
@@ -84,7 +92,8 @@ impl Shared {
 
     /// Connects to the node's client port.
     async fn probe(&self, node: NodeId) -> Option<TcpStream> {
-        let address = self.addresses.client(node).to_string();
+        let endpoint = self.config.system.file().and_then(|file| file.endpoint(node));
+        let address = endpoint.map_or_else(|| self.addresses.client(node).to_string(), str::to_owned);
         let connect = self.dialer.connect(node, &address);
         tokio::time::timeout(RESPONSE_WITHIN, connect).await.ok()?.ok()
     }

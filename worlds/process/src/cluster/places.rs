@@ -38,18 +38,29 @@ pub(super) fn open_hosts(
         }
         None => {
             let agents = Spawner::new(config.trampoline.clone())?;
+            let is_open = dialer.network().is_none() && may_need_sudo(config);
             let open = |node: &NodeId| -> Box<dyn Host> {
                 let agents = Arc::new(agents.on_host(dialer.ticket(Site::Node(*node))));
                 Box::new(Local::new(
                     agents,
                     config.trampoline.clone(),
                     directory(node).join("log"),
+                    !is_open,
                 ))
             };
             nodes.iter().map(open).collect()
         }
     };
     Ok(nodes.iter().copied().zip(hosts).collect())
+}
+
+/// Returns whether an ordinary user runs a system with fault commands of its own. Those often use `sudo`, which does
+/// not work in a user namespace. A node in an image cannot do without one.
+fn may_need_sudo(config: &ClusterConfig) -> bool {
+    let details = config.system.details().unwrap_or_default();
+    let replaces_faults = config.system.file().is_some_and(|file| !file.faults.is_empty());
+    let has_commands = replaces_faults || !details.named_faults.is_empty();
+    has_commands && !nix::unistd::geteuid().is_root() && details.roles.iter().all(|(role, _)| role.image.is_none())
 }
 
 pub(super) fn ssh_failed(error: SshError) -> WorldError {

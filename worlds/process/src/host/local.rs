@@ -24,6 +24,8 @@ pub(crate) struct Local {
     spawner: Arc<Spawner>,
     helper: PathBuf,
     log: PathBuf,
+    /// False if the node gets no namespaces even where they are allowed.
+    has_namespaces: bool,
     agent: Mutex<Agent>,
 }
 
@@ -38,11 +40,12 @@ enum Agent {
 
 impl Local {
     /// Creates a host whose agent starts through `spawner`, which has this `helper`, and appends its errors to `log`.
-    pub(crate) fn new(spawner: Arc<Spawner>, helper: PathBuf, log: PathBuf) -> Self {
+    pub(crate) fn new(spawner: Arc<Spawner>, helper: PathBuf, log: PathBuf, has_namespaces: bool) -> Self {
         Self {
             spawner,
             helper,
             log,
+            has_namespaces,
             agent: Mutex::new(Agent::NotStarted),
         }
     }
@@ -62,10 +65,11 @@ impl Local {
     }
 
     fn start_process(&self) -> Result<Agent, WorldError> {
+        let role = if self.has_namespaces { "serve" } else { "serve-open" };
         let launch = Launch {
             // The helper executes it, so this is the helper again.
             program: own_executable(),
-            arguments: vec![tribunal_agent::VERB.into(), "serve".into()],
+            arguments: vec![tribunal_agent::VERB.into(), role.into()],
             log: self.log.clone(),
         };
         let piped = Surroundings {
