@@ -100,7 +100,7 @@ fn lost_elements_are_shown_on_the_node_that_acknowledged_them() {
     let (_, page) = check("set", &[add(1, 1), add(1, 2), add(1, 3), add(2, 4), read], None);
     assert_eq!(drawn(&page, "told"), ["adds on n1", "adds on n2", "reads"]);
     assert_eq!(drawn(&page, "f-alarm middle"), ["this read is missing 2 elements"]);
-    assert!(page.contains("(acknowledged: 2 by n1)"));
+    assert!(page.contains("(2 added on n1)"));
 }
 
 #[test]

@@ -251,7 +251,7 @@ fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: 
                 class => format!("{keys} ({})", class.title()),
             }
         });
-        let named = named.filter(|named| !named.is_empty()).join(", ");
+        let named = named.filter(|named| !named.is_empty()).join(" and ");
         let named = if_any(named.len(), |_| format!(": {named}"));
         let more = if_any(illegal - judgement.findings.len(), |n| {
             format!(" and {} more", grouped(n))

@@ -120,13 +120,12 @@ fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
     assert_eq!(finding.key.as_deref(), Some("k2"));
     assert_eq!(
         finding.sentence,
-        "Client 0 (on n1) read k2 → 1844 at 0.004 s, but k2 = 1131 had been acknowledged to client 4 (on n2) at 0.003 s, \
-         1.000 ms before the read began. These 3 operations cannot all be correct: a stale read."
+        "Client 0 on n1 read 1844 from k2 at 0.004 s, but 1.000 ms before that, client 4 on n2 wrote 1131 to k2 \
+         (acknowledged at 0.003 s). This is a stale read."
     );
     assert_eq!(
         finding.context,
-        "At that moment the fault isolate n1 was active since 0.002 s (12 bytes held). n1 led term 1 until 0.002 s; n3 leads \
-         term 2 since 0.002 s."
+        "Active fault at 0.004 s: isolate n1 (since 0.002 s). Leadership moved from n1 to n3 at 0.002 s."
     );
     let labels: Vec<&str> = finding
         .operations
@@ -185,7 +184,9 @@ fn a_value_that_nobody_wrote_is_a_phantom() {
     assert_eq!(finding.class, AnomalyClass::PhantomValue);
     assert_eq!(finding.operations.len(), 1);
     assert!(
-        finding.sentence.contains("client 0 (on n1) first did at 0.004 s"),
+        finding
+            .sentence
+            .contains("client 0 on n1 was the first to do so, at 0.004 s"),
         "{}",
         finding.sentence
     );

@@ -222,7 +222,7 @@ fn found(wrong: Wrong) -> Vec<Finding> {
             assert!(finding.operations.len() <= 6, "{at}");
             let key = finding.key.as_deref().expect("registers have keys");
             assert!(finding.sentence.contains(&format!("{key} ")), "{at}");
-            for named in ["lient ", "(on n", " s"] {
+            for named in ["lient ", " on n", " s"] {
                 assert!(finding.sentence.contains(named), "no {named:?}: {at}");
             }
         }
@@ -288,14 +288,11 @@ fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert_eq!(
         finding.sentence,
-        "k7 = 2166 had been acknowledged to client 1 (on n2) at 0.005 s, but 5.000 ms later client 2 (on n3) compared k7 \
-         and found 2401 at 0.010 s, which was made from 2365, the value before 2166, and 2166 was not seen again. These 4 \
-         operations cannot all be correct: a lost write."
+        "Client 1 on n2 wrote 2166 to k7 (acknowledged at 0.005 s), but 5.000 ms later client 2 on n3 found 2401 in k7 \
+         with a compare-and-set at 0.010 s. The value 2401 derives from 2365, which 2166 had already replaced. The \
+         value 2166 was never seen again. This is a lost write."
     );
-    assert_eq!(
-        finding.context,
-        "In between the fault kill n1 n2 n3 was active from 0.006 s to 0.007 s."
-    );
+    assert_eq!(finding.context, "Earlier fault: kill n1 n2 n3 (0.006 s to 0.007 s).");
 }
 
 /// Two values were written concurrently, and each was seen after the other.

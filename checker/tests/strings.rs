@@ -46,8 +46,8 @@ fn a_text_without_what_had_been_added_is_a_stale_read() {
     assert_eq!(finding.class, AnomalyClass::StaleRead);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k at 0.006 s without \"b\", which client 0 (on n1) had added 3.000 ms before. These 2 \
-         operations cannot all be correct: a stale read."
+        "Client 1 on n2 read k at 0.006 s without \"b\", which client 0 on n1 had appended 3.000 ms earlier. This \
+         is a stale read."
     );
     assert_eq!(finding.blocked[0].why, "\"b\" is missing");
 }
@@ -65,8 +65,8 @@ fn what_a_text_goes_on_without_is_a_lost_write() {
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k at 0.004 s without \"b\", which client 0 (on n1) had added 1.000 ms before. These 3 \
-         operations cannot all be correct, and the string went on without it: a lost write."
+        "Client 1 on n2 read k at 0.004 s without \"b\", which client 0 on n1 had appended 1.000 ms earlier. Later \
+         reads do not contain it either. This is a lost write."
     );
 }
 
@@ -82,8 +82,8 @@ fn only_what_nobody_put_into_a_text_is_a_phantom() {
     assert_eq!(finding.class, AnomalyClass::PhantomValue);
     assert_eq!(
         finding.sentence,
-        "Client 1 (on n2) read k → abx at 0.004 s, with \"x\" in it, but nobody had tried to write x by then; client 0 (on \
-         n1) first did at 0.006 s: a value out of nowhere."
+        "Client 1 on n2 read abx from k at 0.004 s, which contains \"x\", but no client had tried to write x by then; \
+         client 0 on n1 was the first to do so, at 0.006 s."
     );
 }
 
@@ -94,7 +94,7 @@ fn an_addition_that_failed_and_is_there_took_effect() {
         let text = if second.0 == "put" { "ab" } else { "acb" };
         let finding = finding(&[("put", 0, "a"), second, ("append fails", 2, "b"), ("get", 1, text)]);
         assert_eq!(finding.class, AnomalyClass::FailedTookEffect, "{finding:#?}");
-        let said = "with \"b\" in it, but append k b by client 2 (on n3) had definitely failed";
+        let said = "which contains \"b\", but append k b by client 2 on n3 had definitely failed";
         assert!(finding.sentence.contains(said), "{}", finding.sentence);
     }
 }

@@ -54,7 +54,7 @@ impl Invariant {
             Self::AcknowledgedOnQuorum => "acknowledged a write that was not durable on a quorum",
             Self::CommittedOnQuorum => "committed an entry that was not durable on a quorum",
             Self::CommitsOwnTerm => "committed an entry of an earlier term by counting replicas",
-            Self::OneLeader => "became leader without a majority, or in a term that had a leader",
+            Self::OneLeader => "became leader of a term that another node had won",
             Self::VotesKept => "forgot or changed its vote",
             Self::LogsMatch => "shares an entry with another node, but not the entries before it",
             Self::LeaderHasAll => "became leader without a committed entry",

@@ -193,11 +193,11 @@ mod tests {
         assert_eq!((found("dangling"), found("file/x")), (Ok(false), Ok(false)));
         for outside in ["out", "up/outside", "../outside"] {
             assert!(
-                found(outside).is_err_and(|error| error.contains("outside of the folder")),
+                found(outside).is_err_and(|error| error.contains("outside the directory")),
                 "{outside}"
             );
         }
-        assert!(found("findings").is_err_and(|error| error.contains("no regular file")));
+        assert!(found("findings").is_err_and(|error| error.contains("not a regular file")));
         // The folder itself may be a link, such as `latest`.
         symlink("run", folder.path().join("latest")).expect("links");
         assert!(within(&folder.path().join("latest"), "file").is_ok_and(|path| path.is_some()));

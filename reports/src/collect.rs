@@ -230,7 +230,7 @@ fn take(fault: &mut FaultSummary, event: &NemesisEvent) {
         }
         NemesisAction::NoEffect => fault.detail = format!("no effect: {}", event.detail),
         NemesisAction::Error => {
-            fault.detail = format!("could not be applied: {}", event.detail);
+            fault.detail = format!("not injected: {}", event.detail);
             fault.stop_ns.get_or_insert(event.time_ns);
         }
         NemesisAction::Stop => fault.stop_ns = Some(event.time_ns),
@@ -402,7 +402,7 @@ mod tests {
             [
                 (10, Some(20), true, 2, "exit status: killed by signal 9"),
                 (30, None, false, 1, "no effect: no bytes were blocked"),
-                (50, Some(50), false, 0, "could not be applied: not permitted"),
+                (50, Some(50), false, 0, "not injected: not permitted"),
             ]
         );
     }

@@ -122,7 +122,7 @@ fn bars_are_to_scale_and_the_gap_between_them_is_said() {
         "two gaps and the length of a stretch of paper"
     );
     assert!(text.contains("⋯ 2.4 s ⋯") && text.contains("⋯ 213 ms ⋯"), "{text}");
-    assert!(text.contains("to scale: 1 ms"));
+    assert!(text.contains("scale: 1 ms"));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_fault_is_drawn_if_it_was_active_meanwhile() {
     faults[2].effective = false;
     let text = timeline_svg(&report.findings[0], &faults);
     assert!(
-        text.contains("url(#hatch-timeline)") && text.contains("(effect not proved)"),
+        text.contains("url(#hatch-timeline)") && text.contains("(effect not confirmed)"),
         "{text}"
     );
 }

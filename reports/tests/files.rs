@@ -209,6 +209,6 @@ fn a_folder_that_cannot_be_written_is_an_error() {
     let error = write(dir.path(), &report, &events)
         .expect_err("a file is in the way")
         .to_string();
-    assert!(error.contains("findings/1 cannot be written"), "{error}");
+    assert!(error.contains("findings/1: "), "{error}");
     assert!(!dir.path().join("report.json").exists(), "no report without its parts");
 }

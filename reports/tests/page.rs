@@ -86,7 +86,7 @@ fn a_failing_page_says_what_when_and_under_which_fault() {
         "213 ms before the read began",
         "isolate n1 (leader) from 24.000 s to 29.000 s",
         "⋯ 2.4 s ⋯",
-        "proved again by another search",
+        "confirmed by a second check",
         "k2 is 1131 here, and 1844 was read",
         "could try these faults: isolate-inbound, isolate-outbound.",
     ] {
@@ -240,12 +240,12 @@ fn a_violated_invariant_shows_the_cluster_state() {
     report.findings = vec![support::violated_invariant()];
     let page = html(&report, &events);
     for text in [
-        "Cluster state for entry 41 of term 2, chain 27432252 at that instant",
-        "leads term 2",
+        "Cluster state at the violation, for entry 41 of term 2 (hash 27432252)",
+        "leader of term 2",
         "<td class=\"good\">yes, in the log</td>",
         "<td class=\"bad\">no</td>",
         "&lt;b&gt;its disk | lied",
-        "the disk itself",
+        "read from disk",
     ] {
         assert!(page.contains(text), "{text}");
     }
@@ -295,11 +295,11 @@ fn a_planted_bug_that_did_not_show_is_no_green_pass() {
 fn members_that_differ_are_seen_when_they_are_compared() {
     let (mut report, events) = support::failing();
     let mut finding = support::violated_invariant();
-    assert!(html(&report_of(&report, &finding), &events).contains("at the step that broke it"));
+    assert!(!html(&report_of(&report, &finding), &events).contains("when the replicas were compared"));
     finding.class = AnomalyClass::MembersDiffer;
     report.files.push("reproduce.md".to_owned());
     let page = html(&report_of(&report, &finding), &events);
-    assert!(page.contains("when the members were compared") && !page.contains("at the step that broke it"));
+    assert!(page.contains("when the replicas were compared"));
     assert!(page.contains("href=\"./reproduce.md\""), "it is linked");
     let lines = last_lines(&report, "runs/x");
     assert!(lines.contains("without Tribunal: runs/x/reproduce.md\n"), "{lines}");

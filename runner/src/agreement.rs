@@ -311,10 +311,10 @@ impl Agreement {
             (None, None) if self.compared == 0 => (Outcome::Vacuous, "no two members could be compared".to_owned()),
             (None, None) if self.revision <= 1 => (Outcome::Vacuous, "the members have no data".to_owned()),
             (None, None) => {
-                let when = if self.at_rest {
-                    ", the last after all writes had stopped"
-                } else {
-                    ""
+                let when = match (self.at_rest, self.compared) {
+                    (false, _) => "",
+                    (true, 1) => " after all writes had stopped",
+                    (true, _) => ", the last after all writes had stopped",
                 };
                 let times = plural(self.compared, "comparison");
                 let revision = self.revision;
@@ -369,7 +369,7 @@ impl Difference {
         };
         let shown = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
-            Some(kv) if is_same_value(&held) => format!("at revision {}", kv.mod_revision),
+            Some(kv) if is_same_value(&held) => format!("the version from revision {}", kv.mod_revision),
             Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
         };
         format!(
@@ -430,9 +430,9 @@ mod tests {
         let odd = held(7, &[("k0", "1"), ("k1", "old")]);
         let others = held(7, &[("k0", "1"), ("k1", "new")]);
         let found = difference([odd, others.clone(), others]);
-        assert_eq!(found.sentence(), "k1 is old through n1, and new through n2 and n3");
+        assert_eq!(found.sentence(), "k1 is old on n1, but new on n2 and n3");
         let found = difference([held(7, &[]), held(7, &[("k1", "new")]), held(7, &[("k1", "new")])]);
-        assert_eq!(found.sentence(), "k1 is absent through n1, and new through n2 and n3");
+        assert_eq!(found.sentence(), "k1 is absent on n1, but new on n2 and n3");
         let found = difference([held(6, &[]), held(7, &[]), held(7, &[])]);
         let expected =
             "the members have applied the same log, but n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";

@@ -150,8 +150,8 @@ mod tests {
         assert_eq!(
             differ.finding(7).map(|finding| finding.sentence).as_deref(),
             Some(
-                "When nobody wrote any more, n1 holds 2, n2 holds 1, n3 holds 2, and 1 is not held by all: \"2\" is there through \
-                 n1 and n3, and absent through n2."
+                "The replicas diverged. At the end of the run, n1 has 2 entries, n2 has 1 entry, n3 has 2 entries; 1 is \
+                 missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."
             )
         );
         let silent = Holdings {

@@ -384,7 +384,7 @@ fn invariant(judged: &Judged) -> Property {
     let detail = match judged.outcome {
         Outcome::Vacuous => "no relevant event occurred".to_owned(),
         Outcome::Fail => format!("violated in {} of {times}", grouped(judged.broken)),
-        _ => format!("{times} against the synced contents of the disks"),
+        _ => format!("no violation in {times}"),
     };
     let title = format!("Protocol: {}", judged.title);
     safety(judged.id, &title, judged.outcome, detail)
@@ -568,7 +568,10 @@ fn harness(seen: &Observed) -> Property {
     let (verdict, detail) = if seen.harness_errors.is_empty() {
         (
             Outcome::Pass,
-            format!("longest stall: {} ms", seen.stall_max.as_millis()),
+            format!(
+                "no errors; Tribunal's longest stall was {} ms",
+                seen.stall_max.as_millis()
+            ),
         )
     } else {
         (Outcome::Error, seen.harness_errors.join("; "))

@@ -63,8 +63,8 @@ fn of(found: &Sensitivity) -> Property {
     };
     let what = match unseen.len() {
         0 => String::new(),
-        all if all == tried().count() => "this history is unlikely to reveal a violation: ".to_owned(),
-        _ => format!("this history is unlikely to reveal {}: ", unseen.join(" or ")),
+        all if all == tried().count() => "this history is unlikely to reveal a violation; ".to_owned(),
+        _ => format!("this history is unlikely to reveal {}; ", unseen.join(" or ")),
     };
     coverage(
         "sensitivity",
@@ -140,8 +140,8 @@ mod tests {
         };
         assert_eq!(property(20, 12).verdict, Outcome::Pass);
         for (stale, lost, expected) in [
-            (20, 0, "this history is unlikely to reveal lost writes: "),
-            (0, 0, "this history is unlikely to reveal a violation: "),
+            (20, 0, "this history is unlikely to reveal lost writes; "),
+            (0, 0, "this history is unlikely to reveal a violation; "),
         ] {
             let Property { verdict, detail, .. } = property(stale, lost);
             assert_eq!(verdict, Outcome::Vacuous, "{detail}");

@@ -292,16 +292,14 @@ impl Backend {
     /// Describes what a kill does to unsynced writes. `own_disks` is true if the nodes have volatile disks.
     pub(crate) fn disk(&self, own_disks: bool) -> &'static str {
         match self {
-            Self::Simulation(_) => {
-                "simulated: a kill takes the power, and un-synced writes are lost, torn or reordered"
-            }
+            Self::Simulation(_) => "simulated: a kill cuts the power, so unsynced writes are lost, torn or reordered",
             _ if own_disks => {
                 "volatile: a kill loses unsynced writes. The disk cannot see sync(2) and syncfs(2), so test a store \
                  that relies on them with --disk real"
             }
-            _ if self.has_volatile_disks() => "volatile: un-synced writes are lost with the process",
-            _ if self.is_running() => "that of machines which we did not start",
-            _ => "real: un-synced writes survive SIGKILL in the page cache, so durability was not tested",
+            _ if self.has_volatile_disks() => "volatile: a kill loses unsynced writes",
+            _ if self.is_running() => "unknown: Tribunal did not start these nodes",
+            _ => "real: unsynced writes survive SIGKILL in the page cache, so durability was not tested",
         }
     }
 }

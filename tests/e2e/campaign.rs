@@ -215,7 +215,7 @@ fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
         ),
         (
             "[[runs]]\nworld = \"simulation\"\nsnapshot-count = 5\n",
-            "c.toml:3:18: in simulation the seed draws",
+            "c.toml:3:18: in simulation, the seed chooses",
         ),
     ] {
         fs::write(folder.path().join("c.toml"), text).expect("writes");

@@ -169,13 +169,13 @@ fn doctor_names_each_planted_mistake() {
             "client.py",
             "{\"type\": \"init_ok\"}",
             "{\"type\": \"ok\"}",
-            "`init` was answered by",
+            "responded to `init` with",
         ),
         (
             "client.py",
             "body[\"in_reply_to\"] =",
             "body[\"reply_to\"] =",
-            "it has no in_reply_to",
+            "without in_reply_to",
         ),
         ("client.py", ", flush=True", "", "`init`"),
         (
@@ -227,12 +227,12 @@ fn a_client_that_breaks_the_protocol_is_named() {
         ("client.py", print, &binary, "not UTF-8"),
         ("client.py", print, &long, "a line longer than 16777216 bytes"),
         ("client.py", print, &half, "ended in the middle of a line: {\"src\""),
-        ("client.py", print, &twice, "answered a request twice"),
+        ("client.py", print, &twice, "responded to a request twice"),
         (
             "client.py",
             "request[\"body\"][\"msg_id\"]\n",
             "request[\"body\"][\"msg_id\"] * 7\n",
-            "answered a request that it was never sent",
+            "responded to a request that it was never sent",
         ),
     ]);
 }

@@ -243,7 +243,7 @@ fn no_link_leads_out_of_a_folder() {
         let refused = tribunal(place.path(), &[verb, "run"]);
         assert_ne!(refused.code, Some(0));
         assert!(
-            refused.said.contains("outside of the folder"),
+            refused.said.contains("outside the directory"),
             "{verb}: {}",
             refused.said
         );

@@ -251,7 +251,7 @@ fn a_run_is_explained_by_the_model_and_a_planted_bug_is_not() {
     let (code, said) = validate(&["--defect=count-unsynced-follower"]);
     assert_eq!(code, Some(1), "{said}");
     let named = "is committed, but of the voters, only";
-    assert!(said.contains("in event") && said.contains(named), "{said}");
+    assert!(said.contains("of incarnation") && said.contains(named), "{said}");
     let (code, said) = validate(&["--defect=count-unsynced-follower", "--expect-fail"]);
     assert_eq!(code, Some(0), "{said}");
 

@@ -49,8 +49,8 @@ impl Span<'_> {
         let name = self.name();
         let start = seconds(self.start.time_ns);
         match self.stop_ns.filter(|stop| *stop <= moment_ns) {
-            Some(stop) => format!("{name} from {start} to {}", seconds(stop)),
-            None => format!("{name} since {start}"),
+            Some(stop) => format!("{name} ({start} to {})", seconds(stop)),
+            None => format!("{name} (since {start})"),
         }
     }
 }
@@ -112,7 +112,7 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
         let last = over.iter().max_by_key(|span| span.stop_ns);
         return match last {
             Some(last) => vec![format!(
-                "No fault was active. The most recent one, {}, had ended at {}.",
+                "No fault was active; the most recent one ({}) had ended at {}.",
                 last.name(),
                 seconds(last.stop_ns.unwrap_or_default())
             )],
@@ -125,6 +125,7 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
     let (now, earlier): (Vec<_>, Vec<_>) = relevant
         .iter()
         .take(FAULTS_MAX)
+        .sorted_by_key(|span| span.start.time_ns)
         .partition(|span| span.is_active_at(moment_ns));
     let list = |spans: Vec<&Span<'_>>| listed(spans.iter().map(|span| span.describe(moment_ns)));
     let mut parts = Vec::new();

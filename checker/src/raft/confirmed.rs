@@ -128,8 +128,7 @@ impl ReadsConfirmed {
         let (node, incarnation) = (scene.moment.node, scene.moment.incarnation);
         let member = scene.view.node(node)?;
         let broken = |why: String| {
-            let sentence =
-                format!("{node} allowed a linearizable read as leader of term {term} {why} (read index {index})");
+            let sentence = format!("{node} approved a linearizable read as the leader of term {term} {why}");
             Some(Broken::at(index, None, sentence))
         };
         if member.leads != Some(term) {

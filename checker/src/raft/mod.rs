@@ -38,6 +38,7 @@ mod wal;
 
 use itertools::Itertools;
 use tribunal_history::evidence::{Chain, Configuration};
+use tribunal_history::text::listed;
 use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, NodeId, Outcome, Term};
 
 pub use proof::{IncarnationEvents, Proof, prove};
@@ -368,7 +369,7 @@ fn holds_durably(
 
 /// Formats a configuration for people.
 fn voters_text(view: &View, configuration: &Configuration) -> String {
-    let names = |set: &Vec<MemberId>| set.iter().map(|member| view.name(*member)).join(", ");
+    let names = |set: &Vec<MemberId>| listed(set.iter().map(|member| view.name(*member)).sorted());
     configuration.voters.iter().map(names).join(" and of ")
 }
 
@@ -380,7 +381,7 @@ fn holders_text(configuration: &Configuration, view: &View, mut holds: impl FnMu
     match names.as_slice() {
         [] => "no node has it".to_owned(),
         [one] => format!("only {one} has it"),
-        several => format!("only {} have it", several.join(", ")),
+        several => format!("only {} have it", listed(several)),
     }
 }
 

@@ -501,7 +501,7 @@ mod tests {
         let (proved, acknowledged, against) = incarnations.proof();
         assert_eq!((proved, acknowledged), (0, 1));
         assert!(
-            against[0].contains("no majority is known to have held it"),
+            against[0].contains("without evidence that it was durable on a majority"),
             "{against:?}"
         );
     }

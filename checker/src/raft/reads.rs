@@ -74,10 +74,11 @@ impl Invariant for ReadIndexFresh {
                 let floor = self.begun.remove(&key(read))?;
                 *judged += 1;
                 if applied < Some(read_index) {
-                    let has = applied.map_or_else(|| "nothing".to_owned(), |applied| format!("entry {applied}"));
+                    let has =
+                        applied.map_or_else(|| "nothing".to_owned(), |applied| format!("only up to entry {applied}"));
                     let sentence = format!(
-                        "{node} served a read (operation {operation}) before it had applied the read index \
-                         {read_index}; it had applied {has}"
+                        "{node} served a read (operation {operation}) too early: it had to wait for entry \
+                         {read_index}, but had applied {has}"
                     );
                     return Some(Broken::at(read_index, None, sentence));
                 }

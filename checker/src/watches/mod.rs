@@ -259,7 +259,7 @@ fn name(watch: &Watch) -> String {
         (_, "") => key.clone(),
         ("\0", "\0") => "all keys".to_owned(),
         (_, "\0") => format!("{key} and all later keys"),
-        _ => format!("{key} up to {end}"),
+        _ => format!("the key range [{key}, {end})"),
     }
 }
 
@@ -269,8 +269,8 @@ fn anomaly(operations: &[Operation], watches: &[Watch], class: AnomalyClass, fou
     let opened = &operations[watch.operation];
     let more = match found.len() - 1 {
         0 => String::new(),
-        1 => " One other watch had the same problem.".to_owned(),
-        more => format!(" {more} other watches had the same problem.", more = grouped(more)),
+        1 => " The same happened to one other watch.".to_owned(),
+        more => format!(" The same happened to {more} other watches.", more = grouped(more)),
     };
     let sentence = format!(
         "A watch on {} from revision {} (opened on {} at {}) {}.{more}",

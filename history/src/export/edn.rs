@@ -302,7 +302,7 @@ mod tests {
 {:index 3, :type :ok, :process 1, :f :read, :value 3, :time 9, :node "n2"}
 "#
         );
-        assert_eq!(lines(KEYED, Some("z")), Err("no operation is on key \"z\"".to_owned()));
+        assert_eq!(lines(KEYED, Some("z")), Err("no operation uses key \"z\"".to_owned()));
     }
 
     #[test]

@@ -566,7 +566,7 @@ mod tests {
         assert!(
             imported(b"hello")
                 .expect_err("garbage")
-                .starts_with("x:1: not a history: expected")
+                .starts_with("x:1: not a history in a supported format: expected")
         );
     }
 

@@ -260,8 +260,8 @@ mod tests {
             (b"PK\x03\x04....", "x: this is a zip archive: unpack it"),
             (b"\x28\xb5\x2f\xfd", "x: this is compressed with zstd"),
             (b"\xff\xfe\x00\x00{\x00\x00\x00", "x: this text is in UTF-32"),
-            (b"\xff\xfea\x00b", "a text in UTF-16 that ends within a letter"),
-            (b"\xff\xfea\x00\x00\xdcb\x00", "half of a letter in a text in UTF-16"),
+            (b"\xff\xfea\x00b", "the UTF-16 file ends in the middle of a character"),
+            (b"\xff\xfea\x00\x00\xdcb\x00", "unpaired surrogate in a UTF-16 file"),
         ] {
             let error = read(bytes).expect_err("cannot be read");
             assert!(error.starts_with(expected), "{error}");

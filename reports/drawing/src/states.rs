@@ -23,7 +23,10 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
     let of = finding
         .key
         .as_ref()
-        .map_or_else(String::new, |key| format!(" of {key}"));
+        .map_or_else(String::new, |key| match key.parse::<i64>() {
+            Ok(_) => format!(" of key {key}"),
+            Err(_) => format!(" of {key}"),
+        });
     let name = words::clip(&words::visible(&format!("state{of}")), 16);
     canvas.text("name", [8.0, top + 16.0], &name);
     let top = top + layout.name_row * 1.2;

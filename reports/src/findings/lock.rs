@@ -37,8 +37,12 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
         .iter()
         .find_map(|operation| lock_of(operation, events));
     let lock = lock.filter(|_| finding.property == "lock")?;
-    let range = with_margins(range_ns(finding), events)?;
     let mut holds = holds(lock, finding, events);
+    let involved = || holds.iter().filter(|hold| hold.is_involved);
+    let first_ns = involved().map(|hold| hold.requested_ns).min();
+    let period = first_ns.zip(involved().map(Hold::end_ns).max());
+    let (from_ns, to_ns) = period.unwrap_or_else(|| range_ns(finding));
+    let range = with_margins((from_ns, to_ns.max(finding.time_ns)), events)?;
     holds.retain(|hold| hold.is_involved || hold.granted_ns <= range.1 && hold.end_ns() >= range.0);
     holds.sort_by_key(|hold| !hold.is_involved);
     let mut clients: Vec<ProcessId> = Vec::new();
@@ -58,9 +62,9 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let culprit = culprits.last().filter(|_| !holds.is_empty())?;
     let is_overlap = culprit.function == "lock";
     let seen_ns = culprit.completed_ns.unwrap_or(culprit.invoked_ns);
-    // A holder that never released the lock is known to hold it until the last operation of the finding.
+    // Without an unlock, the lock lasts until its lease expires, which the history does not show.
     let end_ns = |hold: &Hold| match hold.released_ns {
-        None if is_overlap && hold.is_involved => hold.end_ns().max(range_ns(finding).1),
+        None if is_overlap && hold.is_involved => range.1,
         _ => hold.end_ns(),
     };
     let first_end_ns = holds.iter().filter(|hold| hold.is_involved).map(end_ns).min();
@@ -76,7 +80,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
             };
             let [requested, granted, end] = [hold.requested_ns, hold.granted_ns, end_ns(hold)].map(|ns| chart.x(ns));
             let y = chart.y(row);
-            chart.canvas.line("then", [requested, y], [granted, y]);
+            chart.canvas.line("axis", [requested, y], [granted, y]);
             let class = if hold.is_involved { "bar blocked" } else { "bar ok" };
             let class = format!("{class}{}", if hold.released_ns.is_none() { " open" } else { "" });
             chart
@@ -96,8 +100,9 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     Some(Figure {
         html: at_both_widths(name, picture),
         caption: format!(
-            "The holders of {lock}. A dotted line is a client waiting, a bar runs from the grant to the unlock \
-             request, and a tick is a guarded write (gray if it was rejected). Red marks the holders in this finding."
+            "Each bar is a client holding {lock}, from the grant to the unlock request; it is dashed if no unlock \
+             succeeded. The line before a bar is the wait for the lock. A tick is a write under the lock, gray if it \
+             was rejected. The holders in this finding are red."
         ),
     })
 }

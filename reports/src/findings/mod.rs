@@ -85,7 +85,8 @@ pub(crate) fn present(report: &Report, events: &[Event], index: usize, extras: E
             timeline::inline_within(name, finding, (&report.faults, &report.leaders), width)
         })
     });
-    let messages = extras.dir.filter(|_| index == 0).and_then(messages::inline);
+    let messages = extras.dir.filter(|_| index == 0).and_then(messages::load);
+    let messages = messages.map(|sent| at_both_widths("messages", |name, width| messages::inline(name, &sent, width)));
     let data = context! {
         sentence => clean(prose::lead(finding)),
         context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
@@ -149,6 +150,7 @@ fn table(state: &Picture) -> Page {
     context! {
         caption => clean(&picture::caption(state)),
         heads => picture::HEADS.to_vec(),
+        has_entry => state.entry.is_some(),
         rows => Page::from_iter(rows),
     }
 }

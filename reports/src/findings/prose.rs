@@ -104,6 +104,7 @@ pub(super) fn footnote(finding: &Finding) -> String {
         AnomalyClass::MembersDiffer => format!("{detected}, when the replicas were compared."),
         // A user's check names its operations itself, so there was no search.
         _ if from == 0 || finding.operations.is_empty() => format!("{detected}."),
+        _ if finding.minimised.proved_again && from == to => "Confirmed by a second check.".to_owned(),
         _ if finding.minimised.proved_again => format!(
             "Reduced from {} to {}, and confirmed by a second check.",
             plural(from, "operation"),

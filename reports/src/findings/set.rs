@@ -75,17 +75,17 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let by_node = by_node.map(|(node, adds)| (node, adds.iter().filter(is_missing).count()));
     let by_node = by_node.filter(|(_, count)| *count > 0).take(NODES_MAX);
     let by_node: Vec<String> = by_node
-        .map(|(node, count)| format!("{} by {node}", grouped(count)))
+        .map(|(node, count)| format!("{} added on {node}", grouped(count)))
         .collect();
     Some(Figure {
         html: at_both_widths(name, picture),
         caption: format!(
-            "Each tick is an acknowledged add. Blue elements are in the read at {}, red ones are missing from it{}, \
-             and gray ones were added later. Red reads are missing at least one of the red elements.",
+            "Each tick is an acknowledged add. The read at {} returned the blue elements, but not the red ones{}. Gray \
+             elements were added after it. In the last row, red marks every read that is missing a red element.",
             words::moment(read.invoked_ns),
             match by_node.is_empty() {
                 true => String::new(),
-                false => format!(" (acknowledged: {})", by_node.join(", ")),
+                false => format!(" ({})", by_node.join(", ")),
             }
         ),
     })

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use tribunal_history::reason::WatchViolation;
-use tribunal_history::text::plural;
+use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, DrawnOperation, Finding, Value};
 
 use super::{Figure, at_both_widths};
@@ -15,7 +15,7 @@ use crate::words;
 /// Number of responses that are shown before and after one that matters.
 const AROUND: usize = 2;
 
-const LEFT: f64 = 104.0;
+const LEFT: f64 = 112.0;
 const HEAD: f64 = 40.0;
 const ROW: f64 = 32.0;
 
@@ -28,7 +28,7 @@ const ALL: i64 = -1;
 /// A row of the picture.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Row<'a> {
-    /// A response with events, each with its revision and key.
+    /// Consecutive events of a response, each with its revision and key.
     Events(Vec<(i64, &'a str)>),
     /// A progress notification.
     Progress(i64),
@@ -64,8 +64,9 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
     };
     Some(Figure {
         html: at_both_widths(name, picture),
-        caption: "The responses of the watch, from top to bottom in order of arrival. Each dot is an event, labeled \
-                  with its key. A progress notification promises that all events up to its revision have arrived."
+        caption: "The rows show what the watch received, in order of arrival. Each dot is an event, labeled with \
+                  its key. A bar is a progress notification, which promises that all events up to its revision have \
+                  arrived."
             .to_owned(),
     })
 }
@@ -88,7 +89,10 @@ fn responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<Row<'_>>)> {
             is_open = false;
             rows.push(Row::Compacted(number(response, "compacted")));
         } else if let Some(events) = response.get("events").and_then(Value::as_elements) {
-            rows.push(Row::Events(events.iter().filter_map(event).collect()));
+            // A step back within a response starts a new row, so that it can be seen.
+            let events: Vec<_> = events.iter().filter_map(event).collect();
+            let ascending = events.chunk_by(|one, next| one.0 <= next.0 && one != next);
+            rows.extend(ascending.map(|events| Row::Events(events.to_vec())));
         } else if response.get("canceled").is_some() {
             is_open = false;
         } else {
@@ -191,6 +195,9 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
         canvas.text(text, [x(*revision), HEAD - 10.0], &revision.to_string());
         canvas.line(line, [x(*revision), HEAD - 4.0], [x(*revision), bottom]);
     }
+    // An event is repeated or out of order only from the row on in which the watch had already reached its revision.
+    let is_step_back = [AnomalyClass::WatchRepeatedEvent, AnomalyClass::WatchOutOfOrder].contains(&class);
+    let mut is_red = !is_step_back;
     for (index, row) in rows.iter().enumerate() {
         let y = HEAD + ROW * index as f64 + 11.0;
         let (name, is_wrong) = match row {
@@ -202,7 +209,7 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
                         .map(|(_, key)| *key);
                     let keys = keys.collect::<Vec<_>>().join(" ");
                     if !keys.is_empty() {
-                        let tone = if *revision == wrong { "at wrong" } else { "at" };
+                        let tone = if is_red && *revision == wrong { "at wrong" } else { "at" };
                         canvas.titled(&words::clip(&keys, 500), |canvas| {
                             canvas.circle(tone, [x(*revision), y], 5.5)
                         });
@@ -210,7 +217,9 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
                         canvas.text("tick halo middle", [x(*revision), y + 17.0], &keys);
                     }
                 }
-                (plural(events.len(), "event"), row.revisions().contains(&wrong))
+                let is_wrong = is_red && row.revisions().contains(&wrong);
+                is_red |= events.iter().any(|(revision, _)| *revision >= wrong);
+                (plural(events.len(), "event"), is_wrong)
             }
             Row::Progress(revision) | Row::Compacted(revision) => {
                 let is_progress = matches!(row, Row::Progress(_));
@@ -229,11 +238,7 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
                 ("never received".to_owned(), true)
             }
             Row::Skipped(count) => {
-                canvas.text(
-                    "quiet halo",
-                    [4.0, y + 4.0],
-                    &format!("⋯ {}", plural(count, "response")),
-                );
+                canvas.text("quiet halo", [4.0, y + 4.0], &format!("⋯ {} more", grouped(count)));
                 continue;
             }
         };

@@ -1,6 +1,7 @@
 //! A diagram of the messages between nodes: a vertical line for each node, with time downwards. Each sending and each
 //! arrival has a row of its own, so distances show the order and not the duration; the times are given at the side.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
@@ -44,11 +45,12 @@ type Stored = (String, String, String, String, u64, Option<u64>, bool);
 /// Maximum number of messages; the earliest are left out.
 const MESSAGES_MAX: usize = 400;
 
-/// Distance between the lines of two nodes.
-const LANE: f64 = 110.0;
+/// Usual and minimum distance between the lines of two nodes.
+const LANE: f64 = 130.0;
+const LANE_MIN: f64 = 44.0;
 
 /// Position of the first line.
-const LEFT: f64 = 130.0;
+const LEFT: f64 = 110.0;
 
 const HEAD: f64 = 52.0;
 const ROW: f64 = 15.0;
@@ -59,21 +61,25 @@ const NAME_CHARS_MAX: usize = 18;
 
 /// Returns the drawing as a separate file, with a heading that describes the part of the run.
 pub fn messages_svg(heading: &str, messages: &[SentMessage]) -> String {
-    let (canvas, [_, height]) = draw(heading, messages, 640.0);
+    let (mut canvas, [_, height]) = draw("messages", messages, LANE, 640.0);
+    canvas.text("quiet", [8.0, 16.0], heading);
     canvas.standalone(height, LABEL)
 }
 
-/// Returns the content of [`MESSAGES_FILE`]: the messages of the clients in the finding, and those between the nodes.
+/// Returns the content of [`MESSAGES_FILE`]: the messages of the finding's operations, and those that their nodes
+/// exchanged with other nodes and services.
 pub fn messages_json(messages: &[SentMessage]) -> String {
     let is_client = |name: &str| {
         name.strip_prefix('c')
             .is_some_and(|number| number.parse::<u64>().is_ok())
     };
-    let has_no_client = |message: &SentMessage| !is_client(&message.from) && !is_client(&message.to);
-    let kept: Vec<_> = messages
-        .iter()
-        .filter(|message| message.is_marked || has_no_client(message))
-        .collect();
+    let marked = messages.iter().filter(|message| message.is_marked);
+    let involved: BTreeSet<&str> = marked.flat_map(|message| [&*message.from, &*message.to]).collect();
+    let is_relevant = |message: &&SentMessage| {
+        let ends = [&*message.from, &*message.to];
+        message.is_marked || !ends.into_iter().any(is_client) && ends.iter().any(|end| involved.contains(end))
+    };
+    let kept: Vec<_> = messages.iter().filter(is_relevant).collect();
     let first = kept.iter().position(|message| message.is_marked);
     let kept = first.map_or(&[][..], |first| &kept[first.saturating_sub(BEFORE)..]);
     let stored = kept.iter().map(|one| {
@@ -90,9 +96,9 @@ pub fn messages_json(messages: &[SentMessage]) -> String {
     serde_json::Value::from_iter(stored).to_string()
 }
 
-/// Returns the drawing of the [`MESSAGES_FILE`] in `dir` for a page, if there is one. The page does not embed the
-/// drawing that is stored next to it, because a run directory may come from anywhere.
-pub(crate) fn inline(dir: &Path) -> Option<String> {
+/// Reads the [`MESSAGES_FILE`] in `dir`, if there is one. The page draws the messages itself and does not embed
+/// `messages.svg`, because a run directory may come from anywhere.
+pub(crate) fn load(dir: &Path) -> Option<Vec<SentMessage>> {
     let mut bytes = Vec::new();
     let file = File::open(within(dir, MESSAGES_FILE).ok()??).ok()?;
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -109,21 +115,27 @@ pub(crate) fn inline(dir: &Path) -> Option<String> {
             is_marked,
         });
     let messages: Vec<SentMessage> = messages.collect();
-    let (canvas, [width, height]) = draw("", &messages, 0.0);
+    (!messages.is_empty()).then_some(messages)
+}
+
+/// Returns the drawing for a page; the name must be unique on it. It is wider than `width` if there are many nodes.
+pub(crate) fn inline(name: &str, messages: &[SentMessage], width: f64) -> String {
+    let lane = ((width - LEFT) / (names(messages).len() as f64 - 0.5).max(1.0)).clamp(LANE_MIN, LANE);
+    let (canvas, [width, height]) = draw(name, messages, lane, 0.0);
     let sized = format!("<svg width=\"{}\" ", number(width));
-    (!messages.is_empty()).then(|| canvas.inline(height, LABEL).replacen("<svg ", &sized, 1))
+    canvas.inline(height, LABEL).replacen("<svg ", &sized, 1)
 }
 
 const LABEL: &str = "Messages between the nodes";
 
 /// Returns the drawing with its width and height.
-fn draw(heading: &str, messages: &[SentMessage], width_min: f64) -> (Canvas, [f64; 2]) {
+fn draw(name: &str, messages: &[SentMessage], apart: f64, width_min: f64) -> (Canvas, [f64; 2]) {
     let shown = &messages[messages.len().saturating_sub(MESSAGES_MAX)..];
     let names = names(shown);
-    let width = (LEFT + LANE * names.len() as f64).max(width_min);
-    let mut canvas = Canvas::new("messages", width);
+    let width = (LEFT + apart * (names.len() as f64 - 0.5)).max(width_min);
+    let mut canvas = Canvas::new(name, width);
     let lane = |name: &str| names.iter().position(|known| *known == name).unwrap_or_default();
-    let x = |name: &str| LEFT + LANE * lane(name) as f64;
+    let x = |name: &str| LEFT + apart * lane(name) as f64;
 
     // The two ends of each message, in order of time; at equal times, a message arrives before the next one is sent.
     let mut ends: Vec<(u64, usize, bool)> = Vec::with_capacity(2 * shown.len());
@@ -133,7 +145,6 @@ fn draw(heading: &str, messages: &[SentMessage], width_min: f64) -> (Canvas, [f6
     }
     ends.sort_unstable();
     let bottom = HEAD + ROW * (ends.len() as f64 + 1.0);
-    canvas.text("quiet", [8.0, 16.0], heading);
     for name in &names {
         canvas.text("name middle", [x(name), HEAD - 14.0], &clip(name, NAME_CHARS_MAX));
         canvas.line("axis", [x(name), HEAD - 8.0], [x(name), bottom]);
@@ -253,18 +264,18 @@ mod tests {
     #[test]
     fn the_page_shows_the_messages_of_the_finding_and_of_the_nodes() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(inline(dir.path()), None);
+        assert_eq!(load(dir.path()), None);
         let mut messages = [("c1", "n1"), ("n1", "n2"), ("c2", "n2")].map(|(from, to)| message(from, to, 1, Some(2)));
         messages[0].is_marked = true;
         std::fs::write(dir.path().join(MESSAGES_FILE), messages_json(&messages)).unwrap();
-        let drawn = inline(dir.path()).unwrap();
+        let drawn = inline("messages", &load(dir.path()).unwrap(), 400.0);
         let has = |text| drawn.contains(text);
         assert!(
             has("message wrong") && has(">n2<") && !has(">c2<") && !has("<script"),
             "{drawn}"
         );
         std::fs::write(dir.path().join(MESSAGES_FILE), "[[1]]").unwrap();
-        assert_eq!(inline(dir.path()), None);
+        assert_eq!(load(dir.path()), None);
     }
 
     #[test]

@@ -454,7 +454,7 @@ mod tests {
             ("name = \"a/b\"", "nightly.toml:1:8: expected letters, digits"),
             ("[runs]\nrate = 3", "expected tables that each start with [[runs]]"),
             ("[[runs]]\nrate = []", "nightly.toml:2:8: rate has no value"),
-            ("[[runs]]\nrate = [1, 1]", "nightly.toml:2:12: \"1\" is there already"),
+            ("[[runs]]\nrate = [1, 1]", "nightly.toml:2:12: duplicate \"1\""),
             ("[[runs]]\nrate = { a = 1 }", "found table"),
             (&format!("{begin}[[accepted]]\nfailure = \"x\""), "needs its reason"),
             (&format!("{begin}[[accepted]]\nuntil = 2027-02-31"), "nightly.toml:4:"),

@@ -314,7 +314,11 @@ pub(super) fn name(index: u8) -> NodeId {
 /// Returns a trace of the model as steps to draw.
 pub(super) fn sequence(settings: &Settings, trace: &[Taken]) -> Sequence {
     let steps = trace.iter().map(|taken| {
-        let (from, to) = taken.step.between();
+        // The arrow of a vote or of a later term is the response, which is what the step describes.
+        let (from, to) = match (taken.step, taken.step.between()) {
+            (Step::Vote { .. } | Step::Learn { .. }, (asker, Some(responder))) => (responder, Some(asker)),
+            (_, request) => request,
+        };
         SequenceStep {
             from: name(from),
             to: to.map(name),

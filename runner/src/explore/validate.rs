@@ -392,8 +392,8 @@ mod tests {
         let validated = validate_files(&[("n1-0.bin", file(&said(1, 0))), ("n2-0.bin", file(&events))]);
         assert_eq!(
             line(&validated),
-            "n2 says in event 6 of its incarnation 0 that n2 leads term 1; no step of the model explains it: it did not \
-             stand for election in term 1"
+            "n2 reported a step that the model does not allow (event 6 of incarnation 0): n2 is the leader of term 1, \
+             but it was not a candidate in term 1"
         );
     }
 

@@ -80,7 +80,7 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
                 }
             });
             if let Err(error) = read {
-                let error = CheckResult::error(format!("the assertions of {name} cannot be read: {error}"));
+                let error = CheckResult::error(format!("cannot read the assertions of {name}: {error}"));
                 results.push(error.named("assertions", "Assertions"));
             }
         }

@@ -66,7 +66,7 @@ impl LogRules {
             });
             error = error.or(read
                 .err()
-                .map(|error| format!("the log of {name} cannot be read: {error}")));
+                .map(|error| format!("cannot read the log of {name}: {error}")));
         }
         let results = self.0.iter().zip(matches).map(|(rule, (count, first))| {
             let absent = format!("no match in {}", plural(total, "line"));

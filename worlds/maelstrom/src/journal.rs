@@ -113,7 +113,7 @@ impl Journal {
     pub fn close(&mut self) -> io::Result<()> {
         self.written = BYTES_MAX;
         let written = self.error.take().map_or_else(|| self.to.flush(), Err);
-        written.map_err(|error| io::Error::new(error.kind(), format!("{FILE} cannot be written: {error}")))
+        written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {FILE}: {error}")))
     }
 }
 

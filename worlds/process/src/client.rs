@@ -166,7 +166,7 @@ impl TonicClient {
                 }
                 Err(failure)
             }
-            Ok(Err(Panicked)) => Err(Failure::Broken("the answer made our gRPC library panic".to_owned())),
+            Ok(Err(Panicked)) => Err(Failure::Broken("the gRPC library panicked on the response".to_owned())),
             Err(_) => Err(Failure::Deadline),
         }
     }
@@ -190,7 +190,9 @@ impl TonicClient {
                 let answer = kv.txn(self.request(message, within)).await?;
                 Ok(Response::Txn(answer.into_inner()))
             }
-            Call::Message(_) => Err(Status::unimplemented("Messages are no part of etcd's API")),
+            Call::Message(_) => Err(Status::unimplemented(
+                "the etcd client does not support the message protocol",
+            )),
         }
     }
 
@@ -248,7 +250,9 @@ impl TonicClient {
                     .await?;
                 Ok(Served::Unlock(answer.into_inner()))
             }
-            other => Err(Status::unimplemented(format!("{other:?} is not known here"))),
+            other => Err(Status::unimplemented(format!(
+                "{other:?} is not supported by this client"
+            ))),
         }
     }
 

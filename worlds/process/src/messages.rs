@@ -183,7 +183,7 @@ impl MessageClient {
         let until = Instant::now() + within;
         // Taken out, so that an abandoned call leaves no process with an open request.
         let Some(mut running) = self.running.take() else {
-            return Err(Failure::NotSent("the client does not run".to_owned()));
+            return Err(Failure::NotSent("the client is not running".to_owned()));
         };
         running.last_id += 1;
         let message = Message::new(&*self.name, self.node.to_string(), body.with("msg_id", running.last_id));
@@ -287,14 +287,14 @@ impl MessageClient {
                     Err(_) if since.elapsed() < patience => {
                         let what = match running.is_ready {
                             true => "the client is still busy with its last request",
-                            false => "the client has not answered `init` yet; does it flush its output?",
+                            false => "the client has not responded to `init` yet; does it flush its output?",
                         };
                         return Err(Failure::NotSent(what.to_owned()));
                     }
                     Err(_) => {
                         let text = match running.is_ready {
-                            true => format!("the client did not answer within {} s", patience.as_secs()),
-                            false => format!("the client did not answer `init` within {} s", patience.as_secs()),
+                            true => format!("the client did not respond within {} s", patience.as_secs()),
+                            false => format!("the client did not respond to `init` within {} s", patience.as_secs()),
                         };
                         (Some(Trouble::unavailable(text, self.has_started)), None)
                     }
@@ -303,7 +303,7 @@ impl MessageClient {
         };
         let refused = answer.filter(|answer| !running.is_ready && answer.kind() != Some("init_ok"));
         let refused = refused.map(|answer| {
-            let text = format!("`init` was answered by {:?}", answer.kind());
+            let text = format!("the client responded to `init` with {:?}", answer.kind());
             Trouble::unavailable(text, self.has_started && answer.as_error().is_some())
         });
         running.is_ready = true;
@@ -359,11 +359,11 @@ impl Running {
         let kind = message.body.kind().unwrap_or_default();
         let kind: String = kind.chars().take(40).flat_map(char::escape_debug).collect();
         Trouble::wrong(match message.body.in_reply_to() {
-            None => format!("the client sent {kind}, which answers nothing: it has no in_reply_to"),
+            None => format!("the client sent {kind} without in_reply_to"),
             Some(reply) if (0..=self.last_id).contains(&reply) => {
-                format!("the client answered a request twice, by {kind}")
+                format!("the client responded to a request twice, with {kind}")
             }
-            Some(_) => format!("the client answered a request that it was never sent, by {kind}"),
+            Some(_) => format!("the client responded to a request that it was never sent, with {kind}"),
         })
     }
 
@@ -388,7 +388,7 @@ impl Running {
         };
         Trouble {
             code: CauseCode::ConnectionLost,
-            text: format!("the client ended ({how}){last}"),
+            text: format!("the client exited ({how}){last}"),
             is_wrong: false,
         }
     }
@@ -417,7 +417,9 @@ impl Client for MessageClient {
 
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
         let Call::Message(body) = call else {
-            return Err(Failure::NotSent("this client knows messages only".to_owned()));
+            return Err(Failure::NotSent(
+                "this client only supports the message protocol".to_owned(),
+            ));
         };
         let response = self.ask(body, within).await;
         if let Some(router) = &mut self.router {

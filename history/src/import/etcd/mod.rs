@@ -654,18 +654,18 @@ mod tests {
     fn what_is_wrong_is_named_with_its_line() {
         for (text, expected) in [
             ("{\"ClientId\":1}", "x:1:1: expected an object with ClientId"),
-            ("\n{\"ClientId\":", "x:2:12: not an operation of etcd"),
+            ("\n{\"ClientId\":", "x:2:12: not an etcd operation"),
             (
                 r#"{"ClientId":1,"Input":{"Type":"nosuch"},"Output":{}}"#,
                 "x:1:1: expected a request of type range",
             ),
             (
                 r#"{"ClientId":1,"Input":{"Type":"range"},"Output":{}}"#,
-                "x:1:1: a request of type \"range\" without its content",
+                "x:1:1: a request of type \"range\" has no content",
             ),
             (
                 r#"{"ClientId":1,"Input":{"Type":"range","Range":{}},"Call":5,"Output":{"Range":{}},"Return":4}"#,
-                "x:1:1: the operation ends at 4 and begins at 5",
+                "x:1:1: the operation ends at 4, before it starts at 5",
             ),
         ] {
             let error = read(Path::new("x"), text.as_bytes()).expect_err("wrong").to_string();

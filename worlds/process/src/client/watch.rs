@@ -63,7 +63,7 @@ impl WatchStream for GrpcWatches {
         });
         match received.await {
             Ok(received) => received.map_err(|status| failure(&status)),
-            Err(_) => Err(Failure::Broken("the answer made our gRPC library panic".to_owned())),
+            Err(_) => Err(Failure::Broken("the gRPC library panicked on the response".to_owned())),
         }
     }
 }

@@ -143,7 +143,7 @@ pub(super) async fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> 
         let mut state = shared.lock();
         let State { link_faults, links, .. } = &mut *state;
         let Some(active) = link_faults.iter_mut().find(is_this) else {
-            return Effect::NotYet("it is not in force".to_owned());
+            return Effect::NotYet("it is not in effect".to_owned());
         };
         let effect = active.proof(shared, links.as_ref());
         // The sockets are read when the cut begins, and again before it counts as proved.
@@ -158,7 +158,7 @@ pub(super) async fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> 
         }
     };
     let Ok(sockets) = tokio::task::spawn_blocking(move || bypass::sockets(&processes)).await else {
-        return unverified("the sockets of the nodes cannot be read");
+        return unverified("cannot read the sockets of the nodes");
     };
     let at = &shared.addresses;
     let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());

@@ -92,9 +92,9 @@ pub struct UnexpectedExit {
 
 impl std::fmt::Display for UnexpectedExit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ended by itself: {}", self.node, self.ending)?;
+        write!(f, "{} exited unexpectedly: {}", self.node, self.ending)?;
         if !self.last_line.is_empty() {
-            write!(f, "; its last words: {}", self.last_line)?;
+            write!(f, "; the end of its log: {}", self.last_line)?;
         }
         Ok(())
     }

@@ -71,7 +71,7 @@ pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Chan
 /// Requests the status of a node; the error is human-readable.
 pub(super) async fn ask(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
     let status = tokio::time::timeout(STATUS_TIMEOUT, request(channel, client)).await;
-    status.map_err(|_| format!("no answer within {STATUS_TIMEOUT:?}"))?
+    status.map_err(|_| format!("no response within {STATUS_TIMEOUT:?}"))?
 }
 
 /// Names the leader of each follower that has not done so: the node that leads the follower's term.

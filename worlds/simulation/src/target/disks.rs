@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tribunal_history::text::plural;
 use tribunal_history::{DiskEffect, Fault, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_simulation::{Crash, Delay, DiskCounters, DiskSettings, World as Simulator};
@@ -55,13 +56,13 @@ fn share(percent: u32) -> f64 {
 /// Returns the effect of a disk fault, from the counters of the disks.
 pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect) -> Effect {
     let (count, what): (fn(&DiskCounters) -> u64, &str) = match effect {
-        DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "syncs completed"),
-        DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "syncs failed"),
-        DiskEffect::WriteError { .. } => (|disk| disk.write_errors, "writes failed"),
-        DiskEffect::Full => (|disk| disk.full, "writes ran out of space"),
-        DiskEffect::BitRot { .. } => (|disk| disk.bits_flipped, "bits were flipped"),
-        DiskEffect::LatentSector { .. } => (|disk| disk.read_errors, "reads failed"),
-        DiskEffect::LyingSync { .. } => (|disk| disk.lying_syncs, "syncs were skipped"),
+        DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "slow sync"),
+        DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "failed sync"),
+        DiskEffect::WriteError { .. } => (|disk| disk.write_errors, "failed write"),
+        DiskEffect::Full => (|disk| disk.full, "out-of-space error"),
+        DiskEffect::BitRot { .. } => (|disk| disk.bits_flipped, "flipped bit"),
+        DiskEffect::LatentSector { .. } => (|disk| disk.read_errors, "failed read"),
+        DiskEffect::LyingSync { .. } => (|disk| disk.lying_syncs, "skipped sync"),
     };
     let sum: u64 = active
         .disks
@@ -69,8 +70,8 @@ pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect
         .map(|(node, before)| count(&simulator.disk_counters(*node)) - count(before))
         .sum();
     match sum {
-        0 => Effect::NotYet(format!("no {what}")),
-        times => Effect::Proved(format!("{times} {what}")),
+        0 => Effect::NotYet(format!("no {what} occurred")),
+        times => Effect::Proved(plural(times, what)),
     }
 }
 

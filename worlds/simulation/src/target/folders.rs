@@ -92,7 +92,7 @@ fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>)
                 let length = image.written(path).unwrap_or_default();
                 image.cut(path, length * u64::from(percent.min(100)) / 100);
             }
-            some(&last, "cut", part)
+            some(&last, "truncated", part)
         }
         FolderEffect::Restored { part } => {
             let copy = copy.ok_or("there is no older copy")?;

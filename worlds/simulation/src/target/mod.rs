@@ -254,13 +254,12 @@ impl SimTarget {
             if !is_off {
                 return Effect::NotYet(format!("the clock of {node} is unchanged"));
             }
-            proofs.push(format!(
-                "on {node}, {} ms passed in {} ms of real time, and the wall clock went from {} to {} ms",
-                shown.as_millis(),
-                passed.as_millis(),
-                wall.as_millis(),
-                now.1.as_millis()
-            ));
+            let micros = |time: Duration| time.as_micros() as f64;
+            let (clock, gained_us) = match effect {
+                ClockEffect::WallJump { .. } => ("wall clock", micros(now.1) - micros(*wall) - micros(shown)),
+                _ => ("clock", micros(shown) - micros(passed)),
+            };
+            proofs.push(format!("the {clock} of {node} shifted by {:+} ms", gained_us / 1e3));
         }
         Effect::Proved(proofs.join(", "))
     }
@@ -290,7 +289,7 @@ impl Target for SimTarget {
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         if may_lose_durable_data(fault) && !self.may_be_lost(nodes) {
             let why = format!(
-                "skipped during a membership change, or because too many nodes could lose durable data: {}",
+                "the fault on {} was unsafe during a membership change, or while other nodes could lose data",
                 names(nodes)
             );
             return Err(FaultError(why));

@@ -83,7 +83,7 @@ fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
         (
             "functions.register",
             "functions.registre",
-            "toy/store.toml:6:11: no workload is called \"registre\"",
+            "toy/store.toml:6:11: unknown workload \"registre\"",
         ),
         (
             "[client]",
