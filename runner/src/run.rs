@@ -226,7 +226,7 @@ async fn run_cluster(
             seen.unexpected_exits = cluster.unexpected_exits().iter().map(exit_sentence).collect();
             if let Err(error) = cluster.shutdown().await {
                 seen.harness_errors
-                    .push(format!("the cluster did not stop in good order: {error}"));
+                    .push(format!("the cluster did not shut down cleanly: {error}"));
             }
             if system.writes_evidence() {
                 seen.acknowledged = Some(evidence::acknowledged(dir.path()));
@@ -309,7 +309,7 @@ impl World for TestWorld<'_> {
 /// Describes a node that exited by itself.
 fn exit_sentence(exit: &UnexpectedExit) -> String {
     format!(
-        "{} ended by itself ({}); the last line of its log: {}",
+        "{} exited unexpectedly ({}); the last line of its log: {}",
         exit.node, exit.ending, exit.last_line
     )
 }
@@ -353,7 +353,7 @@ async fn supervise(
         let late = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
         stall_max = stall_max.max(late);
         if let Err(error) = recorder.flush() {
-            write_error.get_or_insert_with(|| format!("the history cannot be written: {error}; is the disk full?"));
+            write_error.get_or_insert_with(|| format!("cannot write the history: {error}; is the disk full?"));
             stop.store(true, Ordering::SeqCst);
         }
         for violation in recorder.violations() {

@@ -190,25 +190,15 @@ fn doctor_names_each_planted_mistake() {
             "said.split()[1]",
             "that is a text, not the number",
         ),
-        (
-            "client.py",
-            "\"differs\": 22",
-            "\"differs\": 0",
-            "must be answered by error 22",
-        ),
+        ("client.py", "\"differs\": 22", "\"differs\": 0", "must return error 22"),
         (
             "client.py",
             ".get(said, 0)",
             ".get(said, 11)",
-            "a definite error, and took effect all the same",
+            "a definite error, but took effect",
         ),
-        ("server.py", "if os.path.exists(path)", "if False", "is gone through n1"),
-        (
-            "server.py",
-            "values[key] == rest[0]",
-            "True",
-            "must be answered by error 22",
-        ),
+        ("server.py", "if os.path.exists(path)", "if False", "is missing on n1"),
+        ("server.py", "values[key] == rest[0]", "True", "must return error 22"),
     ]);
 }
 

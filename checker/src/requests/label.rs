@@ -138,6 +138,9 @@ impl Display for Txn {
         if !self.compares.is_empty() {
             write!(f, "if {} then ", self.compares.iter().format(" and "))?;
         }
+        if self.then.is_empty() {
+            f.write_str("nothing")?;
+        }
         write!(f, "{}", self.then.iter().format("; "))?;
         // Without conditions the else branch is never taken.
         if !self.compares.is_empty() && !self.otherwise.is_empty() {

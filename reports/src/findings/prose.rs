@@ -65,7 +65,7 @@ pub(super) fn context(finding: &Finding, report: &Report) -> String {
             function,
             ..
         } = operation;
-        Some(format!("{node} served the {function} of client {process} {role}"))
+        Some(format!("{node} served client {process}'s {function} request {role}"))
     };
     let is_other_term = |other: &&DrawnOperation| term(other).is_some() && term(other) != term(culprit);
     let other = finding.operations.iter().rfind(is_other_term);

@@ -186,7 +186,7 @@ impl Probe {
 fn describe(failure: &Failure) -> String {
     match failure {
         Failure::NotSent(why) | Failure::Broken(why) | Failure::Indefinite { text: why, .. } => why.clone(),
-        Failure::Deadline => "there was no answer in time".to_owned(),
+        Failure::Deadline => "the request timed out".to_owned(),
         Failure::Status { message, .. } => message.clone(),
     }
 }
@@ -254,20 +254,17 @@ impl SystemCheck<'_> {
         let Nodes::Started(_) = self.file.nodes else {
             (self.on_step)(
                 Status::Skipped,
-                "nodes that run already are neither paused nor restarted",
+                "nodes that are already running are not paused or restarted",
             );
             return;
         };
         let result = self.refusals(workload, &nodes).await;
         if self.report(
             result,
-            &format!("{workload} while a node is paused: what is refused is not done"),
+            &format!("{workload} while a node is paused: rejected requests have no effect"),
         ) {
             let result = self.restart(workload, &nodes).await;
-            self.report(
-                result,
-                &format!("{workload} after all nodes were killed and started again"),
-            );
+            self.report(result, &format!("{workload} after all nodes were killed and restarted"));
         }
     }
 
@@ -298,8 +295,8 @@ impl SystemCheck<'_> {
             let output = probe.eventually(&read).await?;
             if shows(&output, value_of(&write)) {
                 return Err(format!(
-                    "{} was answered by {why:?}, a definite error, and took effect all the same; answer with code 0 unless it is \
-                     certain that nothing was and will be done",
+                    "{} returned {why:?}, a definite error, but took effect; respond with code 0 unless \
+                     the request certainly has no effect",
                     write.function
                 ));
             }
@@ -329,7 +326,7 @@ impl SystemCheck<'_> {
                 .map_err(|why| format!("{node} does not serve: {why}"))?;
             if !shows(&output, value_of(&write)) {
                 return Err(format!(
-                    "a write that was acknowledged before is gone through {node}; does the store sync before it answers?"
+                    "an acknowledged write is missing on {node}; does the store sync before it responds?"
                 ));
             }
         }
@@ -354,7 +351,7 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
     let key = format!("doctor-{node}");
     let done = |op: &Op, answer: OpResult| match answer {
         OpResult::Done(output) => Ok(output),
-        OpResult::Refused(why) | OpResult::Unknown(why) => Err(format!("{} was not done: {why}", op.function)),
+        OpResult::Refused(why) | OpResult::Unknown(why) => Err(format!("{} failed: {why}", op.function)),
     };
     let has = |name: &str| {
         file.functions()
@@ -365,7 +362,7 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
     let before = done(&read, probe.perform(&read).await)?;
     if workload == Workload::Register && !before.is_null() {
         return Err(format!(
-            "a key that was never written holds {before}; answer with error 20 or the value null"
+            "a key that was never written returned {before}; respond with error 20 or the value null"
         ));
     }
     let write = probe.messages.write(&key);
@@ -381,12 +378,12 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
     if !is_right {
         let hint = match (&after, value) {
             (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
-                ": that is a text, not the number"
+                ": that is a string, not the number"
             }
             _ => "",
         };
         return Err(format!(
-            "{} answered {after} after {} of {value}{hint}",
+            "{} returned {after} after {} of {value}{hint}",
             read.function, write.function
         ));
     }
@@ -402,13 +399,13 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
         OpResult::Refused(_) => {}
         answer => {
             return Err(format!(
-                "a cas whose `from` is not the value must be answered by error 22, not {answer:?}"
+                "a cas whose `from` is not the value must return error 22, not {answer:?}"
             ));
         }
     }
     let held = done(&read, probe.perform(&read).await)?;
     match held == *value_of(&swap) {
         true => Ok(()),
-        false => Err(format!("read answered {held} after a cas to {}", value_of(&swap))),
+        false => Err(format!("read returned {held} after a cas to {}", value_of(&swap))),
     }
 }

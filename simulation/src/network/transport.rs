@@ -42,7 +42,7 @@ impl Transport for SimTransport {
         let answer = self.kernel.call(self.owner.host, (host, to), method, body);
         timeout_for(&self.kernel, self.owner.host, within, answer)
             .await
-            .unwrap_or_else(|_| Err(CallError::TimedOut(format!("no answer within {within:?}"))))
+            .unwrap_or_else(|_| Err(CallError::TimedOut(format!("timed out after {within:?}"))))
     }
 
     fn members(&self) -> Vec<MemberId> {

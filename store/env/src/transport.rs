@@ -65,7 +65,7 @@ impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Refused(why) => write!(f, "refused: {why}"),
-            Self::TimedOut(why) => write!(f, "no answer: {why}"),
+            Self::TimedOut(why) => write!(f, "no response: {why}"),
         }
     }
 }

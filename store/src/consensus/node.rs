@@ -351,7 +351,7 @@ impl<E: Env> Node<E> {
             (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.to_string(),
             (openraft_rt::Select2::Second(()), None) => {
                 match &self.inner.raft.metrics().borrow_watched().running_state {
-                    Ok(()) => self.ended("consensus has ended by itself; if it panicked, the log says so above"),
+                    Ok(()) => self.ended("consensus stopped unexpectedly; see the log for a panic"),
                     Err(error) => self.ended(&format!("consensus has stopped: {error}")),
                 }
             }
@@ -361,7 +361,7 @@ impl<E: Env> Node<E> {
     /// Returns the message for a stop after which only a restart can tell whether the data are to blame.
     fn ended(&self, why: &str) -> String {
         let remedy = self.inner.settings.remedy(Some(self.inner.own));
-        format!("{why}. Start the node again; if it ends like this once more, its data are to blame. {remedy}")
+        format!("{why}. Restart the node. If it stops again, its data is damaged. {remedy}")
     }
 
     /// Stops consensus and writes everything that is pending.

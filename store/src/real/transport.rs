@@ -169,7 +169,7 @@ impl GrpcTransport {
             if connection.silent_for() >= self.own.silence {
                 peer.drop_connection(&connection, "it answered nothing");
             }
-            CallError::TimedOut(format!("no answer within {within:?}"))
+            CallError::TimedOut(format!("timed out after {within:?}"))
         };
         if body.len() <= SHORT_BYTES
             && let Some(calls) = &connection.calls

@@ -73,8 +73,10 @@ impl AdminApi for ProcessAdmin {
         let answer = unpanicked(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
         match answer {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Refusal::from(format!("{node} did not answer within {ANSWER_WITHIN:?}"))),
-            Err(_) => Err(Refusal::from("the answer made our gRPC library panic".to_owned())),
+            Ok(Err(_)) => Err(Refusal::from(format!(
+                "{node} did not respond within {ANSWER_WITHIN:?}"
+            ))),
+            Err(_) => Err(Refusal::from("the gRPC library panicked on the response".to_owned())),
         }
     }
 
@@ -149,7 +151,7 @@ fn departure(node: NodeId, others: usize, present: usize) -> Departure {
     let majority = others / 2 + 1;
     if present < majority {
         return Departure::Later(format!(
-            "of the {others} members beside {node} {present} are there, and {majority} are a majority"
+            "{present} of the {others} members other than {node} are up, but a majority needs {majority}"
         ));
     }
     Departure::Now
@@ -172,7 +174,7 @@ where
         Ok(answer) => Ok(answer.into_inner()),
         Err(status) => Err(match failure(&status) {
             Failure::NotSent(why) => Refusal::not_sent(why),
-            Failure::Deadline => Refusal::from(format!("no answer within {ANSWER_WITHIN:?}")),
+            Failure::Deadline => Refusal::from(format!("no response within {ANSWER_WITHIN:?}")),
             Failure::Broken(why) => Refusal::from(why),
             Failure::Status { message, .. } | Failure::Indefinite { text: message, .. } => Refusal::from(message),
         }),
