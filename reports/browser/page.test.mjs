@@ -223,17 +223,20 @@ test("every label has enough contrast, and nothing is wider than a phone", async
     [passing, "#from=2.9&to=3.1"],
     ...others.map((file) => [file, ""]),
   ];
+  const problems = [];
   for (const [file, fragment] of views) {
     const page = await visit(file, { fragment });
     for (const colorScheme of ["light", "dark"]) {
       await page.emulateMedia({ colorScheme });
       const { low, measured } = await lowContrast(page);
-      assert.deepEqual(low, [], `${colorScheme} ${file}${fragment}`);
+      problems.push(...low.map((text) => `${colorScheme}: ${text}`));
       assert.ok(measured > 15);
     }
     await page.setViewportSize({ width: 420, height: 800 });
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 420, file);
+    const width = await page.evaluate(() => document.documentElement.scrollWidth);
+    if (width > 420) problems.push(`${width} pixels wide: ${await page.textContent("h1")}`);
   }
+  assert.deepEqual(problems, []);
   const page = await visit(failing);
   await page.addStyleTag({ content: "#chart .leads { fill: black !important }" });
   assert.match((await lowContrast(page)).low.join(), /n1/, "dark text on a dark shape is detected");

@@ -28,6 +28,9 @@ const KINDS_MAX: usize = 50_000;
 /// A kind is common if it was logged in more than a quarter of the run's seconds, within these bounds.
 const COMMON_SECONDS: RangeInclusive<u64> = 5..=60;
 
+/// Minimum weight of a notable line, divided by the square root of the number of seconds with its kind.
+const INTEREST_MIN: f64 = 0.55;
+
 /// Maximum distance between a notable line and a finding.
 const NEAR_NS: u64 = 3 * SECOND_NS;
 
@@ -144,13 +147,17 @@ impl Logs {
             if seconds > self.common_seconds || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
                 continue;
             }
-            let score = weight(&line.text) / (seconds as f64).sqrt() / (0.5 + distance as f64 / 1e9);
+            let interest = weight(&line.text) / (seconds as f64).sqrt();
+            if interest < INTEREST_MIN {
+                continue;
+            }
+            let score = interest / (0.5 + distance as f64 / 1e9);
             let best = best.entry(kind).or_insert((score, index));
             if score > best.0 {
                 *best = (score, index);
             }
         }
-        let mut best: Vec<_> = best.into_values().filter(|(score, _)| *score > 0.0).collect();
+        let mut best: Vec<_> = best.into_values().collect();
         best.sort_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
         best.into_iter().map(|(_, index)| index).collect()
     }

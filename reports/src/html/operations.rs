@@ -118,12 +118,26 @@ fn write_lines(value: &Value, depth: usize, text: &mut String) {
         let head = name.map_or_else(|| "-".to_owned(), |name| words::visible(name) + ":");
         let _ = write!(text, "\n{:indent$}{head}", "", indent = 2 * depth);
         // Items of lists stay on one line each, unless they are long.
-        let line = value.to_string();
+        let line = in_one_line(value);
         if depth < 6 && is_nested(value) && (name.is_some() || line.len() > 72) {
             write_lines(value, depth + 1, text);
         } else {
             let _ = write!(text, " {}", words::visible(&line));
         }
+    }
+}
+
+/// Like `Display`, with fields in reading order.
+fn in_one_line(value: &Value) -> String {
+    match value {
+        Value::Map(_) => {
+            let fields = fields(value)
+                .into_iter()
+                .map(|(name, value)| format!("{name}: {}", in_one_line(value)));
+            format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
+        }
+        Value::List(items) => format!("[{}]", items.iter().map(in_one_line).collect::<Vec<_>>().join(" ")),
+        _ => value.to_string(),
     }
 }
 
@@ -240,7 +254,8 @@ mod tests {
         );
         assert_eq!(
             complete(&txn),
-            "if:\n  - {key k5, lease 73c82b}\nthen:\n  - {txn {then [{put {key k9}}]}}\nelse:\n  - {range {end k6, key k0}}"
+            "if:\n  - {key: k5, lease: 73c82b}\nthen:\n  - {txn: {then: [{put: {key: k9}}]}}\n\
+             else:\n  - {range: {key: k0, end: k6}}"
         );
     }
 }

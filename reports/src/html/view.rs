@@ -273,6 +273,8 @@ fn checks(report: &Report) -> Vec<Page> {
 }
 
 fn property(property: &Property) -> Page {
+    // Further lines quote a log.
+    let mut lines = property.detail.lines().map(clean);
     context! {
         title => clean(&property.title),
         verdict => match (group(property), property.verdict) {
@@ -287,7 +289,8 @@ fn property(property: &Property) -> Page {
             Outcome::Unknown | Outcome::Error => "unsure",
             Outcome::Vacuous => "none",
         },
-        detail => clean(&property.detail),
+        detail => lines.next().unwrap_or_default(),
+        quoted => lines.take(ROWS_MAX).collect::<Vec<_>>().join("\n"),
     }
 }
 

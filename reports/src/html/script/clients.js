@@ -43,7 +43,7 @@ export function measure(run) {
 function operationTarget(run, operation) {
   if (!operation) return undefined;
   const { label, client, node, result, from, to, error } = operation;
-  const text = `${label}\nclient ${client} on n${node}, ${result} after ${length(run, to - from)}\n${error}`;
+  const text = `${label}\nclient ${client} on n${node}, ${result === "ok" ? "succeeded" : result} after ${length(run, to - from)}\n${error}`;
   return { text, operation };
 }
 
@@ -168,20 +168,25 @@ function drawMarked(plot, view, one, top, height) {
  * @param {number} height
  */
 function drawTags(plot, view, chosen, top, height) {
+  // The labels of a large finding would hide everything else.
+  const isCrowded = (view.finding?.operations.length ?? 0) > 5;
   let free = plot.left;
   return chosen.flatMap((operation, index) => {
+    const { label } = operation;
     const [start, end] = [plot.x(operation.from), Math.max(plot.x(operation.to), plot.x(operation.from) + 4)];
-    const limit = plot.x(chosen[index + 1]?.from ?? plot.to);
-    const wanted = Math.min(operation.label.length, 70) * CHARACTER + 12;
-    const rooms = [limit - end, start - free, end - start];
-    const room = rooms.find((room) => room >= wanted) ?? Math.max(...rooms);
-    const text = fit(operation.label, Math.min(room, wanted) - 11);
-    const width = text.length * CHARACTER + 8;
-    const left = room === rooms[0] ? end + 3 : room === rooms[1] ? start - 3 - width : start + 2;
-    free = Math.max(end, left + width);
+    const wanted = Math.min(label.length, isCrowded ? 16 : 70) * CHARACTER + 9;
+    const isInside = end - start >= Math.min(wanted, isCrowded ? 30 : 140);
+    const [before, after] = [start - free, plot.x(chosen[index + 1]?.from ?? plot.to) - end - 4];
+    const isAfter = after >= wanted || after >= before;
+    const room = (isInside ? end - start : Math.min(wanted, isAfter ? after : before)) - 8;
+    const text = fit(label, room) || fit(label.replace(/:? .*/, ""), room);
+    const width = isInside ? end - start : text.length * CHARACTER + 8;
+    const left = isInside ? start : isAfter ? end : start - width;
+    free = Math.max(end, left + width) + 4;
     if (!text) return [];
     const className = role(view, operation);
-    draw(plot.labels, "rect", { class: `tag ${className}`, x: left, y: top + 1, width, height: height - 2, rx: 3 });
+    const tag = `${isInside ? "marked inside" : "tag"} ${className}`;
+    draw(plot.labels, "rect", { class: tag, x: left, y: top + 1.5, width, height: height - 3, rx: 1 });
     draw(plot.labels, "text", { class: `label strong ${className}`, x: left + 4, y: top + height / 2 + 4 }, text);
     return [{ operation, left, right: left + width }];
   });

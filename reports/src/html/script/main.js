@@ -24,8 +24,9 @@ class Timeline {
     this.severalKeys = new Option("", "several");
     this.fillFilters();
     this.listen();
-    this.view.update(this.view.state, "from-url");
-    this.follow(location.hash, "from-url");
+    if (location.hash.includes("=")) this.follow(location.hash, "from-url");
+    else this.render();
+    requestAnimationFrame(() => setTimeout(() => performance.mark("timeline-drawn")));
   }
 
   fillFilters() {
@@ -46,6 +47,7 @@ class Timeline {
   }
 
   render() {
+    cancelAnimationFrame(this.frame);
     this.frame = 0;
     const { view } = this;
     const { run, state } = view;
@@ -84,12 +86,11 @@ class Timeline {
   }
 
   /**
-   * Shows the view in a URL's fragment, if it has one.
+   * Shows the view that a URL's fragment describes.
    * @param {string} fragment
    * @param {"step" | "from-url"} kind
    */
   follow(fragment, kind) {
-    if (!fragment.includes("=")) return;
     this.view.update(this.view.parse(fragment), kind);
     this.render();
     this.section.scrollIntoView();

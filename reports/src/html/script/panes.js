@@ -24,6 +24,7 @@ export class List {
     /** @type {Line | Operation | null} */
     this.selected = null;
     this.scroller.addEventListener("scroll", () => this.renderRows());
+    new ResizeObserver(() => this.renderRows()).observe(this.scroller);
     this.scroller.addEventListener("pointerleave", () => chart.highlight());
   }
 
@@ -159,7 +160,10 @@ export async function renderDetails(view) {
         ]
       : [
           ["Summary", item.label],
-          ["Result", `${item.result} on n${item.node}${item.completed ? ` after ${length(run, to - from)}` : ""}`],
+          [
+            "Result",
+            `${item.result === "ok" ? "succeeded" : item.result} on n${item.node}${item.completed ? ` after ${length(run, to - from)}` : ""}`,
+          ],
           ["Error", item.error],
           ...(details.operations[item.index] ?? []),
           ["Sent", moment(run, from, 6)],
