@@ -182,13 +182,13 @@ fn doctor_names_each_planted_mistake() {
             "client.py",
             "kind == \"cas\"",
             "kind == \"swap\"",
-            "cas was not done: error 10",
+            "cas failed: error 10",
         ),
         (
             "client.py",
             "int(said.split()[1])",
             "said.split()[1]",
-            "that is a text, not the number",
+            "that is a string, not the number",
         ),
         ("client.py", "\"differs\": 22", "\"differs\": 0", "must return error 22"),
         (
