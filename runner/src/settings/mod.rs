@@ -128,9 +128,13 @@ pub struct Settings {
     /// [default: 5000; in simulation, chosen by the seed]
     #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_name = "COUNT")]
     snapshot_catchup_entries: Option<u64>,
-    /// How soon every node must serve requests again after the faults are repaired
-    #[arg(help_heading = VERDICT, hide_short_help = true, long, default_value = "15s", value_parser = positive_duration, value_name = "TIME")]
-    liveness_bound: Duration,
+    /// Consistency model to check; see `tribunal list models` [default: that of the system file, or the strongest]
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "MODEL")]
+    consistency: Option<String>,
+    /// How soon every node must serve requests again after the faults are repaired [default: 15s, or that of the system
+    /// file]
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
+    liveness_bound: Option<Duration>,
     /// Minimum number of successful operations for a pass [default: 10 per second of --time-limit, fewer at low rates]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "COUNT")]
     min_ok: Option<u64>,
@@ -237,6 +241,7 @@ impl Settings {
 /// which may come from another person: a flag that names a file would write to it.
 const SETTINGS: &[&str] = &[
     "concurrency",
+    "consistency",
     "defect",
     "disk",
     "election-timeout",

@@ -92,6 +92,7 @@ impl Settings {
         let given = Self {
             workload: Some(self.workload.clone().unwrap_or_else(|| default.to_owned())),
             nodes: self.nodes.or_else(|| file.count()),
+            liveness_bound: self.liveness_bound.or(file.details()?.timeouts.recovery),
             nemesis: self.nemesis.clone().or_else(|| extensions.nemesis.faults.clone()),
             ..self.clone()
         };
@@ -121,7 +122,10 @@ impl Settings {
         let guarantee = system.file().and_then(|file| file.guarantees.get(&name.parse().ok()?));
         let consistency =
             guarantee.map(|model| consistency(model).map_err(|error| anyhow!("guarantees.{name}: {error}")));
-        let consistency = consistency.transpose()?;
+        let chosen = self.consistency.as_deref();
+        let chosen =
+            chosen.map(|model| super::values::consistency(model).map_err(|error| anyhow!("--consistency: {error}")));
+        let consistency = chosen.or(consistency).transpose()?;
         let seed = match self.seed {
             Some(seed) => seed,
             None => draw_seed()?,
@@ -251,7 +255,7 @@ impl Settings {
             heartbeat,
             election,
             snapshots,
-            liveness_bound: self.liveness_bound,
+            liveness_bound: self.liveness_bound(),
             ok_min: self
                 .min_ok
                 .unwrap_or(((seconds * 10.0_f64.min(rate / 4.0) / profile.slowdown) as u64).max(1)),
@@ -370,6 +374,10 @@ impl Settings {
             heartbeat: self.heartbeat_interval.unwrap_or(default.heartbeat),
             election: self.election_timeout.unwrap_or(default.election),
         }
+    }
+
+    fn liveness_bound(&self) -> Duration {
+        self.liveness_bound.unwrap_or(Duration::from_secs(15))
     }
 
     /// Returns the kind of disk, for nodes of the bundled store.
@@ -515,7 +523,7 @@ impl Settings {
             ("op-timeout", time(self.op_timeout)),
             ("nemesis", self.nemesis(profile).to_owned()),
             ("seed", seed.to_string()),
-            ("liveness-bound", time(self.liveness_bound)),
+            ("liveness-bound", time(self.liveness_bound())),
         ]
         .into_iter()
         .map(|(flag, value)| (flag.to_owned(), value))
@@ -523,6 +531,9 @@ impl Settings {
         let mut add = |flag: &str, value: String| {
             config.insert(flag.to_owned(), value);
         };
+        if let Some(model) = &self.consistency {
+            add("consistency", model.clone());
+        }
         match self.world {
             WorldName::Process => {
                 let shape = self.shape(seed);

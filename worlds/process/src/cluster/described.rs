@@ -252,7 +252,9 @@ impl Shared {
             let waits = |node: &&Node| node.up().is_some_and(|up| !up.ready && !up.paused && !up.killed);
             state.nodes.values().filter(waits).map(|node| node.id).collect()
         };
-        self.look_at(file, waiting).await;
+        if self.probes.has_started.get().is_some() {
+            self.look_at(file, waiting).await;
+        }
     }
 
     /// Checks nodes concurrently and records those that are ready. Returns human-readable reasons
@@ -355,6 +357,10 @@ impl Shared {
             return;
         };
         while file.leader.is_some() {
+            if self.probes.has_started.get().is_none() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                continue;
+            }
             let leader = self.poll_leader(file).await;
             self.probes.leader.set(leader);
             {

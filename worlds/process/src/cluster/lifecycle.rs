@@ -45,6 +45,7 @@ impl Shared {
                 }
             }
         }
+        let _ = self.probes.has_started.set(());
         self.set_up(file, within).await?;
         self.wait_for_leader(file, within).await
     }

@@ -43,6 +43,8 @@ impl Request {
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     clients: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
+    /// Set once all nodes have been ready. Until then, only the start polls them.
+    pub(super) has_started: OnceLock<()>,
     /// The leader of the last poll.
     pub(super) leader: KnownLeader,
     /// The first failure that waiting cannot fix, such as a missing program, with the name of the node's log for it.

@@ -15,9 +15,12 @@ use crate::system::System;
 /// Interval between checks whether the nodes are ready; each one polls them all.
 const READY_LOOK: Duration = Duration::from_millis(50);
 
+/// The interval grows up to this, so that the checks do not take CPU time from a system that starts slowly.
+const READY_LOOK_MAX: Duration = Duration::from_millis(500);
+
 impl Shared {
     pub(super) async fn wait_until_ready(&self, within: Duration, starting: bool) -> Result<(), WorldError> {
-        let deadline = Instant::now() + within;
+        let began = Instant::now();
         loop {
             let missing = match &self.config.system {
                 System::File(file) => self.missing_described(file).await,
@@ -29,10 +32,10 @@ impl Shared {
             let Some((node, what)) = missing else {
                 return Ok(());
             };
-            if Instant::now() > deadline {
+            if began.elapsed() > within {
                 return Err(self.not_ready(node, within, what));
             }
-            tokio::time::sleep(READY_LOOK).await;
+            tokio::time::sleep((began.elapsed() / 20).clamp(READY_LOOK, READY_LOOK_MAX)).await;
         }
     }
 
