@@ -12,7 +12,8 @@ export PATH=$PATH:$NODE_PATH/.bin
 
 # Debian's package for each program.
 declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromium [python3]=python3 [go]=golang-go
-  [openssl]=openssl [curl]=curl [setpriv]=util-linux [sshd]=openssh-server [ssh]=openssh-client [ip]=iproute2 [node]=nodejs [npm]=npm)
+  [openssl]=openssl [curl]=curl [setpriv]=util-linux [sshd]=openssh-server [ssh]=openssh-client [ip]=iproute2 [node]=nodejs [npm]=npm
+  [dockerd]=docker.io [podman]="podman runc netavark aardvark-dns")
 
 # Pinned, so that a new rule in a new release does not fail an unrelated change.
 linters=(ruff==0.17.8 mypy==2.5.0 check-jsonschema==0.40.0 kubernetes-validate==1.37.0)
@@ -30,6 +31,8 @@ declare -A tests_that_need=(
   [fuse]="ssh:: images:: process_world::disks:: triggers:: a_node_with_a_bad_disk on_a_disk_that_forgets"
   [tun]="ssh:: of_an_ordinary_user network::a_ network::the_ network::without_ network::link_ on_the_private_network"
   [sshd]="ssh::"
+  [docker-sandbox]="compose::under_docker"
+  [podman-sandbox]="compose::under_podman"
   [histories]="knossos_histories"
   [port-2379]="every_way_to_start_an_etcd a_folder_is_served_again"
 )
@@ -41,6 +44,7 @@ has() {
     fuse) [ -c /dev/fuse ] && (exec 3<>/dev/fuse) && { unshare -m true || unshare -Urm true; } ;;
     tun) (exec 3<>/dev/net/tun) && { unshare -n true || unshare -Urn true; } ;;
     sshd) [ -x /usr/sbin/sshd ] && [ "$(id -u)" = 0 ] ;;
+    *-sandbox) .ci/sandbox "${1%-sandbox}" true ;;
     histories) [ -d "${TRIBUNAL_HISTORIES:-}/knossos" ] ;;
     port-2379) ! (exec 3<>/dev/tcp/127.0.0.1/2379) ;;
     *) command -v "$1" ;;
@@ -62,7 +66,7 @@ install_peers() {
   if [ ${#wanted[@]} != 0 ] && has apt-get && [ "$(id -u)" = 0 ]; then
     apt-get update -q
     for program in "${wanted[@]}"; do
-      DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$program"
+      DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $program
     done
   fi
   for version in 3.5.0 3.5.1; do
@@ -75,6 +79,7 @@ install_peers() {
   has etcd-3.7.4 || build_etcd 3.7.4
   [ -x "$TRIBUNAL_PEERS/linters/bin/pip" ] || python3 -m venv "$TRIBUNAL_PEERS/linters"
   "$TRIBUNAL_PEERS/linters/bin/pip" install -q "${linters[@]}"
+  [ -d "$TRIBUNAL_PEERS/compose/bin" ] || micromamba create -q -y -p "$TRIBUNAL_PEERS/compose" -c conda-forge docker-compose
   [ -d "$TRIBUNAL_PEERS/tools/bin" ] || micromamba create -q -y -p "$TRIBUNAL_PEERS/tools" -c conda-forge "${tools[@]}"
 }
 
@@ -83,7 +88,7 @@ find_missing_peers() {
   local name filter
   skip=()
   export TRIBUNAL_MISSING=
-  for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" biome tsc etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse tun histories port-2379; do
+  for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" biome tsc etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse tun {docker,podman}-sandbox histories port-2379; do
     has "$name" && continue
     TRIBUNAL_MISSING+=" $name"
     for filter in ${tests_that_need[$name]:-}; do skip+=(--skip "$filter"); done

@@ -9,6 +9,8 @@ use tribunal_history::report::RunOutcome;
 use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_network, check_system, load_system};
 use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::program;
+use tribunal_world_process::compose::{EngineKind, remove_leftovers};
+use tribunal_world_process::helper;
 
 use super::exit::{Exit, usage};
 use super::interrupt;
@@ -33,6 +35,15 @@ const GUIDE: &str = "docs/guide/your-own-store.md";
 
 /// Runs `tribunal doctor`.
 pub fn run(args: &DoctorArgs) -> Exit {
+    for &engine in EngineKind::ALL {
+        let name = engine.program();
+        match remove_leftovers(engine, &helper::path()) {
+            Ok(0) => {}
+            Ok(1) => answer!("ok     removed the {name} containers of a run that was killed"),
+            Ok(runs) => answer!("ok     removed the {name} containers of {runs} runs that were killed"),
+            Err(error) => answer!("no     cannot remove the {name} containers of killed runs: {error}"),
+        }
+    }
     let Some(path) = &args.file else {
         return host(&args.runs_dir);
     };

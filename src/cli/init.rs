@@ -1,5 +1,7 @@
 //! `tribunal init`: writes a system file, a client and a toy store, which work together and are meant to be replaced.
 
+mod compose;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -15,13 +17,18 @@ use tribunal_world_process::system::shipped::Shipped;
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
     /// Directory to create; the system gets the same name
-    name: PathBuf,
+    #[arg(required_unless_present = "from_compose")]
+    name: Option<PathBuf>,
     /// Programming language of the client and the toy store
-    #[arg(long, value_enum, required_unless_present = "from")]
+    #[arg(long, value_enum, required_unless_present_any = ["from", "from_compose"])]
     lang: Option<Language>,
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
     #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
     from: Option<Shipped>,
+    /// Test the services of a Compose file; the files go beside it unless you name a directory, and --from adds the
+    /// client of a shipped system
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["lang", "with"])]
+    from_compose: Option<PathBuf>,
     /// Also write examples of these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     with: Vec<Part>,
@@ -151,13 +158,19 @@ impl InitArgs {
 
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
-    let name = args.name.file_name().unwrap_or_default().to_string_lossy();
-    let files = args.files(&name);
-    write(&args.name, &name, &files).map_err(usage)?;
-    let file = args.name.join("store.toml");
-    let file = shell_word(&file.display().to_string());
-    for (name, _) in files {
-        answer!("{}", args.name.join(name).display());
+    let paths = match (&args.from_compose, args.name.as_deref()) {
+        (Some(file), directory) => compose::write(file, directory, args.from).map_err(usage)?,
+        (None, directory) => {
+            let directory = directory.expect("clap requires it");
+            let name = directory.file_name().unwrap_or_default().to_string_lossy();
+            let files = args.files(&name);
+            write(directory, &name, &files).map_err(usage)?;
+            files.iter().map(|(file, _)| directory.join(file)).collect()
+        }
+    };
+    let file = shell_word(&paths[0].display().to_string());
+    for path in paths {
+        answer!("{}", path.display());
     }
     let program = program();
     answer!("\nNext: {program} doctor {file}\n      {program} run --system {file}");

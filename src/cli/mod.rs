@@ -147,6 +147,9 @@ enum Verb {
     /// Own the namespaces of a private network
     #[command(name = "__network", hide = true)]
     Network(network::NetworkArgs),
+    /// Remove the containers of a run when it ends
+    #[command(name = "__janitor", hide = true)]
+    Janitor(network::JanitorArgs),
 }
 
 /// Runs the command line and returns its exit code.
@@ -207,6 +210,7 @@ fn execute() -> Exit {
         Verb::Completions(args) => generate::completions(&args),
         Verb::Man => generate::man(),
         Verb::Seeds(args) => simulate::run_worker(args),
+        Verb::Janitor(args) => Ok(network::run_janitor(&args)),
         Verb::Network(args) => Ok(network::run(&args)),
         Verb::Child(args) => Ok(child::run(args)),
     }

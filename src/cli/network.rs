@@ -1,8 +1,10 @@
 //! `tribunal __network [TICKET]`: owns the namespaces of a private network, or checks that a process can join one.
+//! `tribunal __janitor ENGINE OWNER` removes the containers of a run when its standard input closes.
 
 use std::path::PathBuf;
 
 use clap::Args;
+use tribunal_world_process::{compose, helper};
 
 /// Arguments of `tribunal __network`.
 #[derive(Clone, Debug, Args)]
@@ -20,4 +22,21 @@ pub fn run(args: &NetworkArgs) -> u8 {
         Ok(()) => 0,
         Err(error) => error.errno().and_then(|errno| errno.try_into().ok()).unwrap_or(u8::MAX),
     }
+}
+
+/// Arguments of `tribunal __janitor`.
+#[derive(Clone, Debug, Args)]
+pub struct JanitorArgs {
+    /// Container engine
+    engine: String,
+    /// Label of the containers, networks and volumes
+    owner: String,
+}
+
+pub fn run_janitor(args: &JanitorArgs) -> u8 {
+    let Err(error) = compose::serve_janitor(&args.engine, &args.owner, &helper::path()) else {
+        return 0;
+    };
+    say!("some containers were not removed; `tribunal doctor` tries again: {error}");
+    1
 }

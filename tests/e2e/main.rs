@@ -12,6 +12,7 @@
 
 mod campaign;
 mod cluster;
+mod compose;
 mod composed_faults;
 mod extensions;
 mod images;

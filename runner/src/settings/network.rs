@@ -6,7 +6,7 @@ use anyhow::{bail, ensure};
 use tribunal_history::FaultKind;
 use tribunal_world_process::network::{PRIVATE_FAULTS, try_private_network};
 use tribunal_world_process::ssh::Survey;
-use tribunal_world_process::{NetworkMode, System, helper};
+use tribunal_world_process::{NetworkMode, System, compose, helper};
 
 use super::Settings;
 use super::values::WorldName;
@@ -19,6 +19,7 @@ pub(super) struct NetworkChoice {
     given: Option<NetworkMode>,
     /// None if neither the flag nor the system file chooses one. Never [`NetworkMode::Auto`].
     resolved: Option<NetworkMode>,
+    has_containers: bool,
 }
 
 impl NetworkChoice {
@@ -35,6 +36,26 @@ impl NetworkChoice {
                 system.name()
             );
         }
+        let compose = system.details()?.compose;
+        if let Some(compose) = &compose {
+            ensure!(
+                given != Some(NetworkMode::Proxy),
+                "containers cannot use proxies; remove --network"
+            );
+            ensure!(
+                settings.disk.as_deref() != Some("volatile"),
+                "containers cannot have a volatile disk; remove --disk, or run the image with [node]"
+            );
+            let count = settings.nodes.map_or(Ok(()), |nodes| compose.require_count(nodes));
+            count.map_err(anyhow::Error::msg)?;
+            // The cluster checks what containers need before it starts one.
+            let (resolved, has_containers) = (Some(NetworkMode::Private), true);
+            return Ok(Self {
+                given,
+                resolved,
+                has_containers,
+            });
+        }
         let mut requested = given.or(NetworkMode::of(system));
         if let Some((survey, mode)) = Survey::of(system)?.zip(requested) {
             requested = Some(survey.network(mode)?);
@@ -44,10 +65,14 @@ impl NetworkChoice {
             Some(Ok(mode)) => Some(mode),
             None => None,
         };
-        Ok(Self { given, resolved })
+        Ok(Self {
+            given,
+            resolved,
+            has_containers: false,
+        })
     }
 
-    /// Adds the faults of the private network to `possible`, or rejects a list of faults that names one without it.
+    /// Adjusts the possible faults to the network. Rejects a list of faults that names one which proxies do not have.
     pub(super) fn allow(
         &self,
         system: &System,
@@ -58,6 +83,9 @@ impl NetworkChoice {
             possible.extend(PRIVATE_FAULTS);
         }
         super::ssh::restrict(system, self.resolved.unwrap_or_default(), possible, faults)?;
+        if self.has_containers {
+            possible.retain(|kind| compose::lacks(*kind).is_none());
+        }
         let is_named = |kind: &FaultKind| faults.split(',').any(|name| name.trim() == kind.name());
         match PRIVATE_FAULTS
             .into_iter()

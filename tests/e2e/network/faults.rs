@@ -267,8 +267,8 @@ async fn each_fault_begins_and_ends_on_the_private_network() {
         probes.ask(2, "hostname").await,
         format!("n2 {}", nix::unistd::geteuid())
     );
-    let only_route = format!("{:08X}", u32::from_ne_bytes([10, 77, 0, 0]));
-    assert_eq!(probes.ask(2, "routes").await, only_route, "there is no route out");
+    let routes = [[10, 77, 0, 0], [224, 0, 0, 0]].map(|to| format!("{:08X}", u32::from_ne_bytes(to)));
+    assert_eq!(probes.ask(2, "routes").await, routes.join(" "), "there is no route out");
     probes.check_faults_of_both_networks().await;
 
     let in_order: Vec<u32> = (0..50).collect();
@@ -299,6 +299,12 @@ async fn each_fault_begins_and_ends_on_the_private_network() {
     assert_eq!(probes.datagrams((2, 1), 50).await, in_order);
     probes.end(&cut).await;
     assert_eq!(probes.datagrams((1, 2), 50).await, in_order);
+
+    probes.ask(3, "listen 239.1.1.1").await;
+    for group in ["239.1.1.1", "10.77.0.255", "255.255.255.255"] {
+        probes.ask(4, &format!("send {group} 1")).await;
+        eventually(group, async || probes.ask(3, "received").await == "0").await;
+    }
 
     let (select, direction) = (Select::All, Direction::Both);
     let cut = aimed(Fault::CutClients { select, direction }, &[2]);

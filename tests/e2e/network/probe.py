@@ -2,7 +2,7 @@
 
 ping HOST:PORT BYTES SECONDS   sends bytes to another node's echo server: `ok SECONDS`, `timeout` or `reset`
 connect HOST:PORT              opens a connection and keeps it open
-listen                         opens the UDP port of the third argument
+listen [GROUP]                 opens the UDP port of the third argument, also for broadcasts and a multicast group
 send HOST COUNT                sends numbered datagrams to that port
 received                       the numbers that have arrived since the last such request
 hostname                       the host name and the user id
@@ -45,9 +45,11 @@ def connect(peer: str) -> str:
     return "ok"
 
 
-def listen() -> str:
+def listen(group: str = "") -> str:
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    udp.bind((address(sys.argv[2])[0], UDP_PORT))
+    udp.bind(("" if group else address(sys.argv[2])[0], UDP_PORT))
+    if group:
+        udp.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(group) + bytes(4))
 
     def receive() -> None:
         while True:
@@ -59,6 +61,7 @@ def listen() -> str:
 
 def send(host: str, count: str) -> str:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
+        udp.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         for number in range(int(count)):
             udp.sendto(str(number).encode(), (host, UDP_PORT))
     return "ok"

@@ -48,6 +48,8 @@ pub struct Addresses {
     client_port: u16,
     /// The client port of n1 on 127.0.0.1, if one was given.
     base_port: Option<u16>,
+    /// The client address of each node, if the nodes are containers.
+    containers: Vec<SocketAddr>,
     is_private: bool,
     /// The address of the machine of each node, if the nodes use the network of other machines.
     machines: Vec<IpAddr>,
@@ -112,6 +114,7 @@ impl Addresses {
             block,
             client_port,
             base_port: None,
+            containers: Vec::new(),
             is_private: false,
             machines: Vec::new(),
             _claim: claim,
@@ -124,6 +127,14 @@ impl Addresses {
             probe(addresses.second_link(node))?;
         }
         Ok(addresses)
+    }
+
+    /// Returns the addresses of the same nodes in containers that serve clients at these addresses.
+    pub(crate) fn in_containers(self, containers: Vec<SocketAddr>) -> Self {
+        Self {
+            containers,
+            ..self.on_private_network()
+        }
     }
 
     /// Returns the addresses of the same nodes on the private network, where they need no links.
@@ -148,7 +159,11 @@ impl Addresses {
     /// Returns the address at which a node serves clients.
     pub fn client(&self, node: NodeId) -> SocketAddr {
         match self.is_private {
-            true => private_client(node),
+            true => self
+                .containers
+                .get(usize::from(node.0) - 1)
+                .copied()
+                .unwrap_or_else(|| private_client(node)),
             false => self.local(node),
         }
     }
@@ -190,7 +205,7 @@ impl Addresses {
             return address;
         }
         match self.is_private {
-            true => (private_address(node.0), CLIENT_PORTS[0] + port_offset).into(),
+            true => (self.client(node).ip(), self.client(node).port() + port_offset).into(),
             false => self.address(node.0 + host_offset, self.client_port + port_offset),
         }
     }

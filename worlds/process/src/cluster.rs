@@ -12,6 +12,7 @@ pub mod observer;
 mod admin;
 mod clocks;
 mod commanded;
+mod containers;
 mod damage;
 mod described;
 mod disks;
@@ -173,7 +174,9 @@ impl Cluster {
             }
         }
         let timeout = config.start_timeout;
-        let shared = Arc::new(Shared::new(config, mode, recorder)?);
+        // Setting up a network or a container engine blocks.
+        let shared = tokio::task::spawn_blocking(move || Shared::new(config, mode, recorder)).await;
+        let shared = Arc::new(shared.unwrap_or(Err(WorldError::Closed))?);
         let monitor = tokio::spawn(monitor(Arc::clone(&shared)));
         // From here on, dropping this kills what was started.
         let operator = Operator::new(ProcessAdmin::new(Arc::clone(&shared)));
@@ -183,6 +186,7 @@ impl Cluster {
             monitor,
         };
         cluster.shared.build().await?;
+        cluster.shared.start_containers().await?;
         cluster.shared.start_cluster(timeout).await?;
         Ok(cluster)
     }

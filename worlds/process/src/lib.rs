@@ -17,6 +17,7 @@ pub mod addresses;
 pub mod children;
 pub mod client;
 pub mod cluster;
+pub mod compose;
 pub mod env;
 pub mod error;
 pub mod helper;

@@ -66,7 +66,7 @@ impl Process {
     }
 
     /// Returns the state of the process; none if it has exited.
-    pub(crate) fn state(&self) -> Option<ProcessState> {
+    pub fn state(&self) -> Option<ProcessState> {
         let states = self.thread_states().ok().filter(|_| self.is_current())?;
         let threads = states.matches(|state| !matches!(state, 'Z' | 'X')).count();
         let program = fs::read_link(format!("/proc/{}/exe", self.pid)).unwrap_or_default();

@@ -9,6 +9,7 @@ use tribunal_history::NodeId;
 
 use super::ClusterConfig;
 use crate::children::Spawner;
+use crate::compose::{Container, Project};
 use crate::error::WorldError;
 use crate::host::{Host, Local};
 use crate::network::{Dialer, Site};
@@ -19,6 +20,7 @@ pub(super) fn open_hosts(
     config: &ClusterConfig,
     nodes: &[NodeId],
     dialer: &Dialer,
+    project: Option<&Arc<Project>>,
 ) -> Result<BTreeMap<NodeId, Box<dyn Host>>, WorldError> {
     let directory = |node: &NodeId| config.run_dir.join("nodes").join(node.to_string());
     let hosts = match Survey::of(&config.system).map_err(ssh_failed)? {
@@ -35,6 +37,11 @@ pub(super) fn open_hosts(
                 Ok(Box::new(remote?))
             };
             concurrently(nodes, open).map_err(ssh_failed)?
+        }
+        None if let Some(project) = project => {
+            let open =
+                |node: &NodeId| -> Box<dyn Host> { Box::new(Container::new(project.clone(), *node, dialer.clone())) };
+            nodes.iter().map(open).collect()
         }
         None => {
             let agents = Spawner::new(config.trampoline.clone())?;

@@ -35,6 +35,7 @@ use super::wiring::Wiring;
 use crate::addresses::Addresses;
 use crate::children::Spawner;
 use crate::client::ClientCuts;
+use crate::compose::Project;
 use crate::error::WorldError;
 use crate::host::{Host, Job, Running};
 use crate::link::Links;
@@ -67,6 +68,8 @@ pub(super) struct Shared {
     pub(super) probes: Probes,
     pub(super) client_cuts: ClientCuts,
     pub(super) dialer: Dialer,
+    /// The Compose project, if the nodes are containers.
+    pub(super) project: Option<Arc<Project>>,
     pub(super) recorder: Arc<dyn ClusterRecorder>,
     channels: BTreeMap<NodeId, Channel>,
     state: Mutex<State>,
@@ -132,12 +135,16 @@ impl Shared {
         // The founders report their ids once they answer.
         let founders = founders.iter().map(|&id| (id, MemberId::default())).collect();
         let membership = Membership::new(founders, spares.iter().copied());
+        let project = super::containers::project(&config)?;
         let Wiring {
             addresses,
             links,
             network,
             forwarders,
-        } = Wiring::new(&config, mode, &ids)?;
+        } = match &project {
+            Some(project) => Wiring::of_containers(&config, project, &ids)?,
+            None => Wiring::new(&config, mode, &ids)?,
+        };
         let dialer = Dialer::new(network.as_ref());
         let channel = |&id| (id, channel(&dialer, id, addresses.local(id)));
         let node = |id| Node {
@@ -150,7 +157,7 @@ impl Shared {
         Ok(Self {
             details: config.system.details_for(config.nodes)?,
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
-            hosts: open_hosts(&config, &ids, &dialer)?,
+            hosts: open_hosts(&config, &ids, &dialer, project.as_ref())?,
             troubles: Troubles::default(),
             member_changes: MemberChanges::default(),
             probes: Probes::default(),
@@ -158,6 +165,7 @@ impl Shared {
             recorder,
             channels: ids.iter().map(channel).collect(),
             dialer,
+            project,
             state: Mutex::new(State {
                 nodes: ids.iter().map(|&id| (id, node(id))).collect(),
                 links,

@@ -1,7 +1,7 @@
 //! Connections to the client ports of nodes from outside the private network.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
 use super::private::{PrivateNetwork, Site};
-use crate::addresses::{Addresses, private_client};
+use crate::addresses::Addresses;
 
 /// Pause after a failed accept, which means that there are no free descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -43,7 +43,7 @@ impl Dialer {
     /// accept connections to a node that is down, and so make requests indeterminate that were never sent.
     pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<TcpStream> {
         let stream = match &self.0 {
-            Some(network) => PrivateNetwork::connect(network, Site::Node(node), private_client(node)).await?,
+            Some(network) => PrivateNetwork::connect(network, Site::Node(node), node).await?,
             None => TcpStream::connect(address).await?,
         };
         stream.set_nodelay(true)?;
@@ -63,12 +63,12 @@ pub(crate) fn forward(
         let listener = TcpListener::bind(addresses.local(node))?;
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        tasks.spawn(accept(listener, Arc::downgrade(network), private_client(node)));
+        tasks.spawn(accept(listener, Arc::downgrade(network), node));
     }
     Ok(tasks)
 }
 
-async fn accept(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: SocketAddr) {
+async fn accept(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: NodeId) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -79,7 +79,7 @@ async fn accept(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>
     }
 }
 
-async fn carry(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: SocketAddr) {
+async fn carry(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: NodeId) {
     let carried = async {
         let mut inside = PrivateNetwork::connect(&network, Site::Clients, to).await?;
         inside.set_nodelay(true)?;

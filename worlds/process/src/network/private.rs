@@ -1,6 +1,7 @@
 //! The private network: a host for each node and one for the clients, connected by a switch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
@@ -14,7 +15,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tribunal_history::NodeId;
 use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
 
-use crate::addresses::private_address;
+use crate::addresses::{private_address, private_client};
+use crate::compose::Project;
 use crate::helper;
 use crate::link::Blocked;
 
@@ -56,6 +58,8 @@ pub(crate) struct PrivateNetwork {
     hosts: Hosts,
     /// The nodes that run on other machines.
     tunneled: Mutex<BTreeSet<NodeId>>,
+    /// The addresses of the hosts and the client port, if a Compose project has chosen them.
+    chosen: Option<(BTreeMap<Site, Ipv4Addr>, u16)>,
 }
 
 impl PrivateNetwork {
@@ -66,9 +70,7 @@ impl PrivateNetwork {
         }
         let all: Vec<Site> = nodes.iter().copied().map(Site::Node).chain([Site::Clients]).collect();
         let names: Vec<_> = all.iter().map(|site| (site.address(), site.name())).collect();
-        let mut command = Command::new(helper);
-        command.arg0("tribunal").arg("__network");
-        let hosts = Hosts::start(command, directory, &names)?;
+        let hosts = Hosts::start(network_command(helper), directory, &names)?;
         let switch = Switch::new(seed).map_err(|error| SetupError::new(Step::Helper, error))?;
         let mut sites = BTreeMap::new();
         for site in all {
@@ -80,6 +82,7 @@ impl PrivateNetwork {
             switch,
             sites,
             hosts,
+            chosen: None,
             tunneled: Mutex::default(),
         })
     }
@@ -93,14 +96,66 @@ impl PrivateNetwork {
             .insert(node);
     }
 
+    /// Like [`PrivateNetwork::start`], but creates only the host of the clients. The nodes are containers with
+    /// networks of their own; see [`PrivateNetwork::attach`].
+    pub(crate) fn between_containers(
+        helper: &Path,
+        directory: &Path,
+        project: &Project,
+        seed: u64,
+    ) -> Result<Self, SetupError> {
+        let (clients, addresses) = (Site::Clients, project.addresses().clone());
+        let names = [project.names(), &[(addresses[&clients], clients.name())]].concat();
+        let hosts = Hosts::start(network_command(helper), directory, &names)?;
+        let switch = Switch::new(seed).map_err(|error| SetupError::new(Step::Helper, error))?;
+        let peers: Vec<Ipv4Addr> = addresses.values().copied().collect();
+        let (host, device) = hosts.create_routed(&clients.name(), addresses[&clients], &peers)?;
+        switch.plug(addresses[&clients], device);
+        Ok(Self {
+            switch,
+            sites: [(clients, host)].into(),
+            hosts,
+            tunneled: Mutex::default(),
+            chosen: Some((addresses, project.port())),
+        })
+    }
+
+    /// Diverts the traffic between a container and the other hosts through the switch.
+    pub(crate) fn attach(&self, node: NodeId, namespace: &File) -> Result<(), SetupError> {
+        let own = self.address(Site::Node(node));
+        let peers: Vec<Ipv4Addr> = self.chosen.iter().flat_map(|(all, _)| all.values().copied()).collect();
+        self.switch.plug(own, Device::tun_in(namespace, own, &peers)?);
+        Ok(())
+    }
+
+    fn address(&self, site: Site) -> Ipv4Addr {
+        let chosen = self.chosen.as_ref().and_then(|(all, _)| all.get(&site).copied());
+        chosen.unwrap_or_else(|| site.address())
+    }
+
+    /// Returns the address at which a node serves clients.
+    pub(crate) fn client_address(&self, node: NodeId) -> SocketAddr {
+        match &self.chosen {
+            Some((_, port)) => (self.address(Site::Node(node)), *port).into(),
+            None => private_client(node),
+        }
+    }
+
+    /// Returns `site`, or the host of the clients if `site` is a container.
+    fn nearest(&self, site: Site) -> &Host {
+        self.sites.get(&site).unwrap_or(&self.sites[&Site::Clients])
+    }
+
     /// Returns the ticket with which a child joins a host.
     pub(crate) fn ticket(&self, site: Site) -> &Path {
-        self.sites[&site].ticket()
+        self.nearest(site).ticket()
     }
 
     /// Impairs these routes until the result is dropped.
     pub(crate) fn impair(self: &Arc<Self>, routes: impl IntoIterator<Item = Route>, impairment: Impairment) -> Rule {
-        let links = routes.into_iter().map(|(from, to)| (from.address(), to.address()));
+        let links = routes
+            .into_iter()
+            .map(|(from, to)| (self.address(from), self.address(to)));
         Rule {
             id: self.switch.add(links, impairment),
             network: Arc::downgrade(self),
@@ -109,7 +164,7 @@ impl PrivateNetwork {
 
     /// Returns the number of bytes that the switch has delivered on a route.
     pub(crate) fn delivered_bytes(&self, (from, to): Route) -> u64 {
-        self.switch.delivered_bytes((from.address(), to.address()))
+        self.switch.delivered_bytes((self.address(from), self.address(to)))
     }
 
     fn socket(&self, site: Site) -> Result<Socket, SetupError> {
@@ -123,16 +178,23 @@ impl PrivateNetwork {
             Site::Node(node) if is_tunneled(node) => Site::Clients,
             site => site,
         };
-        self.hosts.tcp_socket(&self.sites[&site]).map(Socket::from)
+        self.hosts.tcp_socket(self.nearest(site)).map(Socket::from)
     }
 
-    /// Opens a connection from a host.
-    pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: SocketAddr) -> io::Result<TcpStream> {
+    /// Opens a connection from a host to the client port of a node.
+    pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: NodeId) -> io::Result<TcpStream> {
         let network = network.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
+        let to = network.client_address(to);
         let socket = tokio::task::spawn_blocking(move || network.socket(from)).await?;
         let socket = socket.map_err(io::Error::other)?;
         TcpSocket::from_std_stream(socket.into()).connect(to).await
     }
+}
+
+fn network_command(helper: &Path) -> Command {
+    let mut command = Command::new(helper);
+    command.arg0("tribunal").arg("__network");
+    command
 }
 
 /// A rule of the switch, which ends when this is dropped.
@@ -145,8 +207,8 @@ pub(crate) struct Rule {
 impl Rule {
     /// Returns the traffic that the rule has affected on a route.
     pub(crate) fn affected(&self, (from, to): Route) -> Blocked {
-        let link = (from.address(), to.address());
-        let traffic = self.network.upgrade().map(|it| it.switch.affected(self.id, link));
+        let network = self.network.upgrade();
+        let traffic = network.map(|it| it.switch.affected(self.id, (it.address(from), it.address(to))));
         let traffic = traffic.unwrap_or_default();
         Blocked {
             bytes: traffic.bytes,
@@ -182,8 +244,7 @@ fn try_each_step(helper: &Path) -> Result<(), SetupError> {
     let node = NodeId(1);
     let network = PrivateNetwork::start(helper, directory.path(), &[node], 0)?;
 
-    let mut command = Command::new(helper);
-    command.arg0("tribunal").arg("__network");
+    let mut command = network_command(helper);
     let joined = command.arg(network.ticket(Site::Node(node))).stdin(Stdio::null());
     let joined = joined.output().map_err(|error| SetupError::new(Step::Names, error))?;
     if !joined.status.success() {

@@ -5,6 +5,7 @@
 
 mod client;
 pub(crate) mod command;
+pub(crate) mod compose;
 mod details;
 pub(crate) mod document;
 pub(crate) mod error;

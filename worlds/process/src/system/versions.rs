@@ -70,7 +70,7 @@ impl Versions {
     }
 
     /// Returns the folder of the cache.
-    pub(super) fn folder(&self) -> Option<&Path> {
+    pub(crate) fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use nix::sched::{CloneFlags, setns};
 use tappers::Interface;
 use tappers::linux::{Tap, Tun};
 
@@ -31,7 +32,9 @@ impl Device {
         let tap = Interface::new(TAP).and_then(Tap::new_named).during(Step::Device)?;
         let device = Self::new(&tap, TAP, Framing::Ethernet).during(Step::Device)?;
         netlink::set_up(TAP, Some(mac(address))).during(Step::Addresses)?;
-        netlink::add_address(TAP, address).during(Step::Addresses)?;
+        netlink::add_address(TAP, address, 24).during(Step::Addresses)?;
+        // There is no default route, which would also carry multicasts (224.0.0.0/4) and 255.255.255.255.
+        netlink::add_route(TAP, address, (Ipv4Addr::new(224, 0, 0, 0), 3)).during(Step::Addresses)?;
         Ok(device)
     }
 
@@ -39,17 +42,35 @@ impl Device {
     /// Open connections continue, and traffic to other addresses is not affected.
     ///
     /// # Errors
-    /// Returns an error if the thread lacks `CAP_NET_ADMIN` there, or if `own` is not an address of that namespace.
+    /// Returns an error if the thread lacks `CAP_NET_ADMIN` there.
     pub fn tun(own: Ipv4Addr, peers: impl IntoIterator<Item = Ipv4Addr>) -> Result<Self, SetupError> {
         let tun = Interface::new(TUN).and_then(Tun::new_named).during(Step::Device)?;
         let name = tun.name().during(Step::Device)?.name();
         let name = name.to_string_lossy();
         let device = Self::new(&tun, &name, Framing::Ip).during(Step::Device)?;
         netlink::set_up(&name, None).during(Step::Addresses)?;
+        // With its own address, the device keeps refusing connections after the namespace has lost its other ones.
+        netlink::add_address(&name, own, 32).during(Step::Addresses)?;
         for peer in peers.into_iter().filter(|peer| *peer != own) {
-            netlink::add_route(&name, own, peer).during(Step::Addresses)?;
+            netlink::add_route(&name, own, (peer, 32)).during(Step::Addresses)?;
         }
         Ok(device)
+    }
+
+    /// Like [`Device::tun`], in another network namespace.
+    ///
+    /// # Errors
+    /// Returns an error if the process lacks `CAP_SYS_ADMIN` or `CAP_NET_ADMIN`.
+    pub fn tun_in(namespace: &fs::File, own: Ipv4Addr, peers: &[Ipv4Addr]) -> Result<Self, SetupError> {
+        let inside = || {
+            setns(namespace, CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
+            Self::tun(own, peers.iter().copied())
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, inside);
+            let joined = thread.during(Step::Helper)?.join();
+            joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
     /// Creates a device from a descriptor that carries one Ethernet frame per read and write, such as a datagram socket

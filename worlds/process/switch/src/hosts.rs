@@ -39,6 +39,8 @@ use crate::packet::Framing;
 enum Request {
     /// Creates a namespace with this address, and passes its device.
     Create(Ipv4Addr),
+    /// The same with a TUN device that has routes to these peers.
+    CreateRouted(Ipv4Addr, Vec<Ipv4Addr>),
     /// Passes a new TCP socket in this namespace.
     Socket(i32),
 }
@@ -105,7 +107,35 @@ impl Hosts {
     /// # Errors
     /// Returns the step that this machine does not allow.
     pub fn create(&self, name: &str, address: Ipv4Addr) -> Result<(Host, Device), SetupError> {
-        let (namespace, fd) = self.request(&Request::Create(address))?;
+        self.create_with(name, address, &Request::Create(address), Framing::Ethernet)
+    }
+
+    /// Like [`Hosts::create`], with a TUN device that reaches `peers`. Use it if the other hosts have TUN devices.
+    ///
+    /// # Errors
+    /// Returns the step that this machine does not allow.
+    pub fn create_routed(
+        &self,
+        name: &str,
+        address: Ipv4Addr,
+        peers: &[Ipv4Addr],
+    ) -> Result<(Host, Device), SetupError> {
+        self.create_with(
+            name,
+            address,
+            &Request::CreateRouted(address, peers.to_vec()),
+            Framing::Ip,
+        )
+    }
+
+    fn create_with(
+        &self,
+        name: &str,
+        address: Ipv4Addr,
+        request: &Request,
+        framing: Framing,
+    ) -> Result<(Host, Device), SetupError> {
+        let (namespace, fd) = self.request(request)?;
         let contents = Ticket {
             helper: self.helper.id(),
             namespace,
@@ -115,7 +145,6 @@ impl Hosts {
         let ticket = self.directory.join(format!("{address}.json"));
         let contents = serde_json::to_vec(&contents).during(Step::Helper)?;
         fs::write(&ticket, contents).during(Step::Helper)?;
-        let framing = Framing::Ethernet;
         Ok((Host { namespace, ticket }, Device { fd, framing }))
     }
 
@@ -200,14 +229,15 @@ fn gain_privileges() -> Result<(), SetupError> {
 }
 
 fn handle(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd), SetupError> {
+    let mut keep = |device: Device| {
+        let namespace = File::open("/proc/self/ns/net").during(Step::NetworkNamespace)?;
+        let number = namespace.as_raw_fd();
+        namespaces.push(namespace);
+        Ok((number, device.fd))
+    };
     match *request {
-        Request::Create(address) => {
-            let device = new_network(address)?;
-            let namespace = File::open("/proc/self/ns/net").during(Step::NetworkNamespace)?;
-            let number = namespace.as_raw_fd();
-            namespaces.push(namespace);
-            Ok((number, device.fd))
-        }
+        Request::Create(address) => keep(new_network(|| Device::tap(address))?),
+        Request::CreateRouted(address, ref peers) => keep(new_network(|| Device::tun(address, peers.iter().copied()))?),
         Request::Socket(number) => {
             let namespace = namespaces.iter().find(|namespace| namespace.as_raw_fd() == number);
             let namespace = namespace.ok_or(Errno::EBADF).during(Step::Helper)?;
@@ -219,10 +249,10 @@ fn handle(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd
     }
 }
 
-/// Moves this process to a new network namespace with this address.
-fn new_network(address: Ipv4Addr) -> Result<Device, SetupError> {
+/// Moves this process to a new network namespace with this device.
+fn new_network(device: impl FnOnce() -> Result<Device, SetupError>) -> Result<Device, SetupError> {
     unshare(CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
-    let device = Device::tap(address)?;
+    let device = device()?;
     netlink::set_up("lo", None).during(Step::Addresses)?;
     // Lets any user listen on any port of this namespace. In a container, /proc/sys is read-only.
     let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
@@ -243,7 +273,7 @@ pub fn isolate(
 ) -> Result<Device, SetupError> {
     let resolver = write_resolver(directory, names).during(Step::Names)?;
     gain_privileges()?;
-    let device = new_network(address)?;
+    let device = new_network(|| Device::tap(address))?;
     set_names(name, &resolver)?;
     Ok(device)
 }

@@ -57,19 +57,23 @@ pub(crate) fn set_up(device: &str, mac: Option<[u8; 6]>) -> io::Result<()> {
     request(RTM_NEWLINK, 0, &[&[0; 8], &up, &up, &name, &queue, &mac])
 }
 
-/// Gives a device an address in a /24 network.
-pub(crate) fn add_address(device: &str, address: Ipv4Addr) -> io::Result<()> {
-    let [a, b, c, _] = address.octets();
+/// Gives a device an address in a network with this prefix length.
+pub(crate) fn add_address(device: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
+    let last = u32::MAX
+        .checked_shr(prefix.into())
+        .map(|hosts| address.to_bits() | hosts);
     let own = attribute(IFA_LOCAL, &address.octets());
-    let broadcast = attribute(IFA_BROADCAST, &[a, b, c, 255]);
-    let header = [AF_INET as u8, 24, 0, 0];
+    let broadcast = last
+        .map(|all| attribute(IFA_BROADCAST, &all.to_be_bytes()))
+        .unwrap_or_default();
+    let header = [AF_INET as u8, prefix, 0, 0];
     request(RTM_NEWADDR, NLM_F_CREATE, &[&header, &index(device)?, &own, &broadcast])
 }
 
-/// Routes the packets for `peer` into a device, with the source address `own`. The route ends with the device.
-pub(crate) fn add_route(device: &str, own: Ipv4Addr, peer: Ipv4Addr) -> io::Result<()> {
+/// Routes the packets for an address and its prefix length into a device, with the source address `own`. The route ends with the device.
+pub(crate) fn add_route(device: &str, own: Ipv4Addr, (peer, prefix): (Ipv4Addr, u8)) -> io::Result<()> {
     let parts: [&[u8]; 6] = [
-        &[AF_INET as u8, 32, 0, 0],
+        &[AF_INET as u8, prefix, 0, 0],
         &[RT_TABLE_MAIN, RTPROT_BOOT, RT_SCOPE_LINK, RTN_UNICAST],
         &[0; 4], // flags
         &attribute(RTA_DST, &peer.octets()),

@@ -24,6 +24,8 @@ pub struct Details {
     pub network: Option<crate::NetworkMode>,
     /// The SSH hosts on which the nodes run.
     pub(crate) ssh: Option<super::SshHosts>,
+    /// The services of a Compose file, if they are the nodes.
+    pub compose: Option<crate::compose::Compose>,
     /// The kinds of node.
     pub roles: Roles,
     /// The nodes to which clients send their requests.

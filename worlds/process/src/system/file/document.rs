@@ -9,6 +9,7 @@ use toml::Spanned;
 
 use super::client::{ClientTable, workload_of};
 use super::command::{Words, command, probe, steps};
+use super::compose;
 use super::error::Mistake;
 use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, endpoints_of};
@@ -18,6 +19,7 @@ use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
 use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
 use crate::NetworkMode;
+use crate::compose::EngineKind;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
 #[derive(Deserialize)]
@@ -50,6 +52,16 @@ pub(crate) struct Document {
     /// Commands, joined by `&&`, that run once after all nodes are ready, with the placeholders of the first node that
     /// serves clients. `@client` sends the request `setup` to the client.
     setup: Option<Spanned<Words>>,
+
+    /// A Compose file whose services are the nodes, in place of `[node]`. Commands such as `ready` run in the containers.
+    compose: Option<Spanned<String>>,
+    /// The services of the Compose file that are the nodes n1, n2 and so on. Default: all of them.
+    services: Option<Spanned<Vec<Spanned<String>>>>,
+    /// The port inside the containers at which the nodes serve clients. Default: the first port that the first node
+    /// exposes or publishes.
+    port: Option<Spanned<u16>>,
+    /// The engine that runs the Compose file. Default: the first one that responds.
+    engine: Option<Spanned<EngineKind>>,
 
     /// The network between the nodes: "private" gives each node its own host, "proxy" uses TCP proxies on loopback
     /// addresses, and "auto" is private where the machine allows it. Default: "proxy".
@@ -104,8 +116,15 @@ impl Document {
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
         let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
         let own_faults: Vec<String> = self.fault.keys().map(|name| name.get_ref().clone()).collect();
+        let keys = (self.services, self.port, self.engine);
+        let (containers, compose) = compose::check(self.compose, keys, self.network.as_ref(), &folder)?.unzip();
         let started = |(node, roles)| (Nodes::Started(node), roles);
         let (nodes, roles) = match (self.node, self.role.first().map(Spanned::span), self.endpoints) {
+            (None, None, None) if let Some(node) = &containers => started((node.clone(), Roles::default())),
+            _ if let Some(compose) = &compose => {
+                let message = "`compose` replaces [node], [[role]] and `endpoints`; keep one of them";
+                return Err((compose.offset..compose.offset + 1, message.to_owned()));
+            }
             (Some(node), None, None) => started(node::single(node, &own_faults)?),
             (None, Some(_), None) => started(node::roles(self.role, &own_faults)?),
             (None, None, Some(endpoints)) => (Nodes::Running(endpoints_of(endpoints)?), Roles::default()),
@@ -130,6 +149,10 @@ impl Document {
         }
 
         let mut nodes = nodes;
+        if let Some(hosts) = self.hosts.as_ref().filter(|_| compose.is_some()) {
+            let message = "Compose runs its containers on this machine; remove `hosts` or `compose`";
+            return Err((hosts.span(), message.to_owned()));
+        }
         let ssh = ssh::check(self.hosts, self.ssh, (&mut nodes, &roles), &folder)?;
 
         let name = match self.name {
@@ -165,7 +188,11 @@ impl Document {
             membership: membership.transpose()?,
 
             ssh,
-            network: self.network.map(Spanned::into_inner),
+            network: compose
+                .as_ref()
+                .map(|_| NetworkMode::Private)
+                .or(self.network.map(Spanned::into_inner)),
+            compose,
             roles,
             route,
             timeouts: self.timeouts.check()?,

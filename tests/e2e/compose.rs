@@ -1,0 +1,47 @@
+//! Nodes that are the services of a Compose file. Each test runs a scenario of `compose/scenarios.sh` beside an engine
+//! of its own, in namespaces without a route out (`.ci/sandbox`).
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::{program, skip};
+
+fn scenario(engine: &str, name: &str) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut sandbox = Command::new(root.join(".ci/sandbox"));
+    sandbox.arg(engine).arg(root.join("tests/e2e/compose/scenarios.sh"));
+    let output = sandbox.args([engine, name]).env("TRIBUNAL", program()).output();
+    let output = output.expect("bash runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    match output.status.code() {
+        Some(0) => print!("{text}"),
+        Some(125) => skip(text.trim()),
+        _ => panic!("{text}"),
+    }
+}
+
+#[test]
+fn under_docker_the_toy_passes_and_its_bug_is_found() {
+    scenario("docker", "verdicts");
+}
+
+#[test]
+fn under_podman_the_toy_passes_and_its_bug_is_found() {
+    scenario("podman", "verdicts");
+}
+
+#[test]
+fn under_docker_nothing_is_left_after_a_kill_during_each_fault() {
+    scenario("docker", "killed");
+}
+
+#[test]
+fn under_docker_the_next_run_or_doctor_removes_abandoned_containers() {
+    scenario("docker", "abandoned");
+}
+
+#[test]
+fn under_docker_mistakes_are_reported_before_anything_starts() {
+    scenario("docker", "rejected");
+}

@@ -1,0 +1,107 @@
+#!/usr/bin/env bash
+# Usage, inside .ci/sandbox: scenarios.sh ENGINE SCENARIO. TRIBUNAL names the binary.
+tests=$(cd "$(dirname "$0")/.." && pwd)
+source "$tests/../../.ci/lib.sh"
+engine=$1
+[ "$(hostname)" = sandbox ] || fail "run this inside .ci/sandbox"
+cd "$scratch" || exit 1
+export XDG_CACHE_HOME=$scratch/cache BUG=none
+
+python3 "$tests/toy/make_image.py" toy.tar
+expect 0 "$engine" load --input toy.tar
+cp "$tests/compose/compose.yaml" .
+expect 0 "$tribunal" init --from-compose compose.yaml
+cp "$tests/toy/client.py" .
+sed -i "1i engine = \"$engine\"" store.toml
+expect 0 "$engine" run --detach --name bystander --network none localhost/toy:1 python3 -S -c 'import time; time.sleep(900)'
+run=("$tribunal" run --system store.toml --seed 1 --keys 2 --min-ok 10 --no-sensitivity)
+
+labeled() {
+  "$engine" container ls -aq --filter label=tribunal.owner
+  "$engine" network ls -q --filter label=tribunal.owner
+  "$engine" volume ls -q --filter label=tribunal.owner
+}
+
+is_clean() {
+  [ -z "$(labeled)" ]
+}
+
+eventually() {
+  local deadline=$((SECONDS + 120))
+  until "$@"; do
+    [ $SECONDS -lt $deadline ] || fail "not within two minutes: $*"
+    sleep 0.1
+  done
+}
+
+# Starts a run whose only fault lasts for minutes, and returns once that has taken effect. Sets `pid`.
+during() {
+  printf '[[steps]]\nfault = "%s"\ntarget = "n2"\nfor = "5m"\n' "$1" >"$1.toml"
+  rm -rf runs
+  "${run[@]}" --nemesis "$1.toml" --time-limit 10m >run.log 2>&1 &
+  pid=$!
+  has_effect() {
+    kill -0 $pid || fail "$(cat run.log)"
+    grep -qs '"action":"effective"' runs/run/latest/history.jsonl
+  }
+  eventually has_effect
+}
+
+verdicts() {
+  printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "3s"\n' pause n2 kill n1 isolate n1 >faults.toml
+  expect 0 "${run[@]}" --nemesis faults.toml --time-limit 15s
+  for kind in pause kill isolate; do
+    zgrep -q "\"action\":\"effective\",\"kind\":\"$kind\"" runs/run/latest/history.jsonl.gz || fail "$kind had no effect"
+  done
+  is_clean || fail "left after a run: $(labeled)"
+  BUG=stale-reads expect 1 "${run[@]}" --nemesis isolate --nemesis-interval 2s --time-limit 2m --fail-fast
+}
+
+killed() {
+  for fault in kill pause isolate; do
+    during $fault
+    began=${EPOCHREALTIME/./}
+    kill -9 $pid
+    eventually is_clean
+    echo "$fault: everything was removed after $(((${EPOCHREALTIME/./} - began) / 1000)) ms"
+  done
+}
+
+abandoned() {
+  for cleaner in "doctor store.toml --op-timeout 5s" "run --system store.toml --nemesis none --time-limit 1s --min-ok 1"; do
+    during pause
+    kill -9 "$(pgrep -P $pid -f __janitor)" $pid
+    wait $pid
+    ! is_clean || fail "nothing was left to remove"
+    expect 0 "$tribunal" $cleaner
+    is_clean || fail "left after $cleaner: $(labeled)"
+  done
+}
+
+rejected() {
+  rejects() { # rejects TEXT COMMAND…
+    expect 4 "${@:2}"
+    grep -qF -- "$1" out err || fail "no \"$1\" in: $(cat out err)"
+    is_clean || fail "something was started: $(labeled)"
+  }
+  rejects "names a remote engine" env DOCKER_HOST=tcp://127.0.0.1:1 "${run[@]}"
+  rejects "docker is not in PATH" env PATH=/nonexistent "${run[@]}"
+  LC_ALL=C sed 's/"architecture": "a[mr][dm]64"/"architecture": "s390x"/; s,localhost/toy:1,localhost/toy:2,' toy.tar >foreign.tar
+  expect 0 "$engine" load --input foreign.tar
+  sed -i.own s/toy:1/toy:2/ compose.yaml
+  rejects "is for s390x" "${run[@]}"
+  sed 's/^  data:/  data: {external: true}/' compose.yaml.own >compose.yaml
+  rejects "volumes.data is external" "${run[@]}"
+
+  # A shell would create the file.
+  hostile='a b;$(touch touched).yaml'
+  mv compose.yaml.own "$hostile"
+  rm store.toml client.py
+  expect 0 "$tribunal" init --from-compose "$hostile"
+  cp "$tests/toy/client.py" .
+  expect 0 "$tribunal" run --system store.toml --nemesis none --time-limit 1s --min-ok 1
+  [ ! -e touched ] || fail "a file name reached a shell"
+}
+
+"$2"
+[ "$("$engine" inspect --format '{{.State.Status}}' bystander)" = running ] || fail "another container was touched"

@@ -1,0 +1,246 @@
+//! The command line of Docker or Podman. Every argument is a word of its own; no shell is involved.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+
+use crate::helper;
+
+/// Timeout of a command that does not build or pull.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Maximum size of a command's output, in bytes.
+const OUTPUT_MAX: u64 = 16 << 20;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A container engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum EngineKind {
+    /// Docker Engine.
+    Docker,
+    /// Podman, with its API socket.
+    Podman,
+}
+
+impl EngineKind {
+    /// Every engine, in the order in which they are tried.
+    pub const ALL: &[Self] = &[Self::Docker, Self::Podman];
+
+    /// Returns the name of its program.
+    pub fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+        }
+    }
+}
+
+/// An engine on this machine.
+#[derive(Debug)]
+pub(super) struct Engine {
+    pub(super) kind: EngineKind,
+    pub(super) helper: PathBuf,
+    /// The words that run Compose, and the `DOCKER_HOST` that it needs.
+    compose: OnceLock<(Vec<&'static str>, Option<String>)>,
+    is_closed: AtomicBool,
+}
+
+impl Engine {
+    pub(super) fn new(kind: EngineKind, helper: &Path) -> Self {
+        Self {
+            kind,
+            helper: helper.to_owned(),
+            compose: OnceLock::new(),
+            is_closed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the wanted engine, or else the first one that responds.
+    pub(super) fn find(wanted: Option<EngineKind>, helper: &Path) -> Result<Self, String> {
+        let mut reasons = String::new();
+        for &kind in wanted.as_ref().map_or(EngineKind::ALL, std::slice::from_ref) {
+            let engine = Self::new(kind, helper);
+            match engine.check() {
+                Ok(()) => return Ok(engine),
+                Err(reason) => reasons += &format!("\n  {reason}"),
+            }
+        }
+        Err(format!(
+            "no container engine is available; install and start Docker or Podman{reasons}"
+        ))
+    }
+
+    /// Returns an error unless the engine is installed, runs on this machine and responds.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let program = self.kind.program();
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
+            return Err(format!("{program} is not in PATH"));
+        }
+        let variable = match self.kind {
+            EngineKind::Docker => "DOCKER_HOST",
+            EngineKind::Podman => "CONTAINER_HOST",
+        };
+        if std::env::var(variable).is_ok_and(|host| !host.is_empty() && !host.starts_with("unix://")) {
+            return Err(format!(
+                "{variable} names a remote engine, but the containers must run on this machine; unset it"
+            ));
+        }
+        self.run(&["version"]).map(drop)
+    }
+
+    /// Returns an error if the engine has this image, and it is for another kind of CPU.
+    pub(super) fn check_architecture(&self, image: &str) -> Result<(), String> {
+        let own = match std::env::consts::ARCH {
+            "x86_64" => "amd64",
+            "aarch64" => "arm64",
+            _ => return Ok(()),
+        };
+        match self.run(&["image", "inspect", "--format", "{{.Architecture}}", "--", image]) {
+            Ok(found) if !found.is_empty() && found != own => Err(format!(
+                "the image {image} is for {found}, and this machine is {own}; use an image for {own}, or set `platform` \
+                 in the service to emulate it"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the command that runs the engine's program. It dies with the calling thread.
+    pub(super) fn command(&self, arguments: &[impl AsRef<OsStr>]) -> Command {
+        let mut command = helper::command(&self.helper, None);
+        command.arg(self.kind.program()).args(arguments);
+        command
+    }
+
+    /// Runs the engine's program, and returns its trimmed output.
+    pub(super) fn run(&self, arguments: &[&str]) -> Result<String, String> {
+        let title = format!("{} {}", self.kind.program(), arguments[0]);
+        self.output(&title, self.command(arguments), TIMEOUT)
+    }
+
+    /// Runs Compose on a file, and returns its trimmed output.
+    pub(super) fn compose(
+        &self,
+        project: &str,
+        file: &Path,
+        arguments: &[&str],
+        within: Duration,
+    ) -> Result<String, String> {
+        let (words, host) = match self.compose.get() {
+            Some(found) => found,
+            None => self.find_compose().map(|found| self.compose.get_or_init(|| found))?,
+        };
+        let mut command = helper::command(&self.helper, None);
+        command.args(words).args(["--project-name", project, "--file"]);
+        command.arg(file).args(arguments);
+        command.envs(host.iter().map(|host| ("DOCKER_HOST", host)));
+        self.output(&format!("{} {}", words.join(" "), arguments[0]), command, within)
+    }
+
+    fn find_compose(&self) -> Result<(Vec<&'static str>, Option<String>), String> {
+        let host = match self.kind {
+            EngineKind::Docker => None,
+            EngineKind::Podman => {
+                let socket = self.run(&["info", "--format", "{{.Host.RemoteSocket.Path}}"])?;
+                let socket = socket.trim_start_matches("unix://");
+                if !Path::new(socket).exists() {
+                    return Err(format!(
+                        "Compose needs Podman's socket {socket}; start it with `systemctl start podman.socket`"
+                    ));
+                }
+                Some(format!("unix://{socket}"))
+            }
+        };
+        let works = |words: &Vec<&str>| {
+            let mut command = helper::command(&self.helper, None);
+            command.args(words).arg("version");
+            self.output("", command, TIMEOUT).is_ok()
+        };
+        let words = [vec!["docker", "compose"], vec!["docker-compose"]]
+            .into_iter()
+            .find(works);
+        let missing = "neither `docker compose` nor `docker-compose` runs; install Docker Compose 2 or later";
+        Ok((words.ok_or(missing)?, host))
+    }
+
+    fn output(&self, title: &str, command: Command, within: Duration) -> Result<String, String> {
+        let failed = |error: io::Error| format!("cannot run `{title}`: {error}");
+        let mut errors = tempfile::tempfile().map_err(failed)?;
+        let ran = errors
+            .try_clone()
+            .and_then(|errors| self.execute(command, errors, within, OUTPUT_MAX));
+        match ran.map_err(failed)? {
+            (Some(status), output) if status.success() => Ok(String::from_utf8_lossy(&output).trim().to_owned()),
+            (Some(_), _) => {
+                let errors = read(&mut errors, OUTPUT_MAX).map_err(failed)?;
+                let errors = String::from_utf8_lossy(&errors);
+                let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+                Err(format!(
+                    "`{title}` failed: {}",
+                    last.chars().take(500).collect::<String>()
+                ))
+            }
+            (None, _) => Err(format!("`{title}` did not finish within {within:?}")),
+        }
+    }
+
+    /// Runs a command with its standard error in `errors`. Returns its exit status, unless it timed out or the engine
+    /// was closed, and the start of its output.
+    pub(super) fn execute(
+        &self,
+        mut command: Command,
+        errors: File,
+        within: Duration,
+        output_max: u64,
+    ) -> io::Result<(Option<ExitStatus>, Vec<u8>)> {
+        let mut output = tempfile::tempfile()?;
+        command.stdout(output.try_clone()?).stderr(errors);
+        let status = self.finish(spawn(&mut command)?, within)?;
+        Ok((status, read(&mut output, output_max)?))
+    }
+
+    /// Waits for a child, and kills it if it takes too long or the engine is closed.
+    pub(super) fn finish(&self, mut child: Child, within: Duration) -> io::Result<Option<ExitStatus>> {
+        let deadline = Instant::now() + within;
+        while Instant::now() < deadline && !self.is_closed() {
+            if let Some(status) = child.try_wait()? {
+                return Ok(Some(status));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        child.kill()?;
+        child.wait().map(|_| None)
+    }
+
+    /// Interrupts every running command, and every later one.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+}
+
+/// Starts a command in its own process group, which Ctrl-C does not reach.
+pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
+    std::os::unix::process::CommandExt::process_group(command, 0);
+    command.stdin(Stdio::null()).spawn()
+}
+
+fn read(file: &mut File, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.take(bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}

@@ -1,0 +1,285 @@
+//! Turns the output of `compose config` into a project that shares nothing with the user's own, and in which each node
+//! keeps its address across restarts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::Ipv4Addr;
+
+use serde_json::{Map, Value, json};
+use tribunal_history::NodeId;
+
+use super::janitor::LABEL;
+use crate::network::Site;
+
+/// A range of addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Subnet {
+    first: u32,
+    prefix: u32,
+}
+
+impl Subnet {
+    fn parse(text: &str) -> Option<Self> {
+        let (address, prefix) = text.split_once('/')?;
+        let prefix = prefix.parse().ok().filter(|prefix| (1..=30).contains(prefix))?;
+        let first = address.parse::<Ipv4Addr>().ok()?.to_bits() & (u32::MAX << (32 - prefix));
+        Some(Self { first, prefix })
+    }
+
+    /// Returns the addresses for hosts from the top down. Engines assign them from the bottom up.
+    fn descending(self) -> impl Iterator<Item = Ipv4Addr> {
+        let last = self.first | (u32::MAX >> self.prefix);
+        (self.first + 2..last).rev().map(Ipv4Addr::from_bits)
+    }
+}
+
+/// Returns a random /24 network in `10.128.0.0/9` that no narrower route of this machine uses.
+pub(super) fn free_subnet() -> Result<Subnet, String> {
+    let table = fs::read_to_string("/proc/net/route").unwrap_or_default();
+    let route = |line: &str| {
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        let field = |index: usize| u32::from_str_radix(fields.get(index)?, 16).ok().map(u32::from_be);
+        Some((field(1)?, field(7)?))
+    };
+    let routes: Vec<(u32, u32)> = table.lines().filter_map(route).collect();
+    let is_free = |first: &u32| {
+        let overlaps = |(to, mask): &(u32, u32)| mask.count_ones() > 8 && (first ^ to) & mask & !0xff == 0;
+        !routes.iter().any(overlaps)
+    };
+    let random = RandomState::new();
+    let mut candidates = (0..100).map(|attempt| 0x0a80_0000 | (random.hash_one(attempt) as u32 & 0x007f_ff00));
+    let first = candidates.find(is_free);
+    let first = first.ok_or("10.128.0.0/9 has no free network; set a `subnet` for the network in the Compose file")?;
+    Ok(Subnet { first, prefix: 24 })
+}
+
+/// The project to start.
+#[derive(Debug)]
+pub(super) struct Rewritten {
+    pub(super) config: Value,
+    pub(super) addresses: BTreeMap<Site, Ipv4Addr>,
+    /// Every name of every node.
+    pub(super) names: Vec<(Ipv4Addr, String)>,
+    /// The images of the services that do not ask for another platform.
+    pub(super) native_images: BTreeSet<String>,
+}
+
+/// Returns the object under a key, which is created if it is missing or null.
+fn object<'a>(parent: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<String, Value> {
+    let value = parent.entry(key).or_insert(Value::Null);
+    if !value.is_object() {
+        *value = json!({});
+    }
+    value.as_object_mut().expect("it was just made an object")
+}
+
+fn children(parent: &mut Map<String, Value>, key: &str) -> Vec<String> {
+    object(parent, key).keys().cloned().collect()
+}
+
+/// Rewrites `config`. `nodes` are the services that become n1, n2, …, and `spare` is used if their network has no subnet.
+pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subnet) -> Result<Rewritten, String> {
+    let network = network_of(&config, nodes)?;
+    let pools = config["networks"][&network]["ipam"]["config"].as_array();
+    let given = pools
+        .into_iter()
+        .flatten()
+        .find_map(|pool| Subnet::parse(pool["subnet"].as_str()?));
+    // Finds the addresses that the file assigns, to services and to gateways.
+    let text = config.to_string();
+    let mut free = given.unwrap_or(spare).descending();
+    let mut allocate = || {
+        let address = free.find(|address| !text.contains(&format!("\"{address}\"")));
+        address.ok_or_else(|| format!("the subnet of the network {network:?} is too small; use a shorter prefix"))
+    };
+
+    let Value::Object(mut config) = config else {
+        return Err("`compose config` printed no services".to_owned());
+    };
+    config.retain(|key, _| key != "name" && !key.starts_with("x-"));
+    for section in ["networks", "volumes"] {
+        for name in children(&mut config, section) {
+            let resource = object(object(&mut config, section), &name);
+            if resource.get("external").is_some_and(|external| *external != false) {
+                return Err(format!(
+                    "{section}.{name} is external, and a test must not change it; remove `external` in the Compose file"
+                ));
+            }
+            resource.remove("name");
+            object(resource, "labels").insert(LABEL.to_owned(), owner.into());
+        }
+    }
+    let shared = object(object(&mut config, "networks"), &network);
+    // The switch carries only IPv4.
+    shared.insert("enable_ipv6".to_owned(), false.into());
+    let subnet = format!("{}/{}", Ipv4Addr::from_bits(spare.first), spare.prefix);
+    if given.is_none() {
+        shared.insert("ipam".to_owned(), json!({"config": [{"subnet": subnet}]}));
+    }
+
+    let mut rewritten = Rewritten {
+        config: Value::Null,
+        addresses: [(Site::Clients, allocate()?)].into(),
+        names: Vec::new(),
+        native_images: BTreeSet::new(),
+    };
+    for name in children(&mut config, "services") {
+        let service = object(object(&mut config, "services"), &name);
+        object(service, "labels").insert(LABEL.to_owned(), owner.into());
+        service.remove("ports");
+        match service.get("image").and_then(Value::as_str) {
+            Some(image) if !service.contains_key("platform") => drop(rewritten.native_images.insert(image.to_owned())),
+            Some(_) => {}
+            // The default name contains the project's, and would leave one more image after each run.
+            None => drop(service.insert("image".to_owned(), format!("tribunal-{}", name.to_lowercase()).into())),
+        }
+        let mut aliases = Vec::from_iter(service.remove("container_name"));
+        let node = (1..).zip(nodes).find(|(_, node)| **node == name);
+        let node = node.map(|(number, _)| NodeId(number));
+        if let Some(node) = node {
+            // Only Tribunal restarts a node.
+            service.insert("restart".to_owned(), "no".into());
+            object(service, "deploy").remove("restart_policy");
+            aliases.extend(service.get("hostname").cloned());
+            aliases.extend((!nodes.contains(&node.to_string())).then(|| node.to_string().into()));
+        }
+        for joined in service
+            .get("networks")
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default()
+            .keys()
+        {
+            let endpoint = object(object(service, "networks"), joined);
+            let own = endpoint.get("aliases").and_then(Value::as_array).cloned();
+            let all = [own.unwrap_or_default(), aliases.clone()].concat();
+            let all: BTreeSet<&str> = all.iter().filter_map(Value::as_str).collect();
+            endpoint.insert("aliases".to_owned(), json!(all));
+            let Some(node) = node else { continue };
+            let pinned = endpoint.get("ipv4_address").and_then(|it| it.as_str()?.parse().ok());
+            let address = pinned.map_or_else(&mut allocate, Ok)?;
+            endpoint.insert("ipv4_address".to_owned(), address.to_string().into());
+            rewritten.addresses.insert(Site::Node(node), address);
+            let names = [name.as_str()].into_iter().chain(all);
+            let names = names.filter(|name| !name.contains(char::is_whitespace));
+            rewritten.names.extend(names.map(|name| (address, name.to_owned())));
+        }
+    }
+    rewritten.config = config.into();
+    Ok(rewritten)
+}
+
+/// Returns the network of the nodes, if they have exactly one: traffic on another would bypass the switch.
+fn network_of(config: &Value, nodes: &[String]) -> Result<String, String> {
+    let mut networks = BTreeSet::new();
+    for name in nodes {
+        let service = &config["services"][name];
+        if service.is_null() {
+            return Err(format!(
+                "the Compose file has no active service {name:?}; correct `services`"
+            ));
+        }
+        if [&service["scale"], &service["deploy"]["replicas"]]
+            .iter()
+            .any(|count| !count.is_null() && **count != 1)
+        {
+            return Err(format!(
+                "the service {name:?} has replicas; write one service for each node"
+            ));
+        }
+        let own = service["networks"]
+            .as_object()
+            .filter(|_| service["network_mode"].is_null());
+        let own =
+            own.ok_or_else(|| format!("the service {name:?} has no network of its own; remove `network_mode`"))?;
+        networks.extend(own.keys());
+    }
+    match Vec::from_iter(networks)[..] {
+        [only] => Ok(only.clone()),
+        ref several => Err(format!(
+            "the nodes use the networks {several:?}; put them all on exactly one"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config() -> Value {
+        json!({
+            "name": "project",
+            "networks": {"default": {"name": "shop", "ipam": {}}},
+            "volumes": {"data": {"name": "precious"}},
+            "services": {
+                "a": {"image": "db", "container_name": "first", "restart": "always", "ports": [{"target": 1}],
+                      "networks": {"default": null}},
+                "b": {"build": {}, "networks": {"default": null}},
+                "monitor": {"image": "other", "platform": "linux/arm64", "networks": {"default": null}},
+            },
+        })
+    }
+
+    fn rewritten(config: Value) -> Result<Rewritten, String> {
+        let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
+        rewrite(config, &["b".to_owned(), "a".to_owned()], "me", spare)
+    }
+
+    #[test]
+    fn the_project_shares_no_name_and_no_port_with_the_original() {
+        let Rewritten {
+            config,
+            names,
+            native_images,
+            ..
+        } = rewritten(config()).expect("valid");
+        let text = config.to_string();
+        for gone in ["project", "shop", "precious", "container_name", "ports", "always"] {
+            assert!(!text.contains(gone), "{gone}: {text}");
+        }
+        assert_eq!(text.matches(LABEL).count(), 5);
+        assert_eq!(
+            config["services"]["a"]["networks"]["default"]["ipv4_address"],
+            "10.200.0.253"
+        );
+        let names: Vec<String> = names
+            .iter()
+            .map(|(at, name)| format!("{name}={}", at.octets()[3]))
+            .collect();
+        assert_eq!(names, ["a=253", "first=253", "n2=253", "b=252", "n1=252"]);
+        assert_eq!(Vec::from_iter(native_images), ["db"]);
+    }
+
+    #[test]
+    fn the_addresses_of_the_file_are_kept_and_not_assigned_again() {
+        let mut config = config();
+        config["networks"]["default"]["ipam"] = json!({"config": [{"subnet": "172.30.0.0/16"}]});
+        config["services"]["b"]["networks"]["default"] = json!({"ipv4_address": "172.30.255.254"});
+        let addresses = rewritten(config).expect("valid").addresses;
+        let addresses: Vec<String> = addresses.values().map(ToString::to_string).collect();
+        assert_eq!(addresses, ["172.30.255.254", "172.30.255.252", "172.30.255.253"]);
+    }
+
+    #[test]
+    fn a_project_that_cannot_be_isolated_is_rejected() {
+        for (parent, key, value, expected) in [
+            ("/volumes/data", "external", json!(true), "volumes.data is external"),
+            ("/services/a", "network_mode", json!("host"), "remove `network_mode`"),
+            ("/services/a/networks", "back", json!(null), "exactly one"),
+            ("/services/a", "deploy", json!({"replicas": 3}), "has replicas"),
+            ("/services", "b", json!(null), "no active service \"b\""),
+            (
+                "/networks/default/ipam",
+                "config",
+                json!([{"subnet": "10.0.0.0/30"}]),
+                "too small",
+            ),
+        ] {
+            let mut config = config();
+            config.pointer_mut(parent).expect("it exists")[key] = value;
+            let error = rewritten(config).expect_err(expected);
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
