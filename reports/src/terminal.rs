@@ -44,6 +44,10 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     let directory = dir.trim_end_matches('/');
     let headline = &report.verdict.headline;
     let explains = verbosity > Verbosity::Quiet && report.verdict.outcome != RunOutcome::Pass;
+    // The headline of a failed start continues with lines from the node's log.
+    let has_log = explains && report.verdict.outcome == RunOutcome::HarnessError;
+    let split = headline.split_once(":\n").filter(|_| has_log);
+    let (summary, log) = split.unwrap_or((headline.as_str(), ""));
     let mut lines = match verbosity {
         Verbosity::Quiet => Vec::new(),
         Verbosity::Normal => notable_properties(report),
@@ -55,6 +59,10 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         lines.push(String::new());
         lines.extend(crate::finding_lines(finding));
     }
+    if !log.is_empty() {
+        lines.push(String::new());
+        lines.extend(log.lines().map(|line| format!("  | {line}")));
+    }
     if !lines.is_empty() {
         lines.push(String::new());
     }
@@ -65,7 +73,7 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         }
         lines.extend([format!("repeat: {repeat}"), bundle(dir)]);
     }
-    lines.push(format!("{}  {headline}", verdict(report)));
+    lines.push(format!("{}  {summary}", verdict(report)));
     lines.iter().map(|line| printed(&visible(line)) + "\n").collect()
 }
 
