@@ -166,7 +166,10 @@ impl SystemFile {
     /// # Errors
     /// Returns an error that names what is missing, and how to install it.
     pub fn require_installed(&self) -> Result<(), SystemFileError> {
-        let details = self.details()?;
+        let mut details = self.details()?;
+        if details.ssh.is_some() {
+            details.requires.forget_programs();
+        }
         let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));
         let checked = details.requires.check(&self.folder, &search_path.unwrap_or_default());
         checked.map_err(|(span, message)| {

@@ -1,7 +1,7 @@
 """A client of PostgreSQL: `client.py HOST PORT MODEL`, where the consistency model selects the isolation level."""
 
 import sys
-from typing import Any
+from typing import Any, TypeAlias
 
 import psycopg
 from protocol import CONFLICT, INDETERMINATE, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
@@ -12,7 +12,7 @@ TABLES = """create table if not exists lists (key text primary key, value bigint
 APPEND = """insert into lists values (%s, array[%s::bigint])
             on conflict (key) do update set value = lists.value || excluded.value"""
 
-Connection = psycopg.Connection[tuple[Any, ...]]
+Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
 
 def step(db: Connection, function: str, key: object, value: object) -> list[object]:

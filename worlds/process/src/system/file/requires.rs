@@ -27,6 +27,11 @@ pub(crate) struct Requires {
 }
 
 impl Requires {
+    /// Drops the programs, for nodes that do not run on this machine. Their clients still do.
+    pub(super) fn forget_programs(&mut self) {
+        self.programs.clear();
+    }
+
     /// Returns an error that lists everything that is missing, at the first such entry.
     pub(super) fn check(&self, directory: &Path, search_path: &OsString) -> Result<(), Mistake> {
         let mut missing: Vec<(String, &Spanned<String>)> = Vec::new();

@@ -116,7 +116,7 @@ const FULL: &str = r#"
 setup = "join {role.store|{client}}... && @client"
 leader = "@client"
 path = ["bin"]
-requires.programs = { sh = "install a shell", "{option.program}" = "install the store" }
+requires.programs = { env = "install coreutils", "{option.program}" = "install the store" }
 options.program = "sh"
 options.sync = { default = "on", values = { on = "--sync", off = "--no-sync" } }
 timeouts = { start = "3m", recovery = "1m" }

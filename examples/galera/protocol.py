@@ -1,0 +1,1 @@
+../../worlds/process/systems/protocol.py
