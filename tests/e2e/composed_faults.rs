@@ -7,6 +7,25 @@ use std::process::Command;
 use tempfile::TempDir;
 use tribunal_history::{Event, FaultKind, NemesisAction, NemesisEvent, NodeId, Outcome, Record as _, Report, jsonl};
 
+/// Returns a directory with a copy of the store, or `None` if Python is not installed. `edit` replaces a text in the
+/// system file.
+fn copy(edit: (&str, &str)) -> Option<TempDir> {
+    if Command::new("python3").arg("--version").output().is_err() {
+        crate::support::skip("there is no python3".to_owned());
+        return None;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let system = include_str!("composed/store.toml").replace(edit.0, edit.1);
+    for (name, text) in [
+        ("store.toml", system.as_str()),
+        ("server.py", include_str!("composed/server.py")),
+        ("client.py", include_str!("toy/client.py")),
+    ] {
+        fs::write(directory.path().join(name), text).expect("written");
+    }
+    Some(directory)
+}
+
 /// A finished run of a copy of the store.
 struct Run {
     directory: TempDir,
@@ -16,23 +35,8 @@ struct Run {
 }
 
 impl Run {
-    /// Returns `None` if Python is not installed. `edit` replaces a text in the system file.
     fn new(flags: &str, edit: (&str, &str)) -> Option<Self> {
-        if Command::new("python3").arg("--version").output().is_err() {
-            crate::support::skip("there is no python3".to_owned());
-            return None;
-        }
-        let directory = tempfile::tempdir().expect("a directory");
-        for (name, text) in [
-            (
-                "store.toml",
-                &*include_str!("composed/store.toml").replace(edit.0, edit.1),
-            ),
-            ("server.py", include_str!("composed/server.py")),
-            ("client.py", include_str!("toy/client.py")),
-        ] {
-            fs::write(directory.path().join(name), text).expect("written");
-        }
+        let directory = copy(edit)?;
         let words = format!(
             "run --system store.toml --seed 1 --concurrency 3 --rate 20 --min-ok 1 --liveness-bound 60s \
              --no-sensitivity {flags}"
@@ -43,7 +47,7 @@ impl Run {
         let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let run = directory.path().join("runs/run/latest");
         let report = Report::load(&run.join("report.json")).unwrap_or_else(|_| panic!("{output}"));
-        let events = jsonl::read(&run.join("history.jsonl")).expect("a history");
+        let events = jsonl::read(&run.join("history.jsonl.gz")).expect("a history");
         let faults = events.into_iter().filter_map(|event| match event {
             Event::Nemesis(event) => Some(event),
             _ => None,
@@ -122,5 +126,22 @@ fn members_change_through_commands_and_a_lossy_removal_is_found() {
         if edit == UNCHANGED || run.events(NemesisAction::Effective).any(is_replaced) {
             assert_eq!(run.report.findings.is_empty(), edit == UNCHANGED, "{}", run.output);
         }
+    }
+}
+
+#[test]
+fn rediscover_reads_a_file_and_rejects_a_fix_that_does_not_work() {
+    let Some(directory) = copy(UNCHANGED) else { return };
+    let bugs = "[[runs]]\nsystem = \"store.toml\"\nnemesis = \"forget\"\nconcurrency = 3\nrate = 20\n\
+                time-limit = \"8s\"\nbug = { issue = 1, url = \"u\", effect = \"e\", fixed = \"store.toml\" }\n";
+    fs::write(directory.path().join("bugs.toml"), bugs).expect("written");
+    for (release, code, expected) in [("affected", 0, "store.toml, after "), ("fixed", 1, "| store.toml: ")] {
+        let mut command = Command::new(crate::support::program());
+        command.args(["rediscover", "--file", "bugs.toml", "--only", release]);
+        let output = command.current_dir(directory.path()).output().expect("the binary runs");
+        let table = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(table.contains(expected), "{table}");
+        fs::remove_dir_all(directory.path().join("elements")).expect("removed");
     }
 }

@@ -137,9 +137,9 @@ fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), Mistake>
 impl FaultTable {
     fn check_named(self) -> Result<NamedFault, Mistake> {
         let target = self.target.map(|text| match text.get_ref().parse() {
-            Ok(Role::Step(_)) => Err((
+            Ok(Role::Step(_) | Role::Triggered) => Err((
                 text.span(),
-                "only a sequence has steps; use a target such as leader".into(),
+                "this target is only for sequences; use one such as leader".into(),
             )),
             role => role.map_err(|message| (text.span(), message)),
         });
