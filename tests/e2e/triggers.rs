@@ -91,6 +91,25 @@ impl Run {
         )
     }
 
+    /// Runs the toy, and repeats that with more time if the machine was too slow to inject `faults` faults and to
+    /// complete enough operations.
+    fn with_faults(faults: usize, directory: &TempDir, name: &str, arguments: &[&str]) -> Self {
+        let run = |seconds: u32| {
+            let limit = format!("--time-limit={seconds}s");
+            Self::of_toy(
+                directory,
+                &format!("{name}-{seconds}"),
+                &[&[&*limit], arguments].concat(),
+            )
+        };
+        let is_complete = |run: &Self| run.code != 3 && run.report().faults.len() >= faults;
+        [5, 15]
+            .into_iter()
+            .map(run)
+            .find(is_complete)
+            .unwrap_or_else(|| run(45))
+    }
+
     fn report(&self) -> Report {
         Report::load_within(&self.directory, "report.json").expect("a report")
     }
@@ -163,11 +182,7 @@ fn a_finding_repeats_from_its_run_and_shrinks_to_its_trigger() {
         "--trigger=kill once for 100ms after delete log",
         "--trigger=pause on log never printed",
     ];
-    let first = Run::of_toy(
-        &toy,
-        "first",
-        &["--nemesis=none", "--time-limit=6s", triggers[0], triggers[1]],
-    );
+    let first = Run::with_faults(1, &toy, "first", &["--nemesis=none", triggers[0], triggers[1]]);
     assert!(first.lost_writes(), "{}", first.output);
     let detail = first.property("triggers").detail;
     assert!(
@@ -213,12 +228,8 @@ fn on_a_real_disk_a_trigger_loses_no_unsynced_write() {
         .replace("os.fdatasync(log)", "pass");
     fs::write(server, careless).expect("written");
     let run = |disk: &str| {
-        let trigger = "--trigger=kill for 100ms before create snapshot.tmp";
-        Run::of_toy(
-            &toy,
-            disk,
-            &["--disk", disk, "--nemesis=none", "--time-limit=5s", trigger],
-        )
+        let trigger = "--trigger=kill for 100ms before 10th write log";
+        Run::with_faults(1, &toy, disk, &["--disk", disk, "--nemesis=none", trigger])
     };
     std::thread::scope(|scope| {
         let volatile = scope.spawn(|| run("volatile"));
@@ -234,8 +245,31 @@ fn a_step_of_a_sequence_waits_for_its_event() {
     let Some(toy) = toy("early-delete", sequence) else {
         return;
     };
-    let run = Run::of_toy(&toy, "sequence", &["--nemesis=aimed", "--time-limit=8s"]);
+    let run = Run::with_faults(2, &toy, "sequence", &["--nemesis=aimed"]);
     assert!(run.lost_writes(), "{}", run.output);
     let kinds: Vec<FaultKind> = run.report().faults.iter().map(|fault| fault.kind).collect();
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
+}
+
+#[test]
+fn a_restart_and_a_log_line_interrupt_a_recovery() {
+    let Some(toy) = toy("none", "") else { return };
+    let check = |name: &str, event: &str, expected: &str| {
+        let triggers = [
+            "kill once for 100ms after 3rd sync log",
+            &format!("pause once for 500ms {event}"),
+        ]
+        .join("\n");
+        let run = Run::with_faults(2, &toy, name, &["--nemesis=none", "--trigger", &triggers]);
+        assert!(!run.lost_writes(), "{}", run.output);
+        assert_eq!(run.triggers()["firings"][1]["event"], expected);
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| check("restart", "on restart", "when n1 restarted"));
+        check(
+            "log",
+            r"on log recovered [1-9]\d* elements",
+            r#"when n1 logged "recovered # elements""#,
+        );
+    });
 }

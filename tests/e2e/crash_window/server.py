@@ -15,6 +15,7 @@ SNAPSHOT_EVERY = 20
 bug, address, data = sys.argv[1:]
 os.chdir(data)
 lock = threading.Lock()
+logged = 0
 
 
 def lines(name: str) -> list[object]:
@@ -50,13 +51,14 @@ def take_snapshot() -> int:
 
 
 def respond(request: dict[str, object]) -> dict[str, object]:
-    global log
+    global log, logged
     if request["type"] == "read":
         return {"type": "read_ok", "value": elements}
     os.write(log, json.dumps(request["element"]).encode() + b"\n")
     os.fdatasync(log)
     elements.append(request["element"])
-    if len(elements) % SNAPSHOT_EVERY == 0:
+    logged += 1
+    if logged % SNAPSHOT_EVERY == 0:
         os.close(log)
         log = take_snapshot()
     return {"type": "add_ok"}

@@ -171,6 +171,7 @@ impl Engine {
     pub fn line(&self, line: &LogLine) {
         let kind = log::kind(&line.text);
         let mut state = self.lock();
+        let now = state.now();
         let point = format!("{LOG_PREFIX}{}", kind.trim());
         let is_point = !kind.trim().is_empty() && state.record.points.see_line(&point);
         let matches = |event: &Event, moment, points: &Points| match event {
@@ -179,8 +180,8 @@ impl Engine {
             Event::CrashPoints => {
                 is_point
                     && points
-                        .armed(true, moment)
-                        .is_some_and(|armed| !armed.except.contains(&point))
+                        .unarmed(true, moment, now)
+                        .is_some_and(|unarmed| !unarmed.contains(&point))
             }
             _ => false,
         };
@@ -385,7 +386,7 @@ impl State {
             .saturating_sub(opened)
             .div_duration_f64(end.saturating_sub(opened).max(MARGIN));
         let is_ahead = ok as f64 >= self.config.ok_min as f64 * progress * 1.5;
-        if ok >= *ok_before + RECOVERY_OPERATIONS && is_ahead || now > *since + RECOVERY_MAX {
+        if is_ahead && (ok >= *ok_before + RECOVERY_OPERATIONS || now > *since + RECOVERY_MAX) {
             self.phase = Phase::Healthy(now);
         }
     }
@@ -406,7 +407,7 @@ impl State {
                         glob: glob.clone(),
                         nth: *nth,
                     },
-                    Event::CrashPoints => Matcher::AnyExcept(self.record.points.armed(false, moment)?.except),
+                    Event::CrashPoints => Matcher::AnyExcept(self.record.points.unarmed(false, moment, self.now())?),
                     _ => return None,
                 };
                 Some((index, matcher))
@@ -578,12 +579,14 @@ impl Triggers for Engine {
             state.skip();
         } else if let Some(pending) = state.pending.take() {
             let (taken, trigger) = pending.taken.unwrap_or_default();
+            let is_second = matches!(state.phase, Phase::Recovering { .. });
             state.record.triggers[pending.index].fired += 1;
             if let Some(point) = pending.point {
-                state.record.points.0.entry(point).or_default().tried += 1;
+                let point = state.record.points.0.entry(point).or_default();
+                point.tried += 1;
+                point.tried_in_recovery += u64::from(is_second);
             }
             if trigger.is_some() {
-                let is_second = matches!(state.phase, Phase::Recovering { .. });
                 (state.phase, state.last) = (Phase::Faulty { is_second }, Some(pending.index));
             }
             state.record.firings.push(FiringRecord {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
 /// The beginning of the name of a point that is a log line.
@@ -14,11 +15,17 @@ pub(super) const LOG_PREFIX: &str = "on log-kind ";
 /// Number of kinds of log lines that are counted.
 const LOG_KINDS_MAX: usize = 2_000;
 
-/// Time over which points of equal priority are armed, from the rarest to the most frequent.
-const SPREAD: Duration = Duration::from_millis(300);
-
-/// Time for which untried points are awaited before others are tried again.
+/// Longest time for which points are awaited before those of a lower priority are armed.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Shortest head start of a priority over the next one.
+const HEAD_START_MIN: Duration = Duration::from_millis(20);
+
+/// A point that occurs less often than this is armed, but not awaited. It may only occur when a node starts.
+const PERIOD_MAX: Duration = Duration::from_secs(5);
+
+/// Time after which file operations are armed when it is the turn of log lines.
+const OUT_OF_TURN: Duration = Duration::from_millis(600);
 
 /// One in so many crashes prefers a log line. File operations are exact, and more often matter.
 const LOG_EVERY: u64 = 4;
@@ -30,6 +37,8 @@ pub(crate) struct Point {
     pub seen: u64,
     /// Number of faults that started at it.
     pub tried: u64,
+    /// Number of those that interrupted a recovery, where the same point may be harmless.
+    pub tried_in_recovery: u64,
 }
 
 /// The points of a run by name. A name is the event of a trigger that fires at that point.
@@ -43,13 +52,6 @@ pub(super) enum Moment {
     Recovery { rare: u64 },
     /// The cluster has been healthy for this long.
     Healthy(Duration),
-}
-
-/// The armed points of one class.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Armed {
-    /// All other points are armed, including those that have not been seen yet.
-    pub except: BTreeSet<String>,
 }
 
 pub(super) fn is_log(name: &str) -> bool {
@@ -66,79 +68,110 @@ impl Points {
         true
     }
 
-    /// Returns the armed log lines or file operations, or `None` if none is armed.
-    pub(super) fn armed(&self, of_logs: bool, moment: Moment) -> Option<Armed> {
+    /// Returns the log lines or the file operations that are not armed, or `None` if none is armed. Points that have
+    /// not been seen yet are armed first. `elapsed` is the time over which the points were counted.
+    pub(super) fn unarmed(&self, of_logs: bool, moment: Moment, elapsed: Duration) -> Option<BTreeSet<String>> {
         let crashes: u64 = self.0.values().map(|point| point.tried).sum();
         let has_files = self.0.keys().any(|name| !is_log(name));
         let has_turn = of_logs == (crashes % LOG_EVERY == LOG_EVERY - 1 || !has_files);
-        let mut class: Vec<_> = self.0.iter().filter(|(name, _)| is_log(name) == of_logs).collect();
-        class.sort_by_key(|(_, point)| (point.tried, point.seen));
-        let untried = class.partition_point(|(_, point)| point.tried == 0);
-        let awaits_files = self.0.iter().any(|(name, point)| !is_log(name) && point.tried == 0);
-        let offset = match (has_turn, of_logs && awaits_files) {
-            (true, _) => Duration::ZERO,
-            (false, true) => PATIENCE,
-            (false, false) => SPREAD * 2,
-        };
-        let is_armed = |rank: usize, point: &Point| match moment {
-            Moment::Recovery { rare } => point.tried == 0 && point.seen <= rare,
-            Moment::Healthy(waited) => {
-                let (begin, rank, of) = match rank.checked_sub(untried) {
-                    None => (Duration::ZERO, rank, untried),
-                    Some(rank) if untried > 0 || awaits_files => (PATIENCE, rank, class.len() - untried),
-                    Some(rank) => (Duration::ZERO, rank, class.len()),
-                };
-                waited >= offset + begin + SPREAD.mul_f64(rank as f64 / of as f64)
+        let class = self.0.iter().filter(|(name, _)| is_log(name) == of_logs);
+        let waited = match moment {
+            Moment::Recovery { rare } => {
+                let others = class.filter(|(_, point)| point.tried > 0 || point.seen > rare);
+                return has_turn.then(|| others.map(|(name, _)| name.clone()).collect());
             }
+            Moment::Healthy(waited) if has_turn => waited,
+            Moment::Healthy(waited) => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
         };
-        let is_open = match moment {
-            Moment::Recovery { .. } => has_turn,
-            Moment::Healthy(waited) => waited >= offset,
-        };
-        let others = class
-            .iter()
-            .enumerate()
-            .filter(|(rank, (_, point))| !is_armed(*rank, point));
-        is_open.then(|| Armed {
-            except: others.map(|(_, (name, _))| (*name).clone()).collect(),
-        })
+        let (mut unarmed, mut delay) = (BTreeSet::new(), Duration::ZERO);
+        let class = class
+            .map(|(name, point)| (priority(name, point), name, point.seen))
+            .sorted()
+            .collect_vec();
+        for tier in class.chunk_by(|one, other| one.0 == other.0) {
+            if waited < delay {
+                unarmed.extend(tier.iter().map(|(_, name, _)| (*name).clone()));
+            }
+            let period = elapsed.div_f64(tier[0].2.max(1) as f64);
+            let head_start = if period <= PERIOD_MAX {
+                (period * 2).min(PATIENCE / 2)
+            } else {
+                Duration::ZERO
+            };
+            delay = (delay + head_start).min(PATIENCE.max(delay)) + HEAD_START_MIN;
+        }
+        Some(unarmed)
     }
+}
+
+/// Returns the order in which points are tried on a healthy cluster. Of those that are about equally rare, renames and
+/// deletes come first, because they destroy the old state.
+fn priority(name: &str, point: &Point) -> (u64, u32, bool) {
+    let destroys = matches!(name.split(' ').nth(1), Some("rename" | "delete"));
+    (
+        point.tried.saturating_sub(point.tried_in_recovery),
+        point.seen.max(1).ilog2(),
+        !destroys,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn points(all: &[(&str, u64, u64)]) -> Points {
-        let point = |&(name, seen, tried): &(&str, u64, u64)| (name.to_owned(), Point { seen, tried });
+    fn points(all: &[(&str, u64, u64, u64)]) -> Points {
+        let point = |&(name, seen, tried, tried_in_recovery): &(&str, _, _, _)| {
+            (
+                name.to_owned(),
+                Point {
+                    seen,
+                    tried,
+                    tried_in_recovery,
+                },
+            )
+        };
         Points(all.iter().map(point).collect())
     }
 
     fn armed(points: &Points, moment: Moment) -> Vec<&str> {
-        let is_armed = |name: &&str| {
-            points
-                .armed(is_log(name), moment)
-                .is_some_and(|armed| !armed.except.contains(*name))
-        };
-        points.0.keys().map(String::as_str).filter(is_armed).collect()
+        let unarmed = |name: &str| points.unarmed(is_log(name), moment, Duration::from_secs(20));
+        let names = points.0.keys().map(String::as_str);
+        names
+            .filter(|name| unarmed(name).is_some_and(|unarmed| !unarmed.contains(*name)))
+            .collect()
+    }
+
+    fn after(ms: u64) -> Moment {
+        Moment::Healthy(Duration::from_millis(ms))
     }
 
     #[test]
     fn untried_points_come_first_and_the_rarest_of_them_at_once() {
-        let points = points(&[("frequent", 900, 0), ("rare", 2, 0), ("tried", 1, 1)]);
-        assert_eq!(armed(&points, Moment::Recovery { rare: 3 }), ["rare"]);
-        assert_eq!(armed(&points, Moment::Healthy(Duration::ZERO)), ["rare"]);
-        assert_eq!(armed(&points, Moment::Healthy(SPREAD)), ["frequent", "rare"]);
-        assert_eq!(armed(&points, Moment::Healthy(PATIENCE)), ["frequent", "rare", "tried"]);
+        let points = points(&[("frequent", 900, 0, 0), ("rare", 10, 0, 0), ("tried", 1, 1, 0)]);
+        assert_eq!(armed(&points, Moment::Recovery { rare: 10 }), ["rare"]);
+        assert_eq!(armed(&points, after(900)), ["rare"]);
+        assert_eq!(armed(&points, after(1_050)), ["frequent", "rare"]);
+        assert_eq!(armed(&points, after(2_000)), ["frequent", "rare", "tried"]);
+    }
+
+    #[test]
+    fn a_point_that_hardly_ever_occurs_delays_no_other() {
+        let points = points(&[("frequent", 900, 0, 0), ("startup", 2, 0, 0)]);
+        assert_eq!(armed(&points, after(100)), ["frequent", "startup"]);
+    }
+
+    #[test]
+    fn a_rename_comes_first_among_equals_even_if_it_was_tried_in_a_recovery() {
+        let points = points(&[("after create a", 8, 0, 0), ("after rename a", 9, 1, 1)]);
+        assert_eq!(armed(&points, after(500)), ["after rename a"]);
     }
 
     #[test]
     fn log_lines_and_file_operations_take_turns() {
-        let at_once = Moment::Healthy(Duration::ZERO);
-        let mut points = points(&[("file", 9, 0), ("on log-kind a", 1, 0), ("tried", 9, 1)]);
-        assert_eq!(armed(&points, at_once), ["file"]);
+        let mut points = points(&[("file", 9, 0, 0), ("on log-kind a", 1, 0, 0), ("tried", 9, 1, 0)]);
+        assert_eq!(armed(&points, after(0)), ["file"]);
         points.0.entry("tried".to_owned()).or_default().tried = LOG_EVERY - 1;
-        assert_eq!(armed(&points, at_once), ["on log-kind a"]);
-        assert_eq!(armed(&points, Moment::Healthy(SPREAD * 2)), ["file", "on log-kind a"]);
+        assert_eq!(armed(&points, after(0)), ["on log-kind a"]);
+        assert_eq!(armed(&points, Moment::Healthy(OUT_OF_TURN)), ["file", "on log-kind a"]);
     }
 }
