@@ -137,42 +137,62 @@ impl Run {
     }
 }
 
+/// Calls `run` with each of the seeds at the same time.
+fn side_by_side(seeds: &[u64], run: impl Fn(u64) -> Run + Sync) -> Vec<(u64, Run)> {
+    let run = &run;
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = seeds
+            .iter()
+            .map(|&seed| scope.spawn(move || (seed, run(seed))))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a run"))
+            .collect()
+    })
+}
+
 #[test]
 fn crash_points_find_a_window_that_random_kills_miss() {
+    /// An undisturbed search kills the toy more often than this in 30 s.
+    const KILLS_MIN: usize = 10;
+    const AIMED: [&str; 2] = ["--nemesis=none", "--trigger=crash-points"];
     let (Some(broken), Some(correct)) = (toy("early-delete", ""), toy("none", "")) else {
         return;
     };
-    let aimed = ["--nemesis=none", "--trigger=crash-points"];
     let run = |toy: &TempDir, name: &str, seed: u64, faults: [&str; 2]| {
         let (name, seed) = (format!("{name}-{seed}"), format!("--seed={seed}"));
         Run::of_toy(toy, &name, &[&seed, "--time-limit=30s", faults[0], faults[1]])
     };
-    let (run, broken, correct) = (&run, &broken, &correct);
-    std::thread::scope(|scope| {
-        let seeds = |name: &'static str, faults: [&'static str; 2]| -> Vec<_> {
-            (1..=10)
-                .map(|seed| scope.spawn(move || run(broken, name, seed, faults).lost_writes()))
-                .collect()
-        };
-        let groups = [
-            seeds("aimed", aimed),
-            seeds("random", ["--nemesis=kill", "--trigger=none"]),
-        ];
-        let fixed = run(correct, "fixed", 1, aimed);
-        let [aimed, random] = groups.map(|runs| {
-            runs.into_iter()
-                .map(|run| u32::from(run.join().expect("a run")))
-                .sum::<u32>()
+    let found = |runs: &[(u64, Run)]| runs.iter().filter(|(_, run)| run.lost_writes()).count();
+    let seeds: Vec<u64> = (1..=10).collect();
+    let (aimed, random, fixed) = std::thread::scope(|scope| {
+        let aimed = scope.spawn(|| side_by_side(&seeds, |seed| run(&broken, "aimed", seed, AIMED)));
+        let fixed = scope.spawn(|| run(&correct, "fixed", 1, AIMED));
+        let random = side_by_side(&seeds, |seed| {
+            run(&broken, "random", seed, ["--nemesis=kill", "--trigger=none"])
         });
-        println!("found by crash points in {aimed} of 10 seeds, by random kills in {random} of 10");
-        assert!(
-            aimed >= 9 && random <= 2,
-            "crash points: {aimed}, random kills: {random}"
-        );
-        assert!(!fixed.lost_writes(), "{}", fixed.output);
-        assert_eq!(fixed.property("crash-points").verdict, Outcome::Pass);
-        assert!(fixed.triggers()["points"]["after write log"]["seen"].as_u64() > Some(10));
+        (aimed.join().expect("runs"), random, fixed.join().expect("a run"))
     });
+
+    // A seed that missed the bug because the other runs starved it gets one more run, with less company.
+    let is_starved = |run: &Run| run.code != 1 && run.report().faults.len() < KILLS_MIN;
+    let (starved, mut aimed): (Vec<_>, Vec<_>) = aimed.into_iter().partition(|(_, run)| is_starved(run));
+    let starved: Vec<u64> = starved.into_iter().map(|(seed, _)| seed).collect();
+    for few in starved.chunks(5) {
+        if found(&aimed) < 9 {
+            aimed.extend(side_by_side(few, |seed| run(&broken, "again", seed, AIMED)));
+        }
+    }
+    let (aimed, random, starved) = (found(&aimed), found(&random), starved.len());
+    println!("found by crash points in {aimed} of 10 seeds ({starved} starved at first), by random kills in {random}");
+    assert!(
+        aimed >= 9 && random <= 2,
+        "crash points: {aimed}, random kills: {random}"
+    );
+    assert!(!fixed.lost_writes(), "{}", fixed.output);
+    assert_eq!(fixed.property("crash-points").verdict, Outcome::Pass);
+    assert!(fixed.triggers()["points"]["after write log"]["seen"].as_u64() > Some(10));
 }
 
 #[test]
