@@ -61,7 +61,7 @@ impl Invariant {
             Self::CommittedKept => "truncated a committed entry",
             Self::BootIsFold => "lost data that it had reported as durable",
             Self::AppliedAgree => "committed a different entry than another node",
-            Self::ReadIndexFresh => "served a linearizable read without an acknowledged write",
+            Self::ReadIndexFresh => "served a linearizable read that missed an acknowledged write",
             Self::ReadsConfirmed => "served a read without confirming that it was still the leader",
         };
         format!("{node} {what}")

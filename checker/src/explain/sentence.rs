@@ -126,8 +126,8 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                     let operation = &case.operations[ids[*operation]];
                     let (label, when) = (case.reader.label(operation), seconds(operation.invoked_ns));
                     format!(
-                        "{} ran {label} at {when}, but {why}. {no_order}.",
-                        capital(&client(operation))
+                        "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
+                        client(operation)
                     )
                 }
                 None => format!("{no_order}: {}.", listed(case)),

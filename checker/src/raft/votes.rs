@@ -39,7 +39,7 @@ impl Invariant for VotesKept {
                 };
                 (known?.member, Some(vote), "voted")
             }
-            Evidence::Boot { member, vote, .. } => (member, vote, "restarted with a vote"),
+            Evidence::Boot { member, vote, .. } => (member, vote, "restarted with its vote"),
             _ => return None,
         };
         let is_suspect = known.is_some_and(|known| known.suspect.is_some());
@@ -56,7 +56,7 @@ impl Invariant for VotesKept {
             vote.term > before.term || (vote.term == before.term && (goes_on || follows))
         });
         (!is_kept).then(|| {
-            let now = vote.map_or_else(|| "missing from its disk".to_owned(), text);
+            let now = vote.map_or_else(|| "erased".to_owned(), text);
             Broken::new(format!(
                 "{node} {verb} {now}, although it had already durably voted {}",
                 text(before)

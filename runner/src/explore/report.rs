@@ -210,13 +210,13 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
         (
             Outcome::Fail,
             format!(
-                "violated after {steps}, with {}",
+                "violated after {steps} ({})",
                 part.settings,
                 steps = plural(steps, "step")
             ),
         )
     } else if about.is_empty() {
-        (Outcome::Vacuous, "it does not apply to the explored layers".to_owned())
+        (Outcome::Vacuous, "not part of this search".to_owned())
     } else if about.iter().all(|part| part.is_done()) {
         let what = if about.iter().any(|part| part.traces.is_some()) {
             format!("after each of {} random steps", grouped(states))
@@ -227,7 +227,7 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
     } else {
         (
             Outcome::Unknown,
-            format!("in {} states; the search is incomplete", grouped(states)),
+            format!("no violation in the first {} states", grouped(states)),
         )
     };
     safety(invariant.id(), invariant.title(), verdict, detail)
@@ -270,7 +270,7 @@ fn reached(part: &Part) -> Property {
         };
         (verdict, format!("{states} states with {}: {why}", part.settings))
     };
-    let title = format!("The {} layer was explored completely", part.name);
+    let title = format!("All states were explored ({})", part.name);
     coverage(&format!("explored-{}", part.name), &title, verdict, detail)
 }
 

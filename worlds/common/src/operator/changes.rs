@@ -217,7 +217,7 @@ impl<H: AdminApi> Work<'_, H> {
             match admin.may_leave(node) {
                 Departure::Now => break,
                 Departure::Never(why) => return Err(GivenUp(why)),
-                Departure::Later(why) => self.pause("the removal", &why, false).await?,
+                Departure::Later(why) => self.pause("removing the member", &why, false).await?,
             }
         }
         admin.set_leaving(node, true);
@@ -237,7 +237,11 @@ impl<H: AdminApi> Work<'_, H> {
                 }
             }
             is_indeterminate |= !refusal.is_certain();
-            if self.pause("the removal", &refusal, is_indeterminate).await.is_err() {
+            if self
+                .pause("removing the member", &refusal, is_indeterminate)
+                .await
+                .is_err()
+            {
                 admin.set_leaving(node, false);
                 return Err(GivenUp(format!("{node} was not removed: {refusal}")));
             }
@@ -258,7 +262,7 @@ impl<H: AdminApi> Work<'_, H> {
         admin.count("members-added");
         admin.membership().add(node, member);
         while let Err(why) = admin.join(node, member).await {
-            self.pause("the start of the new member", &why, true).await?;
+            self.pause("starting the new member", &why, true).await?;
         }
         for attempt in 0.. {
             let refusal = if is_learner {
@@ -278,7 +282,7 @@ impl<H: AdminApi> Work<'_, H> {
                     break;
                 }
             }
-            self.pause("the promotion of the new member", &refusal, true).await?;
+            self.pause("promoting the new member", &refusal, true).await?;
         }
         admin.membership().promote(node);
         admin.count("members-promoted");
@@ -313,7 +317,11 @@ impl<H: AdminApi> Work<'_, H> {
                 }
             }
             is_indeterminate |= !refusal.is_certain();
-            if self.pause("the addition", &refusal, is_indeterminate).await.is_err() {
+            if self
+                .pause("adding the member", &refusal, is_indeterminate)
+                .await
+                .is_err()
+            {
                 return Err(GivenUp(format!("{node} was not added: {refusal}")));
             }
         }

@@ -85,7 +85,7 @@ async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result
         let _: DefragmentResponse = admin.ask(*member, method::DEFRAGMENT, DefragmentRequest {}).await?;
     }
     let nodes: Vec<NodeId> = nodes.iter().map(|(node, _)| *node).collect();
-    Ok(format!("snapshots of {}", names(&nodes)))
+    Ok(format!("{} took a snapshot", names(&nodes)))
 }
 
 async fn transfer(admin: &impl AdminApi, wanted: NodeId, members: &[(NodeId, MemberId)]) -> Result<String, Refusal> {

@@ -101,7 +101,7 @@ impl SimTarget {
             _ => down == active.nodes,
         };
         if is_enough {
-            return Effect::Proved(format!("down: {}", names(&down)));
+            return Effect::Proved(format!("{} went down", names(&down)));
         }
         let up: Vec<NodeId> = active
             .nodes
@@ -109,7 +109,7 @@ impl SimTarget {
             .filter(|node| !down.contains(node))
             .copied()
             .collect();
-        Effect::NotYet(format!("still up: {}", names(&up)))
+        Effect::NotYet(format!("{} did not crash", names(&up)))
     }
 
     pub(super) fn end_of_crash(&self, nodes: &[NodeId]) {

@@ -160,7 +160,7 @@ impl SimTarget {
     fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
         match nodes.iter().find(|node| !self.lifecycles.is_paused(**node)) {
             Some(node) => Effect::NotYet(format!("{node} is not paused")),
-            None => Effect::Proved(format!("paused: {}", names(nodes))),
+            None => Effect::Proved(format!("{} stopped running", names(nodes))),
         }
     }
 
