@@ -48,10 +48,10 @@ serve() {
   hostname "db$1"
   mount --bind "$HOSTS/db$1/home" /home
   for device in /dev/net/tun /dev/fuse; do
-    [ -c $device ] || continue
-    cp -a $device "/run/db$1-${device##*/}"
+    [ -c "$device" ] || continue
+    cp -a "$device" "/run/db$1-${device##*/}"
     chmod 600 "/run/db$1-${device##*/}"
-    mount --bind "/run/db$1-${device##*/}" $device
+    mount --bind "/run/db$1-${device##*/}" "$device"
   done
   mount --bind /proc/sys/net /proc/sys/net
   mount --rbind /proc/sys /proc/sys

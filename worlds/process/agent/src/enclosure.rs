@@ -3,6 +3,7 @@
 //! PID, mount and IPC namespaces belong to a thread. One thread of the agent creates them and starts every job. Its
 //! first child becomes process 1. The other threads keep the machine's `/proc`, and so use the machine's pids.
 
+use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -136,11 +137,15 @@ pub(crate) fn init() -> io::Result<u8> {
     set_pdeathsig(Signal::SIGKILL)?;
     let needed = std::env::var_os(NEEDED_VARIABLE).unwrap_or_default();
     let needed: Vec<PathBuf> = std::env::split_paths(&needed).collect();
+    let outer_pid = fs::read_link("/proc/self")
+        .ok()
+        .and_then(|link| link.to_str()?.parse().ok());
     let mounted = mounts::mount_proc().map_err(cannot("mount /proc"));
     if let Err(error) = mounted.and_then(|()| mounts::mount_shared_memory(&needed).map_err(cannot("mount /dev/shm"))) {
         write!(io::stdout(), "{error}")?;
         return Ok(1);
     }
+    let _ = spread_pids(outer_pid.unwrap_or(0));
     let children = SigSet::from(Signal::SIGCHLD);
     children.thread_block()?;
     thread::spawn(move || {
@@ -152,4 +157,38 @@ pub(crate) fn init() -> io::Result<u8> {
     writeln!(io::stdout())?;
     io::copy(&mut io::stdin(), &mut io::sink())?;
     Ok(0)
+}
+
+/// Makes the pids of this PID namespace begin at a number of its own. Nodes share `/tmp`, and many programs put their
+/// pid into the names of temporary files.
+fn spread_pids(outer_pid: u32) -> io::Result<()> {
+    // The setting belongs to the caller's PID namespace, which must be the new one.
+    if std::process::id() != 1 {
+        return Ok(());
+    }
+    let pid_max = fs::read_to_string("/proc/sys/kernel/pid_max")?;
+    let pid_max: u32 = pid_max.trim().parse().map_err(io::Error::other)?;
+    fs::write(
+        "/proc/sys/kernel/ns_last_pid",
+        first_pid(outer_pid, pid_max).to_string(),
+    )
+}
+
+/// Returns a pid below `pid_max`. Multiples of the golden ratio put the results for nearby `outer_pid`s far apart.
+fn first_pid(outer_pid: u32, pid_max: u32) -> u32 {
+    let fraction = u64::from(outer_pid.wrapping_mul(0x9e37_79b9));
+    (((fraction * u64::from(pid_max)) >> 32) as u32).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_start_together_get_distant_pids() {
+        let mut pids: Vec<u32> = (7_000..7_100).map(|outer| first_pid(outer, 32_768)).collect();
+        pids.sort_unstable();
+        assert!(pids.windows(2).all(|pair| pair[1] - pair[0] > 100), "{pids:?}");
+        assert!(pids[99] < 32_768);
+    }
 }
