@@ -190,7 +190,7 @@ test("rare lines are listed under the finding, and hostile text stays text", asy
 test("a huge log is cut around findings and faults, and the page says so", async () => {
   const file = makeRun(scratch, history(), logs(20_000));
   const page = await visit(file, { fragment: "#from=1.2&to=1.8" });
-  assert.match(await page.textContent("#timeline .note"), /of 60,004 lines that are closest/);
+  assert.match(await page.textContent("#timeline .note"), /of 60,010 lines that are closest/);
   assert.deepEqual(await rows(page), []);
   await page.goto(`${page.url().split("#")[0]}#from=2&to=3`);
   await page

@@ -91,7 +91,8 @@ export function logs(heartbeats = 100) {
       [5.02, HOSTILE],
     ],
     n2: [[4.79, '{"level":"info","ts":"2026-01-01T12:00:04Z","msg":"8e9e05c52164694d became leader at term 2"}']],
-    n3: [[9, "ERROR compaction failed"]],
+    // Elections far from the violation must not make the one that matters look common.
+    n3: [[9, "ERROR compaction failed"], ...[0, 1, 6, 7, 8, 9].map((at) => [at + 0.1, "3f became leader at term 1"])],
   };
   const stamped = (lines) =>
     lines.sort(([one], [other]) => one - other).map(([at, text]) => `${at.toFixed(6)} ${text}\n`);

@@ -130,11 +130,14 @@ impl<'a> Run<'a> {
         let times = operations.flat_map(|one| [one.invoked_ns, one.completed_ns.unwrap_or(one.invoked_ns)]);
         let times = times.chain([finding.time_ns, presented.range_ns.0, presented.range_ns.1]);
         let mut moments_ns: Vec<u64> = times.filter(|ns| is_time(*ns) == is_time(finding.time_ns)).collect();
-        let first_ns = moments_ns.iter().copied().min().unwrap_or(finding.time_ns);
+        // Leadership usually changes between the last correct operation and the violation, or else shortly before.
+        let correct = found.iter().filter(|(_, is_guilty)| !is_guilty);
+        let last_correct_ns = correct.map(|(index, _)| self.operations[*index].invoked_ns).max();
+        let pivot_ns = last_correct_ns.or(moments_ns.iter().copied().min()).unwrap_or(0);
+        let end_ns = finding.time_ns.saturating_add(RECORDING_DELAY_NS);
         let changes = self.report.leaders.iter().skip(1).map(|leader| leader.start_ns);
-        let changes = changes.filter(|ns| *ns <= finding.time_ns.saturating_add(RECORDING_DELAY_NS));
-        let change = changes.min_by_key(|ns| ns.abs_diff(first_ns));
-        moments_ns.extend(change.filter(|ns| ns.abs_diff(first_ns) <= LEADER_NEAR_NS));
+        let changes = changes.filter(|ns| *ns <= end_ns && ns.abs_diff(pivot_ns) <= LEADER_NEAR_NS);
+        moments_ns.extend(changes.min_by_key(|ns| (*ns < pivot_ns, ns.abs_diff(pivot_ns))));
         Context {
             presented,
             time_ns: finding.time_ns,

@@ -71,6 +71,8 @@ pub struct Logs {
     /// For each kind, the seconds of the run in which it was logged. Counting stops once a kind is common.
     seconds: Vec<BTreeSet<u64>>,
     common_seconds: usize,
+    /// The kinds that announce a new leader. They are notable even in a run with many elections.
+    announcements: BTreeSet<usize>,
 }
 
 impl Logs {
@@ -121,17 +123,23 @@ impl Logs {
         logs
     }
 
-    /// Counts a line. Returns the index of its kind, and whether the kind is rare so far and new in this second.
+    /// Counts a line. Returns the index of its kind, and whether the line may turn out to be notable.
     fn count(&mut self, kinds: &mut BTreeMap<String, usize>, line: &LogLine) -> Option<(usize, bool)> {
         let kind = log::kind(&line.text);
         if kinds.len() == KINDS_MAX && !kinds.contains_key(&kind) {
             return None;
         }
-        let index = *kinds.entry(kind).or_insert(self.seconds.len());
-        self.seconds.resize_with(kinds.len(), BTreeSet::new);
+        let index = *kinds.entry(kind).or_insert_with_key(|kind| {
+            let (index, kind) = (self.seconds.len(), kind.to_lowercase());
+            self.seconds.push(BTreeSet::new());
+            if NEW_LEADER.iter().any(|phrase| kind.contains(phrase)) {
+                self.announcements.insert(index);
+            }
+            index
+        });
         let seconds = &mut self.seconds[index];
         let is_new = seconds.len() <= self.common_seconds && seconds.insert(line.time_ns / SECOND_NS);
-        Some((index, is_new))
+        Some((index, is_new || self.announcements.contains(&index)))
     }
 
     /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
@@ -144,7 +152,8 @@ impl Logs {
                 continue;
             };
             let seconds = self.seconds[kind].len();
-            if seconds > self.common_seconds || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
+            let is_common = seconds > self.common_seconds && !self.announcements.contains(&kind);
+            if is_common || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
                 continue;
             }
             let interest = weight(&line.text) / (seconds as f64).sqrt();
