@@ -59,8 +59,9 @@ is_clean_within() {
 start_until() {
   rm -rf runs
   "$tribunal" run --system "$file" --nemesis "$1" --nemesis-interval 3s --time-limit 120s --rate 20 --concurrency 3 --seed 1 >out 2>&1 &
+  # A restart is proved when it is over, and a bad sector only on the one node of the toy that has a file.
   for _ in $(seq 1200); do
-    if grep -hs '"type":"nemesis"' runs/run/*-1/history.jsonl | tail -n 1 | grep -q '"action":"\(effective\|start","kind":"restart\)"'; then
+    if grep -hs '"type":"nemesis"' runs/run/*-1/history.jsonl | tail -n 1 | grep -q '"action":"\(effective\|start","kind":"\(restart\|latent-sector\)\)"'; then
       [ -n "$(traces db1 db2 db3)" ] || fail "the nodes are not where this test looks for them"
       return
     fi
