@@ -238,7 +238,7 @@ fn describe(
         Some(earlier) => {
             let (who, at) = (client(earlier), seconds(earlier.completed_ns.unwrap_or_default()));
             let why = format!(
-                "{who} had read {} at {at}, so the counter was at least {}",
+                "{who} had read {} at {at}, so with the increments since then it was at least {}",
                 earlier.output, floor.value
             );
             (AnomalyClass::StaleRead, why)

@@ -529,7 +529,7 @@ mod tests {
             ])
         };
         assert_eq!(renewed(r#"{"ttl":0}"#).outcome, Outcome::Pass);
-        let sentence = "Lease 5 of 2 s was revoked through n2 at 0.110 s, and n2 renewed it at 0.210 s.";
+        let sentence = "Lease 5 (TTL 2 s) was revoked through n2 at 0.110 s, but n2 renewed it at 0.210 s.";
         assert_eq!(renewed(r#"{"ttl":2}"#).detail, sentence);
         assert_eq!(judged(&[GRANT]).outcome, Outcome::Vacuous);
     }

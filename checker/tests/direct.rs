@@ -178,7 +178,7 @@ fn an_indeterminate_addition_that_a_read_needed_stays_in_effect() {
     let stale = &bounds(&history(10)).findings[0];
     assert_eq!(stale.class, AnomalyClass::StaleRead);
     assert!(
-        stale.sentence.contains("as 10") && stale.sentence.contains("at least 13"),
+        stale.sentence.contains("read 10 from") && stale.sentence.contains("at least 13"),
         "{}",
         stale.sentence
     );

@@ -156,7 +156,7 @@ fn a_write_that_is_never_seen_again_is_lost() {
     let finding = only_finding(&history);
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert!(
-        finding.sentence.contains("a lost write; a went back to 1"),
+        finding.sentence.contains("The value 2 was never seen again"),
         "{}",
         finding.sentence
     );

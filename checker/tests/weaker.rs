@@ -74,7 +74,7 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
     assert!(
         finding
             .sentence
-            .contains("2 is older than 1: client 2 on n3 at 0.004 s: read x → 2, and then read x → 1."),
+            .contains("2 precedes 1, because read x → 2 by client 2 on n3 at 0.004 s was followed by"),
         "{}",
         finding.sentence
     );

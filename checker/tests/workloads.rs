@@ -69,7 +69,7 @@ fn money_is_neither_made_nor_lost() {
     assert_eq!(judgement.outcome, Outcome::Fail);
     let sentence = &judgement.findings[0].sentence;
     assert!(
-        sentence.contains("add up to 15") && sentence.contains("hold 20"),
+        sentence.contains("add up to 15") && sentence.contains("add up to 20"),
         "{sentence}"
     );
 }
@@ -79,7 +79,7 @@ fn an_account_has_a_balance_that_is_not_negative() {
     for (second, said) in [
         (
             Value::map([("1", (-5).into()), ("2", 25.into())]),
-            "that account 1 holds -5",
+            "that account 1 has a balance of -5",
         ),
         (
             Value::map([("1", Value::Null), ("2", 20.into())]),

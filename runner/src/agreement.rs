@@ -452,7 +452,9 @@ mod tests {
         let verdict = |agreement: &Agreement, nodes| agreement.property(nodes).verdict;
         let none = Agreement::default();
         assert_eq!(verdict(&none, 3), Outcome::Vacuous);
-        let compared = Agreement { compared: 3, ..none };
+        let empty = Agreement { compared: 3, ..none };
+        assert_eq!(verdict(&empty, 3), Outcome::Vacuous);
+        let compared = Agreement { revision: 7, ..empty };
         assert_eq!(
             (verdict(&compared, 3), verdict(&compared, 1)),
             (Outcome::Pass, Outcome::Vacuous)

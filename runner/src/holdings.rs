@@ -144,7 +144,7 @@ mod tests {
     fn replicas_that_differ_are_a_finding_that_names_an_element() {
         let same = holdings([&["1", "2"], &["1", "2"], &["1", "2"]]);
         assert_eq!((same.property().verdict, same.finding(0)), (Outcome::Pass, None));
-        assert_eq!(same.property().detail, "2 lines on each node");
+        assert_eq!(same.property().detail, "2 entries on each node");
         let differ = holdings([&["1", "2"], &["1"], &["1", "2"]]);
         assert_eq!(differ.property().verdict, Outcome::Fail);
         assert_eq!(

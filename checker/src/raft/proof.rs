@@ -544,7 +544,7 @@ mod tests {
         incarnations.boot(2, Some(0));
         let (proved, _, against) = incarnations.proof();
         assert_eq!(proved, 0);
-        assert!(against[0].contains("started again with entry 0"), "{against:?}");
+        assert!(against[0].contains("its log ended with entry 0"), "{against:?}");
         assert_eq!(against.len(), 2, "{against:?}");
     }
 }

@@ -109,9 +109,9 @@ fn a_refused_request_that_took_effect_is_named_with_who_shows_it() {
         ),
     ]);
     assert_eq!(class, AnomalyClass::FailedTookEffect);
-    let start = "n1 refused txn(get k1 at revision 99; put k1 = 7) at 0.003 s";
+    let start = "n1 rejected txn(get k1 at revision 99; put k1 = 7) at 0.003 s";
     assert!(
-        sentence.starts_with(start) && sentence.contains("n2 shows k1 = 7"),
+        sentence.starts_with(start) && sentence.contains("n2 returned k1 = 7"),
         "{sentence}"
     );
 }
@@ -182,7 +182,7 @@ fn revisions_are_given_once_and_never_go_back() {
     let (class, sentence) = found(&[PUT, twice]);
     assert_eq!(class, AnomalyClass::RevisionContract);
     assert!(
-        sentence.starts_with("Revision 2 was given twice: by n1 to put k1 = 1 and by n2"),
+        sentence.starts_with("Revision 2 was assigned twice: n1 assigned it to put k1 = 1"),
         "{sentence}"
     );
     let old = (

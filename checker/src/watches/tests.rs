@@ -223,7 +223,7 @@ fn a_list_and_the_events_since_make_the_next_list() {
     let last = list(6, r#"["k3","6",6,6,1,0]"#);
     let judgement = judged(&[first.clone(), last, watched(events(&[E4, E5, E6]))]);
     assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
-    assert!(judgement.detail.contains("; 1 lists"), "{}", judgement.detail);
+    assert!(judgement.detail.contains("; 1 list "), "{}", judgement.detail);
     // No known request changed this key, so it only appears in the list.
     let other = list(6, r#"["k3","6",6,6,1,0],["k5","",0,0,0,0]"#);
     let judgement = judged(&[first, other, watched(events(&[E4, E5, E6]))]);

@@ -60,7 +60,7 @@ fn g0_two_transactions_overwrite_each_other() {
     assert_eq!(standing(&txns), "not even read-uncommitted holds");
     let sentence = &judged(&txns, ReadUncommitted).findings[0].sentence;
     for part in [
-        "T1 is the transaction of client 0 on n1",
+        "T1 (client 0 on n1 at",
         "T1 must precede T2 (write-write on x): T1 appended 1 to x before T2 appended 2, as shown by a read of [1 2].",
         "T2 must precede T1 (write-write on y): T2 appended 2 to y before T1 appended 1, as shown by a read of [2 1].",
         "write cycle (G0)",
@@ -250,7 +250,8 @@ fn a_stale_read_is_serializable_and_not_strict_serializable() {
     assert_eq!(first(&txns), (AnomalyClass::GSingleRealtime, 2));
     assert_eq!(standing(&txns), "strong-session-serializable");
     let sentence = &judged(&txns, StrictSerializable).findings[0].sentence;
-    let said = "Client 1 on n2 read x as [] at 2.501 s, after the append of 1 by client 0 on n1 had ended at 1.000 s: a stale read.";
+    let said = "Client 1 on n2 read x as [] at 2.501 s, although the append of 1 by client 0 on n1 had completed at \
+                1.000 s. This is a stale read.";
     assert_eq!(sentence, said);
     let registers = in_turn(&["wx=1", "wx=2", "rx=1"]);
     assert!(holds(&registers, Serializable));
@@ -314,7 +315,7 @@ fn each_part_of_a_history_gets_its_own_shortest_cycle() {
         .collect();
     assert_eq!(
         found,
-        [(AnomalyClass::G1c, 3), (AnomalyClass::GSingle, 2)],
+        [(AnomalyClass::GSingle, 2), (AnomalyClass::G1c, 3)],
         "{judgement:?}"
     );
 }

@@ -94,7 +94,7 @@ fn each_model_forbids_its_anomalies_and_no_others() {
     }
     let sentence = &checked(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
     assert!(
-        sentence.contains("read x as the 1 of T") && sentence.contains("which also wrote x"),
+        sentence.contains("read x as 1 from T") && sentence.contains("which also wrote x"),
         "{sentence}"
     );
 }

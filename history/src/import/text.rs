@@ -255,11 +255,11 @@ mod tests {
             (&b""[..], "x: the file is empty"),
             (
                 b"JEPSEN\x00\x00\x00\x01",
-                "x: this is Jepsen's own binary file: judge history.edn",
+                "x: this is Jepsen's internal binary format: check history.edn",
             ),
-            (b"PK\x03\x04....", "x: this is a zip archive: unpack it"),
-            (b"\x28\xb5\x2f\xfd", "x: this is compressed with zstd"),
-            (b"\xff\xfe\x00\x00{\x00\x00\x00", "x: this text is in UTF-32"),
+            (b"PK\x03\x04....", "x: this is a zip archive: extract it"),
+            (b"\x28\xb5\x2f\xfd", "x: this file is compressed with zstd"),
+            (b"\xff\xfe\x00\x00{\x00\x00\x00", "x: this file is encoded in UTF-32"),
             (b"\xff\xfea\x00b", "the UTF-16 file ends in the middle of a character"),
             (b"\xff\xfea\x00\x00\xdcb\x00", "unpaired surrogate in a UTF-16 file"),
         ] {

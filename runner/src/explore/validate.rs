@@ -412,7 +412,7 @@ mod tests {
         );
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&said(2, 7000)))]),
-            "the evidence of n1 belongs to another run: no other node knows its member"
+            "the evidence of n1 belongs to another run: no other node knows its member ID"
         );
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-1.bin", two)]),

@@ -108,7 +108,7 @@ fn mistakes_are_reported_with_their_position() {
         ("python3 check.py", "", ":15:11: expected a command"),
         ("check.fencing", "check.\"a/b\"", "expected a name of letters"),
         ("(ked)?", "(ked", ":18:10: invalid regular expression"),
-        ("[logs]", "[log]", "unknown field `log`"),
+        ("[logs]", "[log]", "unknown key \"log\""),
     ] {
         assert!(STREAM.contains(from), "{from}");
         let error = parse(&STREAM.replacen(from, to, 1)).err().expect(to);
