@@ -48,7 +48,7 @@ during() {
 }
 
 verdicts() {
-  printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "3s"\n' pause n2 kill n1 isolate n1 >faults.toml
+  printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "3s"\n' isolate n1 pause n2 kill n1 >faults.toml
   expect 0 "${run[@]}" --nemesis faults.toml --time-limit 15s
   for kind in pause kill isolate; do
     zgrep -q "\"action\":\"effective\",\"kind\":\"$kind\"" runs/run/latest/history.jsonl.gz || fail "$kind had no effect"

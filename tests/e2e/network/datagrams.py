@@ -38,6 +38,7 @@ def server(bug: str) -> None:
     udp.bind(("", PORT))
     values: dict[str, int] = {}
     responses: dict[str, Body | None] = {}
+    response: Body | None
     while True:
         packet, sender = udp.recvfrom(1000)
         body = json.loads(packet)

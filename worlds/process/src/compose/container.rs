@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
 use nix::sys::signal::Signal;
+use tokio::sync::oneshot;
 use tribunal_history::{FaultKind, NodeId};
 
 use super::{Project, engine};
@@ -70,7 +71,7 @@ fn append_to(log: &Path) -> Result<File, WorldError> {
 impl Host for Container {
     /// Starts the container. The Compose file has its command, so only the job's log is used.
     fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
-        let (sender, signals) = mpsc::channel();
+        let (sender, orders) = mpsc::channel();
         let status = Arc::<Status>::default();
         let supervisor = Supervisor {
             id: self.project.container(self.node).ok_or(WorldError::Closed)?.to_owned(),
@@ -83,7 +84,7 @@ impl Host for Container {
         };
         let is_restart = self.has_run.swap(true, Ordering::SeqCst);
         let thread = std::thread::Builder::new().name("tribunal-container".to_owned());
-        let thread = thread.spawn(move || supervisor.run(is_restart, &signals));
+        let thread = thread.spawn(move || supervisor.run(is_restart, &orders));
         thread.map_err(self.failure())?;
         Ok(Arc::new(Incarnation { sender, status }))
     }
@@ -130,9 +131,17 @@ struct Status {
     ending: OnceLock<Ending>,
 }
 
+/// An order to the supervisor.
+#[derive(Debug)]
+enum Order {
+    Signal(Signal),
+    /// Responds once the engine has carried out every earlier order.
+    Confirm(oneshot::Sender<()>),
+}
+
 #[derive(Debug)]
 struct Incarnation {
-    sender: mpsc::Sender<Signal>,
+    sender: mpsc::Sender<Order>,
     status: Arc<Status>,
 }
 
@@ -151,23 +160,26 @@ impl Running for Incarnation {
 
     fn signal(&self, signal: Signal) -> Result<(), WorldError> {
         // The supervisor is gone only if the container is.
-        let _ = self.sender.send(signal);
+        let _ = self.sender.send(Order::Signal(signal));
         Ok(())
     }
 
     fn processes(&self) -> BoxFuture<'_, Result<Vec<ProcessState>, String>> {
-        let all = self
-            .root()
-            .into_iter()
-            .flat_map(|root| [vec![root], root.descendants()].concat());
-        let mut states: Vec<ProcessState> = all.filter_map(|process| process.state()).collect();
-        // The engine pauses with the cgroup freezer, which the state of a thread does not show.
-        if self.status.is_paused.load(Ordering::SeqCst) {
-            for state in &mut states {
-                state.stopped_threads = state.threads;
+        Box::pin(async move {
+            // A slow engine must not make a short pause look as if it had no effect.
+            let (confirm, confirmed) = oneshot::channel();
+            let _ = self.sender.send(Order::Confirm(confirm));
+            let _ = confirmed.await;
+            let all = self.root().map(|root| [vec![root], root.descendants()].concat());
+            let mut states: Vec<ProcessState> = all.iter().flatten().filter_map(Process::state).collect();
+            // The engine pauses with the cgroup freezer, which the state of a thread does not show.
+            if self.status.is_paused.load(Ordering::SeqCst) {
+                for state in &mut states {
+                    state.stopped_threads = state.threads;
+                }
             }
-        }
-        Box::pin(std::future::ready(Ok(states)))
+            Ok(states)
+        })
     }
 
     fn clocks(&self, change: ClockChange) -> BoxFuture<'_, Result<Vec<u32>, String>> {
@@ -190,20 +202,21 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    fn run(self, is_restart: bool, signals: &mpsc::Receiver<Signal>) {
-        let code = self.supervise(is_restart, signals).unwrap_or_else(|error| {
+    fn run(self, is_restart: bool, orders: &mpsc::Receiver<Order>) {
+        if let Err(error) = self.supervise(is_restart, orders) {
             self.report(&error);
             let _ = self.engine(&["kill"]);
-            FAILED
+            self.exited(FAILED);
+        }
+    }
+
+    /// Records the exit, unless it is already known. Engines report a signal as a shell does.
+    fn exited(&self, code: i32) {
+        self.status.ending.get_or_init(|| {
+            self.is_attached.store(false, Ordering::SeqCst);
+            let is_signal = (129..=159).contains(&code);
+            Ending::from_raw(if is_signal { code - 128 } else { code << 8 })
         });
-        self.is_attached.store(false, Ordering::SeqCst);
-        // Engines report a signal as a shell does.
-        let status = if (129..=159).contains(&code) {
-            code - 128
-        } else {
-            code << 8
-        };
-        self.status.ending.get_or_init(|| Ending::from_raw(status));
     }
 
     fn report(&self, error: &str) {
@@ -217,11 +230,13 @@ impl Supervisor {
         self.project.engine.run(&[arguments, &[&self.id]].concat())
     }
 
-    /// Returns the exit code of the container.
-    fn supervise(&self, is_restart: bool, signals: &mpsc::Receiver<Signal>) -> Result<i32, String> {
+    /// Returns once the container has exited.
+    fn supervise(&self, is_restart: bool, orders: &mpsc::Receiver<Order>) -> Result<(), String> {
         let engine = &self.project.engine;
         let mut logs = engine.command(&["logs", "--follow"]);
         if is_restart {
+            // The engine would ignore a start until it has noticed the exit.
+            self.engine(&["wait"])?;
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             logs.arg(format!("--since={}.{:09}", now.as_secs(), now.subsec_nanos()));
             self.engine(&["start"])?;
@@ -235,18 +250,30 @@ impl Supervisor {
             )
         };
         let logs = { follow }().map_err(|error| format!("cannot follow the log: {error}"))?;
+        let mut is_killed = false;
         while root.is_some_and(|root| root.is_alive()) && !engine.is_closed() {
-            match signals.recv_timeout(POLL_INTERVAL) {
-                Ok(signal) => self.send(signal).unwrap_or_else(|error| self.report(&error)),
+            match orders.recv_timeout(POLL_INTERVAL) {
+                Ok(Order::Signal(signal)) => match self.send(signal) {
+                    Ok(()) => is_killed |= signal == Signal::SIGKILL,
+                    Err(error) => self.report(&error),
+                },
+                Ok(Order::Confirm(confirm)) => _ = confirm.send(()),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
         }
+        if is_killed && !root.is_some_and(|root| root.is_alive()) {
+            self.exited(128 + Signal::SIGKILL as i32);
+            let _ = engine.finish(logs, LOG_TIMEOUT);
+            return Ok(());
+        }
         let code = self.engine(&["wait"]);
+        // The last line of the log explains a crash.
         let _ = engine.finish(logs, LOG_TIMEOUT);
         let code = code?;
-        code.parse()
-            .map_err(|_| format!("the engine returned the exit code {code:?}"))
+        let invalid = |_| format!("the engine returned the exit code {code:?}");
+        self.exited(code.parse().map_err(invalid)?);
+        Ok(())
     }
 
     /// Attaches the switch to the container's new network namespace. Returns its first process, unless it has exited.

@@ -22,7 +22,7 @@ const OUTPUT_MAX: u64 = 16 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A container engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum EngineKind {
