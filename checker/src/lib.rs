@@ -123,3 +123,8 @@ pub mod quorum {
         IncarnationEvents as Life, Location as Held, LogReader as Witness, NoLogReader as NoWitness,
     };
 }
+
+/// Runs the example in the README as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

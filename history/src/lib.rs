@@ -68,3 +68,8 @@ pub use simulated::Weather;
 pub use simulated::{Environment, FailingSeed, SeedOutcome, SimulatedPlan, SweepSummary, TraceSummary};
 pub use value::Value;
 pub use view::{CompletionView, EventView, InvocationView, ValueView};
+
+/// Runs the example in the README as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,22 +1,4 @@
-//! Runs clients and faults against a replicated store, checks the recorded history, and writes a report.
-//!
-//! ```no_run
-//! use std::time::Duration;
-//! use tribunal_runner::Test;
-//!
-//! # fn main() -> anyhow::Result<()> {
-//! Test::builder()
-//!     .system("store.toml")
-//!     .nemesis("kill,partition")
-//!     .time_limit(Duration::from_secs(20))
-//!     .run()?
-//!     .assert_passed();
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! You can add your own [`Workload`] (or the shorter [`MessageWorkload`]), [`Check`], [`Fault`] and [`ClientFactory`].
-//! The built-in ones implement the same traits, and a [`Registry`] finds all of them by name.
+#![doc = include_str!("../README.md")]
 
 pub mod again;
 pub mod agreement;

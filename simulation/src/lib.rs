@@ -92,3 +92,8 @@ pub use world::World;
 /// Former name of [`Host`].
 #[doc(hidden)]
 pub use host::Host as Place;
+
+/// Runs the example in the README as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

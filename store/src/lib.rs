@@ -1,4 +1,4 @@
-//! A replicated key-value store that speaks etcd's API: the bundled system under test.
+#![doc = include_str!("../README.md")]
 
 pub mod api;
 pub mod auth;

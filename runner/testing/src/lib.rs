@@ -1,18 +1,4 @@
-//! A cluster with faults, for the tests of applications that use etcd.
-//!
-//! ```no_run
-//! # fn main() -> std::io::Result<()> {
-//! use tribunal_testing::TestCluster;
-//!
-//! let cluster = TestCluster::start(&["--nemesis", "kill,partition", "--seed", "7"])?;
-//! let endpoints = cluster.endpoints(); // for the client of your application
-//! cluster.act(&["pause", "leader"])?;
-//! cluster.act(&["heal"])?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! It runs the program `tribunal` from `PATH`, or the program that the variable `TRIBUNAL` names.
+#![doc = include_str!("../README.md")]
 
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader};
