@@ -167,7 +167,7 @@ impl SystemFile {
     /// Returns an error that names what is missing, and how to install it.
     pub fn require_installed(&self) -> Result<(), SystemFileError> {
         let mut details = self.details()?;
-        if details.ssh.is_some() {
+        if details.ssh.is_some() || details.compose.is_some() {
             details.requires.forget_programs();
         }
         let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));
