@@ -56,6 +56,8 @@ pub struct Context {
     pub operations: Vec<usize>,
     /// Those of them whose results are wrong.
     pub guilty: Vec<usize>,
+    /// The labels that its operations have in its picture, such as `T1: r k3 → [1]`, by index.
+    pub labels: Vec<(usize, String)>,
     /// Indexes of the rare log lines near it, the most notable first.
     pub lines: Vec<usize>,
     /// The times of its operations, and of a change of leader near them.
@@ -138,6 +140,8 @@ impl<'a> Run<'a> {
         let changes = self.report.leaders.iter().skip(1).map(|leader| leader.start_ns);
         let changes = changes.filter(|ns| *ns <= end_ns && ns.abs_diff(pivot_ns) <= LEADER_NEAR_NS);
         moments_ns.extend(changes.min_by_key(|ns| (*ns < pivot_ns, ns.abs_diff(pivot_ns))));
+        let labels = finding.operations.iter();
+        let labels = labels.filter_map(|drawn| Some((self.find(drawn)?, drawn.label.clone())));
         Context {
             presented,
             time_ns: finding.time_ns,
@@ -147,6 +151,7 @@ impl<'a> Run<'a> {
                 .iter()
                 .filter_map(|(index, is_guilty)| is_guilty.then_some(*index))
                 .collect(),
+            labels: labels.collect(),
             lines: Vec::new(),
             moments_ns,
         }

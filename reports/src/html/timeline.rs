@@ -222,9 +222,6 @@ fn annotations(run: &Run<'_>, annotate: Annotate) -> Vec<Annotation> {
                 annotations[index].states = Some([state.clone(), format!("not possible: {}", blocked.why)]);
             }
         }
-        for (one, index) in finding.operations.iter().filter_map(|one| Some((one, run.find(one)?))) {
-            annotations[index].label.get_or_insert_with(|| one.label.clone());
-        }
     }
     annotations
 }
@@ -248,6 +245,9 @@ fn finding(context: &Context, shown: &[usize], keys: &[&str], clock: &Clock) -> 
         let found = indexes.iter().filter_map(|index| shown.binary_search(index).ok());
         found.collect()
     };
+    let labels = context.labels.iter();
+    let labels =
+        labels.filter_map(|(index, label)| Some((shown.binary_search(index).ok()?, clean(label, LABEL_CHARS_MAX))));
     let own_keys = context.presented.keys.iter();
     json!({
         "summary": clean(&context.presented.summary, LABEL_CHARS_MAX),
@@ -258,6 +258,7 @@ fn finding(context: &Context, shown: &[usize], keys: &[&str], clock: &Clock) -> 
         "operations": on_page(&context.operations),
         "guilty": on_page(&context.guilty),
         "lines": context.lines,
+        "labels": labels.collect::<Vec<_>>(),
     })
 }
 

@@ -23,7 +23,7 @@ import { duration, plural, query } from "./dom.js";
  * @typedef {{from: number, to: number, node: number, term: number | null}} Leader
  * @typedef {{id: number, states: {from: number, state: string, detail: string}[]}} ClusterNode
  * @typedef {{summary: string, at: number, from: number, to: number, keys: number[], operations: number[],
- *   guilty: number[], lines: number[]}} Finding
+ *   guilty: number[], lines: number[], labels: [number, string][]}} Finding
  *
  * @typedef {object} Run
  * @property {number} end

@@ -37,6 +37,8 @@ export class View {
     this.lines = run.lines;
     this.filters = { operations: "", lines: "" };
     this.timer = 0;
+    /** @type {[Operation, string][]} The operations that have a finding's label, with their own labels. */
+    this.relabeled = [];
     this.filter();
   }
 
@@ -100,10 +102,22 @@ export class View {
     this.update({ operation, line, from: from + shift, to: to + shift, ...(line && { tab: "logs" }) });
   }
 
+  /** Gives the operations of the current finding the labels from its picture, since names such as T1 are its own. */
+  relabel() {
+    for (const [operation, label] of this.relabeled.splice(0).reverse()) operation.label = label;
+    for (const [index, label] of this.finding?.labels ?? []) {
+      const operation = this.run.operations[index];
+      if (!operation) continue;
+      this.relabeled.push([operation, operation.label]);
+      operation.label = label;
+    }
+  }
+
   filter() {
     const { keys, node, find, search, finding } = this.state;
     const filters = { operations: JSON.stringify([keys, node, find, finding]), lines: JSON.stringify([node, search]) };
     if (filters.operations !== this.filters.operations) {
+      this.relabel();
       const [always, text] = [new Set(this.finding?.operations), find.toLowerCase()];
       /** @param {Operation} one */
       const passes = (one) =>
