@@ -33,6 +33,7 @@ declare -A tests_that_need=(
   [sshd]="ssh::"
   [docker-sandbox]="compose::under_docker"
   [podman-sandbox]="compose::under_podman"
+  [check-jsonschema]="reference::schema_validates"
   [histories]="knossos_histories"
   [port-2379]="every_way_to_start_an_etcd a_folder_is_served_again"
 )

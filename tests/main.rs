@@ -11,6 +11,7 @@ mod foreign;
 mod manual;
 mod model;
 mod process_world;
+mod reference;
 mod released;
 mod smoke;
 mod started_as_etcd;

@@ -240,3 +240,66 @@ fn a_busy_port_is_reported_before_any_address() {
     let ended = Project::new().run(&format!("explore serve --port {port}"));
     assert_eq!((ended.code, ended.out.as_str()), (4, ""), "{}", ended.err);
 }
+
+#[test]
+fn a_typo_in_any_kind_of_name_gets_a_suggestion() {
+    let project = Project::new();
+    let node = "[node]\ncommand = 'true'\n";
+    for (name, text) in [
+        ("key.toml", format!("{node}cuont = 3")),
+        ("logs.toml", format!("{node}[logs]\nnevr = []")),
+        ("top.toml", "seesd = 3".to_owned()),
+        ("runs.toml", "[[runs]]\nworklaod = 'append'".to_owned()),
+    ] {
+        fs::write(project.path(name), text).expect("writes");
+    }
+    for (line, expected) in [
+        ("run -w regsiter", "register"),
+        ("run --faults partiton", "partition"),
+        ("run --defect ack-before-qorum", "ack-before-quorum"),
+        ("run --system etdc", "etcd"),
+        ("run --system reddis", "redis"),
+        ("run --disk volatle", "volatile"),
+        ("run --network privat", "private"),
+        ("run --lie stale-raed", "stale-read"),
+        ("run --fail-on violations", "violation"),
+        ("check --spec regster valid", "register"),
+        ("check --consistency serialisable valid", "serializable"),
+        ("explore check --layer snapshot", "snapshots"),
+        (
+            "maelstrom test --bin x --consistency-models read-commited",
+            "read-committed",
+        ),
+        ("run --system key.toml", "count"),
+        ("run --system logs.toml", "never"),
+        ("campaign top.toml", "seeds"),
+        ("campaign runs.toml", "workload"),
+    ] {
+        let ended = project.run(line);
+        let suggestion = format!("did you mean {expected:?}?");
+        assert!(
+            ended.code == 64 && ended.err.contains(&suggestion),
+            "{line}: {}",
+            ended.err
+        );
+    }
+}
+
+#[test]
+fn rerun_finds_the_system_file_from_inside_the_run_directory() {
+    let project = Project::new();
+    project.run("run --world simulation --seed 1 --duration 1 --faults none");
+    // Make it look like a run of a system file.
+    let dir = project.path("runs/run/latest").canonicalize().expect("a run");
+    fs::remove_file(dir.join("simulation.json")).expect("removes");
+    let manifest = fs::read_to_string(dir.join("run.json")).expect("a manifest");
+    fs::write(dir.join("run.json"), manifest.replace("\"builtin\"", "\"store.toml\"")).expect("writes");
+    fs::write(project.path("store.toml"), "").expect("writes");
+    assert!(project.run_in(&dir, "rerun .").err.contains("add --trust"));
+    let command = project.run_in(&dir, "-q rerun . --repeat 3 --dry-run").out;
+    let (root, name) = (project.path("."), dir.file_name().expect("a name").display());
+    let root = root.canonicalize().expect("it exists");
+    let run = format!("tribunal run --from runs/run/{name} --system=store.toml --repeat=3 -q");
+    assert_eq!(command, format!("cd {} && {run}\n", root.display()));
+    assert_eq!(project.run("check valid -q -q --color never --color auto").code, 0);
+}

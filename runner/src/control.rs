@@ -14,6 +14,7 @@ use anyhow::{Context as _, bail};
 use itertools::Itertools as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
+use tribunal_history::names::UnknownName;
 use tribunal_history::{Direction, Fault, NodeId, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_world_process::ClusterTarget;
@@ -148,7 +149,8 @@ async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> 
     }
     let nodes = target.nodes();
     let found = nodes.iter().copied().find(|node| node.to_string() == name);
-    found.with_context(|| format!("there is no {name}; the nodes are {}", nodes.iter().join(" ")))
+    let known = nodes.iter().map(ToString::to_string).chain(["leader".to_owned()]);
+    Ok(found.ok_or_else(|| UnknownName::new("node", name, known))?)
 }
 
 async fn status(target: &mut ClusterTarget) -> String {

@@ -40,6 +40,7 @@ pub mod reseed;
 pub mod run;
 pub mod run_dir;
 mod schedule;
+pub mod schema;
 pub mod sensitivity;
 pub mod settings;
 pub mod shrink;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use tribunal_history::names::UnknownName;
 use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
@@ -139,9 +140,9 @@ impl FromStr for FailOn {
             "harness" => Ok(Self::Harness),
             "coverage" => Ok(Self::Coverage),
             "inconclusive" => Ok(Self::Inconclusive),
-            _ => Err(format!(
-                "{text:?} is none of violation, harness, coverage, inconclusive"
-            )),
+            _ => {
+                Err(UnknownName::new("outcome", text, ["violation", "harness", "coverage", "inconclusive"]).to_string())
+            }
         }
     }
 }

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::anyhow;
-use itertools::Itertools as _;
 use tribunal_history::FaultKind;
+use tribunal_history::names::UnknownName;
 use tribunal_workload::definition::Protocol;
 
 use crate::client::SystemClient;
@@ -124,12 +123,12 @@ impl<T: ?Sized> Entries<T> {
     /// Returns the entry with this name.
     ///
     /// # Errors
-    /// Returns an error that lists the known names if there is none.
+    /// Returns an error that suggests a known name if there is none.
     pub fn get(&self, name: &str) -> anyhow::Result<Arc<T>> {
         let found = self.entries.iter().find(|(known, _)| known == name);
         found.map(|(_, entry)| Arc::clone(entry)).ok_or_else(|| {
-            let known = self.entries.iter().map(|(known, _)| known).join(", ");
-            anyhow!("no {} is called {name:?} (there are: {known})", self.kind)
+            let known = self.entries.iter().map(|(known, _)| known);
+            UnknownName::new(self.kind, name, known).into()
         })
     }
 

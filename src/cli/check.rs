@@ -14,6 +14,7 @@ use tribunal_checker::transactions::LongHistory;
 use tribunal_checker::{Consistency, ConsistencyModel, Judgement, online, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Stream};
+use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, ProcessId, Record as _, Report, Seq, Value, file};
 use tribunal_workload::{Workload, maelstrom};
@@ -95,23 +96,17 @@ pub struct CheckArgs {
 
 /// Parses the name of a consistency model.
 fn model(text: &str) -> Result<ConsistencyModel, String> {
-    let known = || {
-        ConsistencyModel::all()
-            .map(ConsistencyModel::name)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    ConsistencyModel::named(text).ok_or_else(|| format!("unknown model; expected one of: {}", known()))
+    let known = ConsistencyModel::all().map(ConsistencyModel::name);
+    let unknown = || UnknownName::new("consistency model", text, known).listed_as("models");
+    ConsistencyModel::named(text).ok_or_else(|| unknown().to_string())
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
 pub fn run(args: CheckArgs) -> Exit {
-    if let Some(name) = args.spec.as_deref().filter(|name| name.contains(['/', '.'])) {
-        let hint = format!("to check against a program, use --model {}", shell_word(name));
-        return Err(usage(anyhow!(
-            "--spec takes the name of a built-in specification; {hint}"
-        )));
-    }
+    args.spec
+        .as_deref()
+        .map_or(Ok(()), require_specification)
+        .map_err(usage)?;
     if let Some(format) = args.export.format() {
         let (history, _) = only(&args, "--export").map_err(usage)?;
         args.export.write(format, &history).map_err(usage)?;
@@ -154,6 +149,19 @@ pub fn run(args: CheckArgs) -> Exit {
         terminal::closing(&format!("{verdict}  worst result of {count} histories"));
     }
     Ok(worst.1)
+}
+
+/// Rejects an unknown `--spec` before a long history is read.
+fn require_specification(name: &str) -> anyhow::Result<()> {
+    if name.contains(['/', '.']) {
+        let hint = format!("to check against a program, use --model {}", shell_word(name));
+        bail!("--spec takes the name of a built-in specification; {hint}");
+    }
+    let known = || tribunal_checker::specifications().iter().map(|known| known.name);
+    if !known().any(|known| known == name) {
+        bail!(UnknownName::new("specification", name, known()).listed_as("specifications"));
+    }
+    Ok(())
 }
 
 /// Returns the worse of two results, each of which is a rank and an exit code.

@@ -19,13 +19,13 @@ use super::run::Terminal;
 /// Flags of `tribunal doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct DoctorArgs {
-    /// System file to test, such as toy/store.toml; without one, every fault is tried on this machine
+    /// System file to diagnose, such as toy/store.toml [default: try every fault on this machine]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Time within which a client must answer
+    /// How long to wait for each response of the client
     #[arg(long, default_value = "1s", value_parser = super::values::positive_duration, value_name = "TIME")]
     op_timeout: Duration,
-    /// Folder for the logs of nodes and clients
+    /// Directory for the logs of nodes and clients
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
 }
@@ -61,9 +61,12 @@ pub fn run(args: &DoctorArgs) -> Exit {
         answer!("logs   {}/nodes/*/", diagnosis.dir.display());
     }
     match diagnosis.problems {
-        0 => answer!("nothing is wrong; next: {} run --system {}", program(), path.display()),
-        1 => answer!("1 thing is wrong; {GUIDE} says how it should be"),
-        wrong => answer!("{wrong} things are wrong; {GUIDE} says how it should be"),
+        0 => {
+            let file = tribunal_reports::shell_word(&path.to_string_lossy());
+            answer!("PASS  no problems found; next, run: {} run --system {file}", program());
+        }
+        1 => answer!("FAIL  found 1 problem; see {GUIDE}"),
+        count => answer!("FAIL  found {count} problems; see {GUIDE}"),
     }
     Ok(u8::from(diagnosis.problems > 0))
 }
@@ -84,7 +87,7 @@ fn host(runs_dir: &Path) -> Exit {
         let (word, prefix) = match status {
             FaultStatus::Works => ("ok", ""),
             FaultStatus::Broken => ("WRONG", ""),
-            FaultStatus::Unproven => ("?", "possible, and not seen to act this time: "),
+            FaultStatus::Unproven => ("?", "supported, but had no visible effect this time: "),
             _ => ("no", ""),
         };
         broken += u32::from(*status == FaultStatus::Broken);
@@ -93,13 +96,17 @@ fn host(runs_dir: &Path) -> Exit {
     }
     match &diagnosis.disk_error {
         Some(reason) => answer!("no     --disk volatile    for systems other than the bundled store: {reason}"),
-        None => answer!("ok     --disk volatile    a killed node of any system loses what it never synced"),
+        None => answer!("ok     --disk volatile    killing a node of any system loses its unsynced writes"),
     }
     if broken > 0 {
         let dir = diagnosis.dir.display();
-        answer!("{broken} of them should work here and did not: {dir}/report.html");
+        answer!("report: {dir}/report.html");
+        answer!("INSUFFICIENT COVERAGE  {broken} of the faults that this machine supports had no effect");
         return Ok(exit_code(RunOutcome::InsufficientCoverage));
     }
-    answer!("next: {} run --nemesis all", program());
+    answer!(
+        "PASS  no supported fault is broken; next, run: {} run --faults all",
+        program()
+    );
     Ok(0)
 }

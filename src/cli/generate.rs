@@ -1,6 +1,6 @@
-//! `tribunal completions` and `tribunal man`: files that are generated from the definition of the command line.
+//! `tribunal completions`, `man` and `schema`: files for shells and editors, generated from the code.
 
-use clap::{Args, Command};
+use clap::{Args, Command, ValueEnum};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
@@ -13,6 +13,31 @@ use super::{help, output};
 pub struct CompletionsArgs {
     /// Shell to complete commands in
     shell: Shell,
+}
+
+/// Flags of `tribunal schema`.
+#[derive(Clone, Debug, Args)]
+pub struct SchemaArgs {
+    /// Kind of file
+    file: FileKind,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FileKind {
+    /// The file that --system takes
+    System,
+    /// The file that `tribunal campaign` takes
+    Campaign,
+}
+
+/// Runs `tribunal schema`.
+pub fn schema(args: &SchemaArgs) -> Exit {
+    let schema = match args.file {
+        FileKind::System => tribunal_runner::schema::system(),
+        FileKind::Campaign => tribunal_runner::schema::campaign(),
+    };
+    output::raw(&format!("{schema:#}\n"));
+    Ok(0)
 }
 
 /// Runs `tribunal completions`.

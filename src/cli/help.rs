@@ -184,6 +184,13 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ),
         ],
     ),
+    (
+        "schema",
+        &[(
+            "Update the schema that your editor uses",
+            "schema system > toy/store.schema.json",
+        )],
+    ),
     ("man", &[("Read the manual page", "man | man -l -")]),
 ];
 

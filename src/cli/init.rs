@@ -61,6 +61,9 @@ enum Language {
     Rust,
 }
 
+/// Name of the system file's JSON Schema, which is written beside it.
+const SCHEMA_FILE: &str = "store.schema.json";
+
 /// Placeholder for the system's name in the files.
 const NAME: &str = "NAME";
 
@@ -156,6 +159,12 @@ impl InitArgs {
     }
 }
 
+/// Returns the JSON Schema of a system file, and adds the comment with which editors find it in [`SCHEMA_FILE`].
+fn schema_for(system_file: &mut String) -> String {
+    system_file.insert_str(0, &format!("#:schema ./{SCHEMA_FILE}\n"));
+    format!("{:#}\n", tribunal_runner::schema::system())
+}
+
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
     let paths = match (&args.from_compose, args.name.as_deref()) {
@@ -163,7 +172,9 @@ pub fn run(args: &InitArgs) -> Exit {
         (None, directory) => {
             let directory = directory.expect("clap requires it");
             let name = directory.file_name().unwrap_or_default().to_string_lossy();
-            let files = args.files(&name);
+            let mut files = args.files(&name);
+            let schema = schema_for(&mut files[0].1);
+            files.push((SCHEMA_FILE.to_owned(), schema));
             write(directory, &name, &files).map_err(usage)?;
             files.iter().map(|(file, _)| directory.join(file)).collect()
         }

@@ -38,6 +38,7 @@ mod node;
 mod progress;
 mod quorum;
 mod rediscover;
+mod reference;
 mod replay;
 mod report;
 mod rerun;
@@ -134,10 +135,15 @@ enum Verb {
     Snapshot(snapshot::SnapshotVerb),
     /// List runs, systems, workloads, faults and other names
     List(list::ListArgs),
+    /// Print the JSON Schema of system files or campaign files
+    Schema(generate::SchemaArgs),
     /// Print a completion script for your shell
     Completions(generate::CompletionsArgs),
     /// Print the manual page
     Man,
+    /// Generate the reference part of the manual
+    #[command(name = "__reference", hide = true)]
+    Reference(reference::ReferenceArgs),
     /// Run the seeds listed on standard input
     #[command(name = "__seeds", hide = true)]
     Seeds(simulate::WorkerArgs),
@@ -208,6 +214,8 @@ fn execute() -> Exit {
         Verb::Snapshot(verb) => snapshot::run(verb),
         Verb::List(args) => Ok(list::run(args)),
         Verb::Completions(args) => generate::completions(&args),
+        Verb::Schema(args) => generate::schema(&args),
+        Verb::Reference(args) => reference::run(&args),
         Verb::Man => generate::man(),
         Verb::Seeds(args) => simulate::run_worker(args),
         Verb::Janitor(args) => Ok(network::run_janitor(&args)),

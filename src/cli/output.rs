@@ -64,10 +64,10 @@ pub(crate) struct OutputArgs {
     #[arg(help_heading = HEADING, short, long, global = true, action = ArgAction::Count)]
     verbose: u8,
     /// Print only errors, the path of the report and the verdict
-    #[arg(help_heading = HEADING, short, long, global = true)]
+    #[arg(help_heading = HEADING, short, long, global = true, overrides_with = "quiet")]
     quiet: bool,
     /// When to use color
-    #[arg(help_heading = HEADING, long, global = true, default_value = "auto", value_name = "WHEN")]
+    #[arg(help_heading = HEADING, long, global = true, overrides_with = "color", default_value = "auto", value_name = "WHEN")]
     color: ColorChoice,
 }
 

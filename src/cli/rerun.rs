@@ -76,9 +76,9 @@ const HARMLESS: &str = "spec initial consistency layer nodes terms entries no-pr
     election-timeout";
 
 impl Recipe {
-    /// Reads the recipe of the run in `dir`. An interrupted run may have no report.
-    fn load(dir: &Path, report: Option<&Report>) -> anyhow::Result<Self> {
-        let path = dir.to_str().context("its path is not valid UTF-8")?;
+    /// Reads the recipe of the run in `dir`. The command refers to it as `path`. A killed run has no report.
+    fn load(dir: &Path, path: &Path, report: Option<&Report>) -> anyhow::Result<Self> {
+        let path = path.to_str().context("its path is not valid UTF-8")?;
         let recipe = |kind, words, untrusted| Ok(Self { kind, words, untrusted });
         if dir.join(PLAN_FILE).exists() {
             return recipe(Kind::Simulation, vec!["replay".to_owned(), path.to_owned()], Vec::new());
@@ -189,7 +189,7 @@ pub fn run(args: &RerunArgs) -> Exit {
 fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
     let absolute = args.dir.canonicalize()?;
     let report = Report::load_within(&absolute, "report.json").ok();
-    let elsewhere = Recipe::load(&args.dir, report.as_ref())?;
+    let elsewhere = Recipe::load(&absolute, &args.dir, report.as_ref())?;
     let elsewhere = elsewhere.working_directory(&absolute).filter(|_| args.system.is_none());
     let start = elsewhere.map_or_else(std::env::current_dir, |directory| Ok(directory.to_owned()))?;
     let relative = |path: &Path| match path.strip_prefix(&start) {
@@ -209,7 +209,7 @@ fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
         (None, Some(own)) => relative(own),
         (None, None) => PathBuf::from("runs"),
     };
-    let mut recipe = Recipe::load(&relative(&absolute), report.as_ref())?;
+    let mut recipe = Recipe::load(&absolute, &relative(&absolute), report.as_ref())?;
     recipe.apply(args, &runs_dir)?;
     Ok((recipe.words, elsewhere.map(Path::to_owned)))
 }
@@ -217,7 +217,7 @@ fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
 /// Returns the command that repeats the run in `dir`, for the closing lines.
 pub fn command(dir: &Path, report: &Report) -> String {
     let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
-    match (Recipe::load(dir, Some(report)), report.commands.first()) {
+    match (Recipe::load(dir, dir, Some(report)), report.commands.first()) {
         (Ok(recipe), _) if !recipe.untrusted.is_empty() => command + " --trust",
         (Err(_), Some(recorded)) => recorded.clone(),
         _ => command,

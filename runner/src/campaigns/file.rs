@@ -7,9 +7,16 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tribunal_history::campaign::Accepted;
+use tribunal_history::names::with_suggestion;
+use tribunal_world_process::system::file::Spanned as Located;
+
+use super::document::{AcceptedTable, Document, RunsTable};
+use super::resolve::flags;
+use crate::settings::values::positive_duration;
 
 /// Largest number of runs in a campaign: more would be a mistake in the file.
 pub const RUNS_MAX: u64 = 1_000_000;
@@ -153,65 +160,50 @@ impl CampaignFile {
             path: path.to_owned(),
             text: text.trim_start_matches('\u{feff}').to_owned(),
         };
-        let table = DeTable::parse(&source.text).map_err(|error| {
-            let at = error.span().unwrap_or(0..0);
-            source.error(&at, error.message())
-        })?;
-        let mut file = Self {
+        let wrong = |error: toml::de::Error| source.error(&error.span().unwrap_or(0..0), explained(error.message()));
+        let document: Document = toml::from_str(&source.text).map_err(wrong)?;
+        // The flags are read from the plain table, which has the position of each value in a list.
+        let table = DeTable::parse(&source.text).map_err(wrong)?;
+        Self::check(&source, document, table.get_ref()).map_err(|(at, message)| source.error(&at, message))
+    }
+
+    fn check(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, Wrong> {
+        let stem = source.path.file_stem().unwrap_or_default().to_string_lossy();
+        let seeds = count(document.seeds, RUNS_MAX)?.unwrap_or(1);
+        let tables = table.get("runs").and_then(|runs| runs.get_ref().as_array());
+        let blocks = document.runs.into_iter().flatten().zip(tables.into_iter().flatten());
+        let file = Self {
             source: source.clone(),
-            name: String::new(),
-            budget: None,
-            jobs: None,
-            blocks: Vec::new(),
-            accepted: Vec::new(),
+            name: name(document.name)?.unwrap_or_else(|| plain(&stem)),
+            budget: document.budget.as_ref().map(duration).transpose()?,
+            jobs: count(document.jobs, 256)?.and_then(|jobs| jobs.try_into().ok()),
+            blocks: blocks.map(|(own, table)| block(own, table, seeds)).try_collect()?,
+            accepted: document.accepted.into_iter().map(accepted).try_collect()?,
         };
-        file.fill(table.get_ref())
-            .map_err(|(at, message)| source.error(&at, message))?;
-        if file.name.is_empty() {
-            let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-            file.name = plain(&stem);
+        if file.blocks.is_empty() {
+            let message = "the campaign has no runs; add a [[runs]] table with flags of `tribunal run`, such as \
+                           workload = \"register\"";
+            return Err((0..0, message.to_owned()));
         }
         Ok(file)
     }
+}
 
-    fn fill(&mut self, table: &DeTable<'_>) -> Result<(), Wrong> {
-        let mut seeds = 1;
-        let mut runs = None;
-        for (key, value) in in_order(table) {
-            match key.get_ref().as_ref() {
-                "name" => self.name = name(value)?,
-                "seeds" => seeds = count(value, RUNS_MAX)?,
-                "budget" => self.budget = Some(duration(value)?),
-                "jobs" => self.jobs = Some(u16::try_from(count(value, 256)?).unwrap_or(u16::MAX)),
-                "runs" => runs = Some(tables(value, "[[runs]]")?),
-                "accepted" => {
-                    for (_, table) in tables(value, "[[accepted]]")? {
-                        self.accepted.push(accepted(value.span(), table)?);
-                    }
-                }
-                other => {
-                    return Err((
-                        key.span(),
-                        format!(
-                            "unknown key {other:?}; expected name, seeds, budget, jobs, [[runs]] or \
-                             [[accepted]]; flags of `tribunal run` belong in [[runs]]"
-                        ),
-                    ));
-                }
-            }
+/// Rewords an error of the TOML parser for users.
+fn explained(message: &str) -> String {
+    let key = message
+        .strip_prefix("unknown field `")
+        .and_then(|rest| rest.split('`').next());
+    match key {
+        Some(key) if message.contains("`runs`") && flags().iter().any(|flag| flag == key) => {
+            format!("{key} is a flag of `tribunal run`; move it into a [[runs]] table")
         }
-        let Some(runs) = runs.filter(|runs| !runs.is_empty()) else {
-            return Err((
-                0..0,
-                "the campaign has no runs; add a [[runs]] table with flags of `tribunal run`, such as workload = \
-                 \"register\""
-                    .to_owned(),
-            ));
-        };
-        for (at, table) in runs {
-            self.blocks.push(block(at, table, seeds)?);
-        }
-        Ok(())
+        _ => with_suggestion(message)
+            .replace("expected u64", "expected a non-negative integer")
+            .replace(
+                "map, expected a sequence",
+                "one table, expected a list of tables; write [[NAME]]",
+            ),
     }
 }
 
@@ -222,23 +214,20 @@ fn in_order<'t, 'i>(table: &'t DeTable<'i>) -> Vec<(&'t Spanned<toml::de::DeStri
     entries
 }
 
-fn block(at: Range<usize>, table: &DeTable<'_>, seeds: u64) -> Result<Block, Wrong> {
-    let mut block = Block {
-        at,
-        name: None,
-        seeds,
-        settings: Vec::new(),
-    };
-    for (key, value) in in_order(table) {
-        match key.get_ref().as_ref() {
-            "name" => block.name = Some(name(value)?),
-            "seeds" => block.seeds = count(value, RUNS_MAX)?,
-            // `tribunal rediscover` reads it.
-            "bug" => {}
-            flag => block.settings.push(setting(flag, key.span(), value)?),
-        }
-    }
-    Ok(block)
+fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, Wrong> {
+    let entries = table.get_ref().as_table().map(in_order);
+    let entries = entries.ok_or_else(|| (table.span(), "expected a [[runs]] table".to_owned()))?;
+    let flags = entries
+        .into_iter()
+        .filter(|(key, _)| !RunsTable::KEYS.contains(&key.get_ref().as_ref()));
+    Ok(Block {
+        at: table.span(),
+        name: name(own.name)?,
+        seeds: count(own.seeds, RUNS_MAX)?.unwrap_or(seeds),
+        settings: flags
+            .map(|(key, value)| setting(key.get_ref(), key.span(), value))
+            .try_collect()?,
+    })
 }
 
 fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result<Setting, Wrong> {
@@ -263,55 +252,24 @@ fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result
     })
 }
 
-fn accepted(at: Range<usize>, table: &DeTable<'_>) -> Result<Accepted, Wrong> {
-    let (mut failure, mut system, mut reason, mut until) = (None, None, None, None);
-    for (key, value) in in_order(table) {
-        match key.get_ref().as_ref() {
-            "failure" => failure = Some(string(value)?),
-            "system" => system = Some(string(value)?),
-            "reason" => reason = Some(string(value)?),
-            "until" => until = Some(day(value)?),
-            other => {
-                return Err((
-                    key.span(),
-                    format!("unknown key {other:?}; expected failure, system, reason or until"),
-                ));
-            }
-        }
-    }
-    let missing = |what: &str, example: &str| {
-        let message = format!("an accepted failure needs its {what}, such as {what} = {example}");
-        (at.clone(), message)
-    };
+fn accepted(table: AcceptedTable) -> Result<Accepted, Wrong> {
+    let text = |value: Located<String>| not_empty(value.get_ref(), value.span());
     Ok(Accepted {
-        failure: failure.ok_or_else(|| missing("failure", "\"linearizable/stale-read\""))?,
-        system,
-        reason: reason.ok_or_else(|| missing("reason", "\"issue 123, fixed in the next release\""))?,
-        until: until.ok_or_else(|| missing("until", "2027-03-31"))?,
+        failure: text(table.failure)?,
+        system: table.system.map(text).transpose()?,
+        reason: text(table.reason)?,
+        until: day(&table.until)?,
     })
-}
-
-/// Returns the tables of a list, each with its position.
-fn tables<'t, 'i>(
-    value: &'t Spanned<DeValue<'i>>,
-    called: &str,
-) -> Result<Vec<(Range<usize>, &'t DeTable<'i>)>, Wrong> {
-    let expected = |at| (at, format!("expected tables that each start with {called}"));
-    let array = value.get_ref().as_array().ok_or_else(|| expected(value.span()))?;
-    array
-        .iter()
-        .map(|one| {
-            let table = one.get_ref().as_table().ok_or_else(|| expected(one.span()))?;
-            Ok((one.span(), table))
-        })
-        .collect()
 }
 
 /// Returns a value as it is written on the command line; empty for a flag that takes none.
 fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
     match value.get_ref() {
-        DeValue::String(_) => string(value),
-        DeValue::Integer(_) => Ok(integer(value)?.to_string()),
+        DeValue::String(text) => not_empty(text, value.span()),
+        DeValue::Integer(number) => match u64::from_str_radix(number.as_str(), number.radix()) {
+            Ok(number) => Ok(number.to_string()),
+            Err(_) => Err((value.span(), "expected a non-negative integer".to_owned())),
+        },
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Boolean(true) => Ok(String::new()),
         DeValue::Boolean(false) => Err((value.span(), "remove this line: the flag is off by default".to_owned())),
@@ -325,63 +283,53 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
     }
 }
 
-fn string(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
-    let found = value.get_ref();
-    match found.as_str() {
-        Some(text) if !text.trim().is_empty() => Ok(text.to_owned()),
-        Some(_) => Err((value.span(), "it must not be empty".to_owned())),
-        None => Err((
-            value.span(),
-            format!("expected a quoted string, found {}", found.type_str()),
-        )),
+fn not_empty(text: &str, at: Range<usize>) -> Result<String, Wrong> {
+    match text.trim() {
+        "" => Err((at, "the value must not be empty".to_owned())),
+        _ => Ok(text.to_owned()),
     }
 }
 
-fn integer(value: &Spanned<DeValue<'_>>) -> Result<u64, Wrong> {
-    let number = value.get_ref().as_integer();
-    let number = number.and_then(|number| u64::from_str_radix(number.as_str(), number.radix()).ok());
-    number.ok_or_else(|| (value.span(), "expected a non-negative integer".to_owned()))
-}
-
-fn count(value: &Spanned<DeValue<'_>>, max: u64) -> Result<u64, Wrong> {
-    match integer(value)? {
-        number if (1..=max).contains(&number) => Ok(number),
-        number => Err((
-            value.span(),
-            format!("expected a number from 1 to {max}, found {number}"),
-        )),
+fn count(value: Option<Located<u64>>, max: u64) -> Result<Option<u64>, Wrong> {
+    match value {
+        Some(value) if !(1..=max).contains(value.get_ref()) => {
+            let message = format!("expected a number from 1 to {max}, found {}", value.get_ref());
+            Err((value.span(), message))
+        }
+        value => Ok(value.map(Located::into_inner)),
     }
 }
 
-fn duration(value: &Spanned<DeValue<'_>>) -> Result<Duration, Wrong> {
-    let text = string(value)?;
-    match humantime::parse_duration(&text) {
-        Ok(duration) if !duration.is_zero() => Ok(duration),
-        Ok(_) => Err((value.span(), "it must be greater than zero".to_owned())),
-        Err(error) => Err((value.span(), format!("{error}; write it as \"15m\" or \"8h\""))),
+/// Returns a string without its quotes, and any other value as it is written.
+fn unquoted(value: &toml::Value) -> String {
+    match value {
+        toml::Value::String(text) => text.clone(),
+        toml::Value::Datetime(day) => day.to_string(),
+        other => other.to_string(),
     }
+}
+
+fn duration(value: &Located<toml::Value>) -> Result<Duration, Wrong> {
+    positive_duration(&unquoted(value.get_ref())).map_err(|message| (value.span(), message))
 }
 
 /// Parses a day in ISO 8601.
-fn day(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
-    let text = match value.get_ref() {
-        DeValue::Datetime(day) => day.to_string(),
-        DeValue::String(text) => text.as_ref().to_owned(),
-        _ => String::new(),
-    };
+fn day(value: &Located<toml::Value>) -> Result<String, Wrong> {
+    let text = unquoted(value.get_ref());
     match text.parse::<jiff::civil::Date>() {
         Ok(day) if day.to_string() == text => Ok(text),
         _ => Err((value.span(), "expected a date, such as 2027-03-31".to_owned())),
     }
 }
 
-/// Parses a name that can be a folder and a part of a test's name.
-fn name(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
-    let text = string(value)?;
-    if plain(&text) == text {
-        return Ok(text);
+/// Checks a name that becomes a directory and a part of a test's name.
+fn name(value: Option<Located<String>>) -> Result<Option<String>, Wrong> {
+    match value {
+        Some(name) if plain(name.get_ref()) != *name.get_ref() => {
+            Err((name.span(), "expected letters, digits, `-` and `_`".to_owned()))
+        }
+        value => Ok(value.map(Located::into_inner)),
     }
-    Err((value.span(), "expected letters, digits, `-` and `_`".to_owned()))
 }
 
 /// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.
@@ -445,21 +393,24 @@ mod tests {
             ("\nseeds = \n", "nightly.toml:2:"),
             ("  sneeds = 3\n", "nightly.toml:1:3: unknown key \"sneeds\""),
             ("seeds = 0", "nightly.toml:1:9: expected a number from 1 to"),
-            ("seeds = \"3\"", "nightly.toml:1:9: expected a non-negative integer"),
             (
-                "budget = 15",
-                "nightly.toml:1:10: expected a quoted string, found integer",
+                "seeds = \"3\"",
+                "nightly.toml:1:9: invalid type: string \"3\", expected a non-negative integer",
             ),
-            ("budget = \"15\"", "write it as \"15m\""),
+            ("budget = \"soon\"", "nightly.toml:1:10: expected a time such as"),
+            ("rate = 3", "nightly.toml:1:1: rate is a flag of `tribunal run`"),
             ("name = \"a/b\"", "nightly.toml:1:8: expected letters, digits"),
-            ("[runs]\nrate = 3", "expected tables that each start with [[runs]]"),
+            ("[runs]\nrate = 3", "expected a list of tables"),
             ("[[runs]]\nrate = []", "nightly.toml:2:8: rate has no value"),
             ("[[runs]]\nrate = [1, 1]", "nightly.toml:2:12: duplicate \"1\""),
             ("[[runs]]\nrate = { a = 1 }", "found table"),
-            (&format!("{begin}[[accepted]]\nfailure = \"x\""), "needs its reason"),
+            (
+                &format!("{begin}[[accepted]]\nfailure = \"x\""),
+                "missing field `reason`",
+            ),
             (&format!("{begin}[[accepted]]\nuntil = 2027-02-31"), "nightly.toml:4:"),
             (
-                &format!("{begin}[[accepted]]\nuntil = \"soon\""),
+                &format!("{begin}[[accepted]]\nuntil = \"soon\"\nfailure = 'x'\nreason = 'y'"),
                 "nightly.toml:4:9: expected a date, such as 2027-03-31",
             ),
         ] {

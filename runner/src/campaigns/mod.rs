@@ -5,6 +5,7 @@
 //! failures a fingerprint, and [`summary`] tells new failures from known ones.
 
 pub mod cases;
+pub(crate) mod document;
 mod execute;
 pub mod failure;
 pub mod file;
@@ -14,4 +15,5 @@ mod results;
 pub mod summary;
 
 pub use execute::{Campaign, RunCounts};
+pub(crate) use resolve::RESERVED;
 pub use results::{Results, Shards};

@@ -3,15 +3,18 @@
 
 use std::ops::Range;
 
+use clap::Args as _;
 use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
+use tribunal_history::names::UnknownName;
 
 use super::cases::Combination;
+use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
 use crate::{Registry, Settings};
 
 /// Flags of `tribunal run` that only the campaign may set.
-pub(super) const RESERVED: [&str; 11] = [
+pub(crate) const RESERVED: [&str; 11] = [
     "seed",
     "name",
     "runs-dir",
@@ -50,7 +53,20 @@ pub(super) fn resolve(
     resolved.collect()
 }
 
-/// Checks each value by itself, like the command line does.
+/// Returns the names of the flags that a campaign file can set, with their aliases.
+pub(super) fn flags() -> Vec<String> {
+    let command = Settings::augment_args(clap::Command::new("run"));
+    let names = command
+        .get_arguments()
+        .filter_map(clap::Arg::get_long_and_visible_aliases)
+        .flatten();
+    names
+        .filter(|name| !RESERVED.contains(name))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Checks each value separately, like the command line does.
 fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
     for setting in file.blocks.iter().flat_map(|block| &block.settings) {
         if RESERVED.contains(&setting.flag.as_str()) {
@@ -60,13 +76,17 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
             };
             return Err(file.source.error(&setting.at, message));
         }
+        if !flags().contains(&setting.flag) {
+            let known = flags()
+                .into_iter()
+                .chain(RunsTable::KEYS.iter().map(ToString::to_string));
+            return Err(file
+                .source
+                .error(&setting.at, UnknownName::new("key", &setting.flag, known)));
+        }
         for (value, at) in &setting.values {
             let word = setting.word(value);
             if let Err(error) = Settings::parse_words([word]) {
-                let is_unknown = error
-                    .downcast_ref::<clap::Error>()
-                    .is_some_and(|error| error.kind() == clap::error::ErrorKind::UnknownArgument);
-                let at = if is_unknown { &setting.at } else { at };
                 return Err(file.source.error(at, in_one_line(&error.to_string())));
             }
         }

@@ -5,10 +5,10 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
-use toml::Spanned;
 use tribunal_history::Outcome;
 use tribunal_maelstrom::excerpt;
 use tribunal_reports::plural;
+use tribunal_world_process::system::file::Spanned;
 
 use super::{Mistake, property_id};
 use crate::CheckResult;

@@ -16,11 +16,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use itertools::Itertools as _;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
+use tribunal_history::names::{UnknownName, with_suggestion};
 use tribunal_workload::Workload as BuiltIn;
 use tribunal_world_process::SystemFile;
-use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, SystemFileError, Words};
+use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, Spanned, SystemFileError, Words};
 
 use self::command_check::CommandCheck;
 use self::command_fault::CommandFault;
@@ -56,52 +57,72 @@ enum OwnWorkload {
 }
 
 /// The file as written. The process world reads the other keys, and rejects unknown ones.
-#[derive(Deserialize)]
-struct Document {
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Document {
+    /// A program that implements your own model. It replaces the built-in specification for every workload that has no
+    /// model of its own.
     model: Option<Spanned<Words>>,
+    /// Your own workload, which `--workload NAME` selects. For the name of a built-in workload, you can set only
+    /// `model`.
     #[serde(default)]
     workload: BTreeMap<Spanned<String>, WorkloadTable>,
+    /// Your own check, which is a program that reads the history.
     #[serde(default)]
     check: BTreeMap<Spanned<String>, CheckTable>,
+    /// Regular expressions that the logs of the nodes must or must not match.
     logs: Option<Spanned<LogsTable>>,
+    /// Settings for assertions that the nodes make with an Antithesis SDK.
     assertions: Option<Spanned<AssertionsTable>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct WorkloadTable {
+    /// The operations that clients choose from at random. Set either this or `command`.
     operations: Option<Spanned<Vec<Spanned<OperationTable>>>>,
+    /// A program that prints the operations, one JSON object per line. It can use the placeholders `{seed}` and
+    /// `{count}`.
     command: Option<Spanned<Words>>,
+    /// The types of operations that change nothing. If one times out, it counts as failed, not indeterminate.
     #[serde(default)]
     reads: Vec<String>,
+    /// Operations that one client runs before the workload starts.
     #[serde(default)]
     setup: Vec<Spanned<OperationTable>>,
+    /// Operations that are sent through every node after the faults are repaired.
     #[serde(default, rename = "final")]
     last: Vec<Spanned<OperationTable>>,
+    /// A program that implements the model for this workload. Default: the top-level `model`.
     model: Option<Spanned<Words>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct CheckTable {
+    /// The program that checks the history.
     command: Spanned<Words>,
+    /// What the check verifies, as shown in reports. Default: its name.
     about: Option<String>,
+    /// The workloads that the check applies to. Default: all.
     #[serde(default)]
     workloads: Vec<Spanned<String>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct LogsTable {
+    /// A log line that matches one of these is a violation.
     #[serde(default)]
     never: Vec<Spanned<String>>,
+    /// Each of these must match a line of some node, or the run has insufficient coverage.
     #[serde(default)]
     at_least_once: Vec<Spanned<String>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct AssertionsTable {
+    /// The messages of assertions that a run must exercise, or it has insufficient coverage.
     require: Vec<String>,
 }
 
@@ -115,8 +136,12 @@ impl Extensions {
     }
 
     fn parse(file: &SystemFile, text: &str) -> Result<Self, SystemFileError> {
-        let document = toml::from_str::<Document>(text)
-            .map_err(|error| (error.span().unwrap_or_default(), error.message().replace('\n', "; ")));
+        let document = toml::from_str::<Document>(text).map_err(|error| {
+            (
+                error.span().unwrap_or_default(),
+                with_suggestion(&error.message().replace('\n', "; ")),
+            )
+        });
         let extensions = document.and_then(|document| Self::from_document(file, document));
         let mut extensions =
             extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
@@ -145,7 +170,9 @@ impl Extensions {
             for workload in &table.workloads {
                 let named = workload.get_ref();
                 if named.parse::<BuiltIn>().is_err() && !extensions.workload_names().any(|own| own == named) {
-                    return Err((workload.span(), format!("unknown workload {named:?}")));
+                    let mut known: Vec<&str> = extensions.workload_names().collect();
+                    known.extend(BuiltIn::ALL.map(BuiltIn::name));
+                    return Err((workload.span(), UnknownName::new("workload", named, known).to_string()));
                 }
             }
             let check = CommandCheck::new(name.into_inner(), table.about, command(table.command)?, &file.folder);

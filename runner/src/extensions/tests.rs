@@ -86,7 +86,11 @@ fn mistakes_are_reported_with_their_position() {
         ),
         ("[-1, 1]", "[1, -1]", ":12:36: expected a constant"),
         ("weight = 8", "weight = 0", ":11:31: expected a weight from 1"),
-        ("weight = 8", "wieght = 8", ":11:22: unknown field `wieght`"),
+        (
+            "weight = 8",
+            "wieght = 8",
+            ":11:22: unknown key \"wieght\"; did you mean \"weight\"?",
+        ),
         ("fence.token", "fnece.token", ":11:3: `last` names the type \"fnece\""),
         ("record =", "msg_id =", "the protocol uses the field `msg_id`"),
         (

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 use tribunal_history::names::{UnknownName, with_suggestion};
 use tribunal_history::{Direction, FaultKind};
 use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
 use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
+use tribunal_world_process::system::file::Spanned;
 use tribunal_world_process::system::file::SystemFileError;
 
 use super::triggers::syntax::{Event, Trigger};
@@ -30,16 +31,17 @@ type Mistake = (Range<usize>, String);
 type KeyedParameter = (&'static str, Range<usize>, Parameter);
 
 /// The keys of a system file that this module reads.
-#[derive(Deserialize)]
-struct Document {
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Document {
     #[serde(default)]
     nemesis: NemesisTable,
+    /// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
     #[serde(default)]
     sequence: BTreeMap<Spanned<String>, SequenceTable>,
 }
 
 /// The faults of a run with this system, unless flags say otherwise.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NemesisTable {
     /// The faults to inject, as in `--nemesis`. Default: kills, pauses, isolations, `link-delay`, and the file's own.
@@ -55,7 +57,7 @@ pub(crate) struct NemesisTable {
 }
 
 /// Faults in a fixed order, repeated in rounds. `--nemesis NAME` selects the sequence.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SequenceTable {
     /// The steps of one round.
@@ -65,7 +67,7 @@ pub(crate) struct SequenceTable {
 }
 
 /// One fault of a sequence. The seed chooses the parameters that you leave out.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StepTable {
     /// A kind of fault, or the name of one of your own.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::AnomalyClass;
 
@@ -15,7 +16,7 @@ use crate::plan::shell_word;
 const BUILT_IN: &str = include_str!("rediscover.toml");
 
 /// A published bug that these runs reproduce. `tribunal rediscover` reads it, and `tribunal campaign` ignores it.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BugTable {
     /// The number of its issue.
@@ -28,9 +29,11 @@ pub(crate) struct BugTable {
     fixed: Option<String>,
     /// The classes of findings that show the bug. Default: any violation does.
     #[serde(default)]
+    #[schemars(with = "Vec<String>")]
     shows: Vec<AnomalyClass>,
     /// The classes of findings that no release has fixed, and that the fixed release may therefore show.
     #[serde(default)]
+    #[schemars(with = "Vec<String>")]
     unfixed: Vec<AnomalyClass>,
     /// If true, the bug is looked for only when you name it. Default: false.
     #[serde(default)]

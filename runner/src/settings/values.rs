@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tribunal_checker::Consistency;
 use tribunal_history::Value;
+use tribunal_history::names::UnknownName;
 
 /// Names of worlds in flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -43,8 +44,10 @@ pub fn duration_with_unit(text: &str) -> Result<Duration, String> {
 /// Parses the name of a consistency model.
 pub fn consistency(text: &str) -> Result<Consistency, String> {
     Consistency::named(text).ok_or_else(|| {
-        let known: Vec<&str> = Consistency::ALL.iter().map(|model| model.name()).collect();
-        format!("unknown model; expected one of: {}", known.join(", "))
+        let known = Consistency::ALL.iter().map(|model| model.name());
+        UnknownName::new("consistency model", text, known)
+            .listed_as("models")
+            .to_string()
     })
 }
 

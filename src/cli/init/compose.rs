@@ -42,6 +42,8 @@ pub(super) fn write(compose: &Path, directory: Option<&Path>, client: Option<Shi
         ],
     };
     files[0].1.insert_str(0, &header(reference, &all));
+    let schema = super::schema_for(&mut files[0].1);
+    files.push((super::SCHEMA_FILE, schema));
 
     let paths: Vec<PathBuf> = files.iter().map(|(file, _)| directory.join(file)).collect();
     if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tribunal_history::NodeId;
+use tribunal_history::names::UnknownName;
 
 use super::system::file::SystemFileError;
 
@@ -12,9 +13,7 @@ use super::system::file::SystemFileError;
 #[derive(Debug, thiserror::Error)]
 pub enum WorldError {
     /// `--system` has an unknown value.
-    #[error(
-        "--system {0:?} is not known: use `builtin`, `etcd`, `etcd:3.6.17` (any version from 3.5 on), `etcd:/path/to/etcd` or a system file, `FILE.toml`"
-    )]
+    #[error("{}", unknown_system(.0))]
     UnknownSystem(String),
 
     /// `--system` names a file with an error.
@@ -33,7 +32,7 @@ pub enum WorldError {
     },
 
     /// `--disk` has an unknown value.
-    #[error("--disk {0:?} is not known: use `volatile` or `real`")]
+    #[error("{}", UnknownName::new("disk", .0, ["volatile", "real"]))]
     UnknownDisk(String),
 
     /// A requested port is not available.
@@ -189,4 +188,15 @@ impl WorldError {
         let path = path.into();
         move |source| Self::File { action, path, source }
     }
+}
+
+fn unknown_system(text: &str) -> UnknownName {
+    let shipped = crate::system::shipped::SHIPPED.iter().map(|shipped| shipped.name);
+    let known = ["builtin", "etcd"].into_iter().chain(shipped);
+    // In `etdc:3.6.17`, only the first part can be compared with the known names.
+    let name = text
+        .split(':')
+        .next()
+        .filter(|name| !known.clone().any(|known| known == *name));
+    UnknownName::new("system", name.unwrap_or(text), known.chain(["FILE.toml"])).listed_as("systems")
 }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::FaultKind;
 pub use tribunal_switch::{SetupError, Step};
@@ -20,7 +21,7 @@ use crate::system::System;
 pub const PRIVATE_FAULTS: [FaultKind; 3] = [FaultKind::LinkDuplicate, FaultKind::LinkReorder, FaultKind::CutClients];
 
 /// How the nodes of a cluster are connected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum NetworkMode {
@@ -75,6 +76,8 @@ impl FromStr for NetworkMode {
         [Self::Private, Self::Auto, Self::Proxy]
             .into_iter()
             .find(|mode| mode.name() == text)
-            .ok_or_else(|| "expected `private`, `auto` or `proxy`".to_owned())
+            .ok_or_else(|| {
+                tribunal_history::names::UnknownName::new("network", text, ["private", "auto", "proxy"]).to_string()
+            })
     }
 }

@@ -1,6 +1,6 @@
 //! A system described by a file: its nodes, its commands, and its client.
 //!
-//! The file is TOML; `docs/guide/your-own-store.md` describes it. It is checked completely when it is read, and an
+//! The file is TOML; `docs/reference/system-file.md` describes it. It is checked completely when it is read, and an
 //! error has its line, its column and the correct form.
 
 mod client;
@@ -16,6 +16,7 @@ pub(crate) mod options;
 mod references;
 mod requires;
 mod roles;
+mod spanned;
 mod ssh;
 mod timeouts;
 
@@ -31,12 +32,14 @@ use super::template::Template;
 pub use client::Route;
 pub use command::Words;
 pub use details::Details;
-use document::Document;
+#[doc(hidden)]
+pub use document::Document;
 pub use error::SystemFileError;
 pub(crate) use faults::MembershipCommands;
 pub use faults::NamedFault;
 pub(crate) use roles::Role;
 pub use roles::Roles;
+pub use spanned::Spanned;
 pub(crate) use ssh::SshHosts;
 pub use timeouts::Timeouts;
 

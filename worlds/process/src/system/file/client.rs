@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 use tribunal_workload::Workload;
 
+use super::Spanned;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
 use super::{ClientKind, Functions, Nodes};
 
 /// The client through which workloads reach the system.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientTable {
     /// The command that runs a client process, which speaks the client protocol on its standard input and output.
@@ -28,7 +29,7 @@ pub(crate) struct ClientTable {
 }
 
 /// The nodes to which clients send their requests.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Route {

@@ -1,14 +1,16 @@
 //! Commands in a system file.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 
+use super::Spanned;
 use super::error::Mistake;
 use crate::system::template::Template;
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "expected a command: a string, or a list of words")]
+#[schemars(title = "command")]
 #[non_exhaustive]
 pub enum Words {
     /// One string.

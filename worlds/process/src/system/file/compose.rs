@@ -5,9 +5,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use toml::Spanned;
 
 use super::NodeCommand;
+use super::Spanned;
 use super::error::{Mistake, unknown};
 use crate::NetworkMode;
 use crate::compose::EngineKind;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use toml::Spanned;
 
+use super::Spanned;
 use super::client::{ClientTable, workload_of};
 use super::command::{Words, command, probe, steps};
 use super::compose;
@@ -22,9 +23,9 @@ use crate::NetworkMode;
 use crate::compose::EngineKind;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Document {
+pub struct Document {
     /// The name in reports. The default is the name of the file's directory.
     name: Option<Spanned<String>>,
     /// A command that builds the system, before each run.
@@ -95,18 +96,25 @@ pub(crate) struct Document {
 
     // The runner reads these.
     #[serde(default, rename = "model")]
+    #[schemars(skip)]
     _model: IgnoredAny,
     #[serde(default, rename = "workload")]
+    #[schemars(skip)]
     _workload: IgnoredAny,
     #[serde(default, rename = "check")]
+    #[schemars(skip)]
     _check: IgnoredAny,
     #[serde(default, rename = "logs")]
+    #[schemars(skip)]
     _logs: IgnoredAny,
     #[serde(default, rename = "assertions")]
+    #[schemars(skip)]
     _assertions: IgnoredAny,
     #[serde(default, rename = "nemesis")]
+    #[schemars(skip)]
     _nemesis: IgnoredAny,
     #[serde(default, rename = "sequence")]
+    #[schemars(skip)]
     _sequence: IgnoredAny,
 }
 

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use tribunal_history::names::UnknownName;
+
 /// The byte range of an error in the file, and a message with its cause and its fix.
 pub(crate) type Mistake = (Range<usize>, String);
 
@@ -36,19 +38,14 @@ impl SystemFileError {
 
 /// Returns the message for an unknown name of some `kind`: it suggests the closest known name, or else lists them all.
 pub(crate) fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    let known: Vec<&str> = known.into_iter().collect();
     let name: String = name.chars().take(60).collect();
-    let distances = known
-        .iter()
-        .map(|known| (strsim::damerau_levenshtein(&name, known), known));
-    match distances
-        .min()
-        .filter(|(distance, _)| *distance <= name.len().div_ceil(4))
-    {
-        Some((_, closest)) => format!("unknown {kind} {name:?}; did you mean {closest:?}?"),
-        None if known.is_empty() => format!("unknown {kind} {name:?}; the file defines none"),
-        None => format!("unknown {kind} {name:?}; expected one of: {}", known.join(", ")),
-    }
+    let mut known = known.into_iter().peekable();
+    let note = if known.peek().is_none() {
+        "; the file defines none"
+    } else {
+        ""
+    };
+    format!("{}{note}", UnknownName::new(kind, &name, known))
 }
 
 /// Converts an error of the TOML parser.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Script;
 use tribunal_nemesis::sequence::Role;
 
+use super::Spanned;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
 use super::{FaultCommands, Nodes};
@@ -24,7 +25,7 @@ const SURROUNDING: [FaultKind; 5] = [
 
 /// A fault that your own commands inject. Each command runs once for each affected node. A table with the name of a
 /// built-in kind replaces that fault, and any other name defines a new one.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultTable {
     /// The command that starts the fault.
@@ -45,7 +46,7 @@ pub(crate) struct FaultTable {
 
 /// The commands with which `--nemesis membership` changes the members. They have the placeholders of the node that
 /// changes, and run on another member.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MembershipTable {
     /// The command that adds a node to the cluster. It is repeated until it succeeds or `list` shows the node.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 use tribunal_history::FaultKind;
 
 use super::NodeCommand;
+use super::Spanned;
 use super::command::{Words, command, probe, steps};
 use super::error::{Mistake, unknown};
 use super::image::RoleImage;
@@ -18,7 +19,7 @@ use crate::system::template;
 const NODES_MAX: u16 = 9;
 
 /// Nodes that Tribunal starts.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeTable {
     /// The name of the role, for `{role.NAME|...}`. Required in `[[role]]`.
@@ -61,7 +62,7 @@ pub(crate) struct NodeTable {
 }
 
 /// The kind of disk for a node's data.
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Deserialize, JsonSchema, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Disk {
     /// Killing the node loses its unsynced writes, as a power failure does.

@@ -8,9 +8,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 
+use super::Spanned;
 use super::error::{Mistake, unknown};
 
 /// The start of an option's placeholder.
@@ -23,7 +24,7 @@ const VALUE_MAX: usize = 4_096;
 const TEXT_MAX: usize = 2 << 20;
 
 /// An option: its default value, or a table with its default and the values that it accepts.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(
     untagged,
     deny_unknown_fields,
@@ -42,7 +43,7 @@ pub(crate) enum OptionEntry {
 }
 
 /// The values that an option accepts.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub(crate) enum Choices {
     /// Each value replaces the placeholder.

@@ -6,16 +6,17 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 
+use super::Spanned;
 use super::error::Mistake;
 
 /// Prints those of its arguments that are not the name of an installed module, without importing the others.
 const FIND_MODULES: &str = "import sys, importlib.util as u; print(*(m for m in sys.argv[1:] if not u.find_spec(m)))";
 
 /// What must be installed. Tribunal checks it before a run, and shows the instruction for everything that is missing.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Requires {
     /// Programs, each with the instruction that installs it. A name with a `/` is the path of a file that must exist.

@@ -2,9 +2,10 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 
+use super::Spanned;
 use super::error::Mistake;
 use super::{Nodes, Roles};
 
@@ -12,7 +13,7 @@ use super::{Nodes, Roles};
 const HOSTS_MAX: usize = 9;
 
 /// How Tribunal uses the SSH hosts in `hosts`.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SshTable {
     /// Glob patterns for the files and directories next to the system file that are copied to each host. Default: none.

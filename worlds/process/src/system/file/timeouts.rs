@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use toml::Spanned;
 
+use super::Spanned;
 use super::error::Mistake;
 
 /// The longest timeout that a file may set.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
 /// Time limits, each written like `"30s"` or `"2m"`.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TimeoutsTable {
     /// Time limit for `build`. Default: 15 minutes.

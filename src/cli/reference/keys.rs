@@ -1,0 +1,160 @@
+//! The reference of a TOML file, from its JSON Schema: a section for each table, and a row for each key.
+
+use std::collections::VecDeque;
+
+use itertools::Itertools as _;
+use serde_json::Value;
+
+use super::{code, prose, table};
+
+/// A TOML table with fixed keys.
+struct Section<'a> {
+    /// Its dotted path, such as `fault.NAME`.
+    path: String,
+    /// True if it is an element of a list.
+    is_repeated: bool,
+    schema: &'a Value,
+    description: &'a str,
+}
+
+impl Section<'_> {
+    fn header(&self) -> String {
+        match self.is_repeated {
+            true => format!("[[{}]]", self.path),
+            false => format!("[{}]", self.path),
+        }
+    }
+
+    fn link(&self) -> String {
+        format!("[`{}`](#{})", self.header(), self.path.replace('.', "").to_lowercase())
+    }
+}
+
+pub(super) fn page(schema: &Value) -> String {
+    let mut queue = VecDeque::new();
+    let mut page = "\n## Top-level keys\n".to_owned() + &keys("", schema, &mut queue);
+    let mut done: Vec<Section<'_>> = Vec::new();
+    while let Some(section) = queue.pop_front() {
+        page += &format!(
+            "\n## `{}`\n\n{}\n",
+            section.header(),
+            prose(split_default(section.description).0)
+        );
+        let properties = &section.schema["properties"];
+        match done.iter().find(|other| other.schema["properties"] == *properties) {
+            Some(same) => page += &format!("\nIt has the same keys as {}.\n", same.link()),
+            None => {
+                // Nested tables follow their parent.
+                let mut nested = VecDeque::new();
+                page += &keys(&format!("{}.", section.path), section.schema, &mut nested);
+                nested.append(&mut queue);
+                queue = nested;
+            }
+        }
+        done.push(section);
+    }
+    page
+}
+
+/// Returns the table of an object's keys, and adds the tables below it to `sections`.
+fn keys<'a>(prefix: &str, object: &'a Value, sections: &mut VecDeque<Section<'a>>) -> String {
+    let is_required = |key: &str| list(&object["required"]).iter().any(|required| required == key);
+    let rows = object["properties"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(key, schema)| {
+            let description = schema["description"].as_str().unwrap_or_default();
+            let (meaning, default) = split_default(description);
+            let (kind, meaning) = match section(format!("{prefix}{key}"), schema, description) {
+                Some(section) => {
+                    let link = section.link();
+                    sections.push_back(section);
+                    (
+                        link,
+                        meaning.split_inclusive(". ").next().unwrap_or_default().to_owned(),
+                    )
+                }
+                None => (kind(schema), meaning.to_owned() + &choices(schema)),
+            };
+            let default = if is_required(key) { "required" } else { default };
+            [code([key]), kind, default.to_owned(), meaning]
+        });
+    table(["Key", "Type", "Default", "Meaning"], rows)
+}
+
+/// Returns the section for a key whose value is a table, a list of tables, or named tables.
+fn section<'a>(path: String, schema: &'a Value, description: &'a str) -> Option<Section<'a>> {
+    let forms = [
+        (path.clone(), false, schema),
+        (path.clone(), true, &schema["items"]),
+        (path + ".NAME", false, &schema["additionalProperties"]),
+    ];
+    let (path, is_repeated, schema) = forms
+        .into_iter()
+        .find(|(_, _, schema)| schema["properties"].is_object())?;
+    Some(Section {
+        path,
+        is_repeated,
+        schema,
+        description,
+    })
+}
+
+/// Splits a description into the meaning and the default in its last sentence, if it has one.
+fn split_default(description: &str) -> (&str, &str) {
+    let mut splits = [" Default: ", " The default is "]
+        .into_iter()
+        .filter_map(|mark| description.rsplit_once(mark));
+    let split = splits.find(|(_, default)| !default.contains(". "));
+    split.map_or((description, ""), |(meaning, default)| {
+        (meaning, default.trim_end_matches('.'))
+    })
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
+    list(&schema["anyOf"]).iter().chain(list(&schema["oneOf"]))
+}
+
+/// Describes the type of a value.
+fn kind(schema: &Value) -> String {
+    let plural = |schema: &Value| match kind(schema) {
+        kind if kind.contains(' ') => format!("({kind})"),
+        kind => kind + "s",
+    };
+    let constants = list(&schema["enum"]).iter().chain(schema.get("const"));
+    match (schema["title"].as_str(), schema["type"].as_str()) {
+        (Some(title), _) => title.to_owned(),
+        _ if constants.clone().next().is_some() => code(constants),
+        _ if alternatives(schema).next().is_some() => alternatives(schema).map(kind).unique().join(" or "),
+        (_, Some("array")) => format!("list of {}", plural(&schema["items"])),
+        (_, Some("object")) if schema["additionalProperties"].is_object() => {
+            format!("table of {}", plural(&schema["additionalProperties"]))
+        }
+        (_, Some("object")) => "table".to_owned(),
+        (_, Some(kind)) => kind.to_owned(),
+        (_, None) => "value".to_owned(),
+    }
+}
+
+/// Describes the documented constants that a key accepts, unless its own description does.
+fn choices(schema: &Value) -> String {
+    let description = schema["description"].as_str().unwrap_or_default();
+    let choices =
+        alternatives(schema).filter_map(|choice| Some((choice.get("const")?, choice["description"].as_str()?)));
+    let choices: Vec<_> = choices.collect();
+    if choices
+        .iter()
+        .all(|(value, _)| description.contains(&value.to_string()))
+    {
+        return String::new();
+    }
+    choices
+        .iter()
+        .map(|(value, meaning)| format!(" `{value}`: {meaning}"))
+        .collect()
+}

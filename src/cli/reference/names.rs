@@ -1,0 +1,110 @@
+//! The references of faults, workloads and placeholders.
+
+use itertools::Itertools as _;
+use tribunal_nemesis::Script;
+use tribunal_nemesis::catalogue::{catalogue, group_notes};
+use tribunal_runner::{Protocol, Registry};
+use tribunal_workload::{Workload, maelstrom};
+use tribunal_world_process::system::template::PLACEHOLDERS;
+
+use super::{code, sentence, table};
+
+pub(super) fn faults() -> String {
+    let all = catalogue();
+    let entries = || all.iter().filter(|entry| !entry.worlds.is_empty());
+    let members = |group: &'static str| entries().filter(move |entry| entry.kind.group() == group);
+    let groups: Vec<&str> = entries().map(|entry| entry.kind.group()).unique().collect();
+    let overview = groups.iter().map(|group| {
+        let kinds = members(group).map(|entry| entry.kind);
+        [format!("[`{group}`](#{group})"), code(kinds)]
+    });
+    let mut page = table(["Group", "Faults"], overview);
+    for group in groups {
+        let rows = members(group).map(|entry| {
+            let world = match entry.worlds {
+                ["simulation"] => " (simulation only)",
+                ["process"] => " (real processes only)",
+                _ => "",
+            };
+            [
+                format!("`{}`{world}", entry.kind),
+                format!("{} {}", sentence(entry.does), entry.details()),
+                sentence(entry.proof),
+                entry.ending().to_owned(),
+            ]
+        });
+        page += &format!("\n## {group}\n");
+        page += &table(["Fault", "What happens", "Proof of effect", "How it ends"], rows);
+        if !group_notes(group).is_empty() {
+            page += &format!("\n{}\n", group_notes(group));
+        }
+    }
+    let sequences = Script::ALL.map(|script| {
+        [
+            code([script.name()]),
+            sentence(script.does()),
+            script.nodes_min().to_string(),
+        ]
+    });
+    page + "\n## Built-in sequences\n" + &table(["Sequence", "What happens", "Minimum nodes"], sequences)
+}
+
+pub(super) fn workloads() -> String {
+    let registry = Registry::default();
+    let rows = registry.workloads().iter().map(|workload| {
+        let clients = [(Protocol::Etcd, "etcd API"), (Protocol::Messages, "your own")];
+        let mut clients = clients
+            .iter()
+            .filter(|(protocol, _)| workload.supports(*protocol))
+            .map(|(_, name)| name);
+        let faults = workload.profile().default_faults;
+        let faults = faults.map_or_else(String::new, |faults| format!(" Its default faults are `{faults}`."));
+        [
+            code([workload.name()]),
+            sentence(workload.about()) + &faults,
+            clients.join(", "),
+            code(workload.specification()),
+        ]
+    });
+    let mut page = table(["Workload", "What clients do", "Clients", "Specification"], rows);
+
+    page += "\n## Functions of your own client\n\nList the functions that your client implements under \
+             `functions.WORKLOAD` in its system file. The [client protocol](client-protocol.md) describes their messages.\n";
+    let with_functions = Workload::ALL
+        .into_iter()
+        .filter(|workload| !workload.functions().is_empty());
+    let rows = with_functions.map(|workload| {
+        let functions = |optional| {
+            workload
+                .functions()
+                .iter()
+                .filter(move |one| one.is_optional == optional)
+        };
+        let [required, optional] = [false, true].map(|optional| code(functions(optional).map(|one| one.name)));
+        [code([workload.name()]), required, optional]
+    });
+    page += &table(["Workload", "Required", "Optional"], rows);
+
+    page += "\n## Maelstrom workloads\n\nThese are the values of `tribunal maelstrom test --workload`.\n";
+    let rows = maelstrom::Kind::ALL.map(|kind| {
+        [
+            code([kind.name()]),
+            sentence(kind.about()),
+            code([kind.specification()]),
+        ]
+    });
+    page += &table(["Workload", "What nodes implement", "Specification"], rows);
+
+    page += "\n## Specifications\n\nA specification defines which histories are correct. `tribunal check --spec` \
+             accepts these names.\n";
+    let specifications = tribunal_checker::specifications().iter();
+    let rows = specifications.map(|one| [code([one.name]), sentence(one.summary), code([one.consistency])]);
+    page + &table(["Specification", "Description", "Default model"], rows)
+}
+
+pub(super) fn placeholders() -> String {
+    let rows = PLACEHOLDERS.map(|(name, meaning)| [format!("`{{{name}}}`"), sentence(meaning)]);
+    let more = "\nThere are also placeholders for other nodes, such as `{n1}` and `{others}`, and for lists in your own \
+                format. See [Placeholders](../guide/your-own-store.md#placeholders).\n";
+    "\n## Placeholders\n".to_owned() + &table(["Placeholder", "Value"], rows) + more
+}
