@@ -334,8 +334,8 @@ mod tests {
                 let own = [" #", " |", " <", " >"].iter().fold(command.as_str(), |text, end| {
                     text.split_once(end).map_or(text, |(own, _)| own)
                 });
-                let words = substituted(own).replace(['"', '\''], "");
-                let words = std::iter::once("tribunal").chain(words.split_whitespace());
+                let words = shlex::split(&substituted(own)).unwrap_or_else(|| panic!("a quote is not closed: {own}"));
+                let words = std::iter::once("tribunal").chain(words.iter().map(String::as_str));
                 match Cli::try_parse_from(words) {
                     Ok(_) => understood += 1,
                     Err(error) => panic!("{}: tribunal {own}: {error}", file.display()),
