@@ -15,7 +15,7 @@ named_enum! {
         /// A committed entry is durable on a quorum.
         CommittedOnQuorum = "committed-on-quorum" => "committed entries are durable on a quorum",
         /// A leader commits by counting only in its own term.
-        CommitsOwnTerm = "commits-own-term" => "leaders only commit entries of their own term by counting replicas",
+        CommitsOwnTerm = "commits-own-term" => "a leader counts replicas only for entries of its own term",
         /// A term has one leader.
         OneLeader = "one-leader" => "each term has at most one leader, elected by a majority",
         /// A member votes once in a term, and its votes never go back.
@@ -57,7 +57,7 @@ impl Invariant {
             Self::OneLeader => "became leader of a term that another node had won",
             Self::VotesKept => "forgot or changed its vote",
             Self::LogsMatch => "shares an entry with another node, but not the entries before it",
-            Self::LeaderHasAll => "became leader without a committed entry",
+            Self::LeaderHasAll => "became leader although its log lacked a committed entry",
             Self::CommittedKept => "truncated a committed entry",
             Self::BootIsFold => "lost data that it had reported as durable",
             Self::AppliedAgree => "committed a different entry than another node",

@@ -178,7 +178,7 @@ impl fmt::Display for Settings {
             f.write_str(", without pre-vote")?;
         }
         match self.defect {
-            Some(defect) => write!(f, ", with {defect}"),
+            Some(defect) => write!(f, ", with the planted defect {defect}"),
             None => Ok(()),
         }
     }

@@ -249,7 +249,7 @@ named_enum! {
         /// A lease did not end although it was not renewed.
         LeaseNeverEnded = "lease-never-ended" => "lease never expired",
         /// A watch received an event from before its start revision.
-        WatchBeforeStart = "watch-before-start" => "watch went back before its start revision",
+        WatchBeforeStart = "watch-before-start" => "watch reported a revision before its start",
         /// A watch received an event twice.
         WatchRepeatedEvent = "watch-repeated-event" => "watch received an event twice",
         /// A watch received events out of the order of their revisions.

@@ -115,7 +115,7 @@ impl Coverage {
         let all = parts.join("; ");
         Property {
             id: "faults-effective".to_owned(),
-            title: "Faults took effect".to_owned(),
+            title: "Injected faults that took effect".to_owned(),
             class: PropertyClass::Coverage,
             verdict,
             detail: match missed.as_slice() {

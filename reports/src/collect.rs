@@ -228,9 +228,9 @@ fn take(fault: &mut FaultSummary, event: &NemesisEvent) {
             fault.effective = true;
             fault.detail.clone_from(&event.detail);
         }
-        NemesisAction::NoEffect => fault.detail = format!("no effect: {}", event.detail),
+        NemesisAction::NoEffect => fault.detail = format!("no effect ({})", event.detail),
         NemesisAction::Error => {
-            fault.detail = format!("not injected: {}", event.detail);
+            fault.detail = format!("not injected ({})", event.detail);
             fault.stop_ns.get_or_insert(event.time_ns);
         }
         NemesisAction::Stop => fault.stop_ns = Some(event.time_ns),
@@ -401,8 +401,8 @@ mod tests {
             reported,
             [
                 (10, Some(20), true, 2, "exit status: killed by signal 9"),
-                (30, None, false, 1, "no effect: no bytes were blocked"),
-                (50, Some(50), false, 0, "not injected: not permitted"),
+                (30, None, false, 1, "no effect (no bytes were blocked)"),
+                (50, Some(50), false, 0, "not injected (not permitted)"),
             ]
         );
     }

@@ -199,6 +199,7 @@ fn labels_do_not_overlap() {
     let elements = check(&timeline_svg(&with(operations), &[]));
     let places: Vec<(f64, f64)> = of_class(&elements, "label")
         .into_iter()
+        .chain(of_class(&elements, "label wrong"))
         .map(|label| (number(label, "x"), number(label, "y")))
         .collect();
     assert_eq!(places.len(), 6);
@@ -264,6 +265,6 @@ fn the_pictures_of_a_page_are_well_formed_and_stay_within() {
             check(&page[at..end + "</svg>".len()]);
             pictures += 1;
         }
-        assert_eq!(pictures, report.findings.len());
+        assert_eq!(pictures, 2 * report.findings.len(), "a wide and a narrow one each");
     }
 }

@@ -369,7 +369,7 @@ impl Difference {
         };
         let shown = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
-            Some(kv) if is_same_value(&held) => format!("the version from revision {}", kv.mod_revision),
+            Some(kv) if is_same_value(&held) => format!("at mod_revision {}", kv.mod_revision),
             Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
         };
         format!(

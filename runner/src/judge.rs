@@ -290,7 +290,7 @@ fn not_caught(names: &str) -> Property {
 fn not_exercised_if_cut_short(property: &mut Property) {
     if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
         property.verdict = Outcome::Vacuous;
-        property.detail = format!("the run ended early; until then, {}", property.detail);
+        property.detail = format!("the run ended early ({})", property.detail);
     }
 }
 
@@ -424,7 +424,7 @@ fn final_reads(seen: &Observed) -> Property {
             format!("{} on {}", counted(read, "read"), counted(reads.len(), "node")),
         )
     } else {
-        (Outcome::Fail, format!("not read in time: {}", unread.join(", ")))
+        (Outcome::Fail, format!("{} not read in time", unread.join(", ")))
     };
     coverage(
         "final-reads",
@@ -569,7 +569,7 @@ fn harness(seen: &Observed) -> Property {
         (
             Outcome::Pass,
             format!(
-                "no errors; Tribunal's longest stall was {} ms",
+                "no errors; Tribunal itself was stalled for at most {} ms",
                 seen.stall_max.as_millis()
             ),
         )

@@ -197,14 +197,14 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
         grouped(statistics.clients),
     );
     let ignored = match statistics.protocol_errors.all() {
-        errors if errors.is_empty() => "nothing".to_owned(),
+        errors if errors.is_empty() => "none".to_owned(),
         errors => troubles(&errors),
     };
     let mut properties = vec![
         coverage("network", "Messages", Outcome::Pass, traffic),
         property(
             "left-out",
-            "Ignored output of nodes",
+            "Node output that was not a valid message",
             PropertyClass::Harness,
             Outcome::Pass,
             ignored,

@@ -59,10 +59,16 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             let (shown, did) = (had_been(case, *newer, new), did(case, *observer));
             let lineage = made_from(branch, new);
             match fate {
-                Fate::Lost => format!(
-                    "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
-                    capital(&shown)
-                ),
+                Fate::Lost => {
+                    let lineage = match branch.as_slice() {
+                        [old] => format!(" The value {old} is older than {new}."),
+                        _ => lineage,
+                    };
+                    format!(
+                        "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
+                        capital(&shown)
+                    )
+                }
                 Fate::Overwritten | Fate::Hidden => format!(
                     "{}, but {gap} before that, {shown}.{lineage} This is {}.",
                     capital(&did),

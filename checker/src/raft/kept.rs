@@ -23,7 +23,7 @@ pub struct CommittedKept;
 
 impl Invariant for CommittedKept {
     const ID: &'static str = "committed-kept";
-    const TITLE: &'static str = "committed entries are never truncated or purged too early";
+    const TITLE: &'static str = "committed entries are never truncated, nor purged before a snapshot covers them";
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
         match *scene.evidence {

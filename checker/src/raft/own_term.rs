@@ -17,7 +17,7 @@ pub struct CommitsOwnTerm;
 
 impl Invariant for CommitsOwnTerm {
     const ID: &'static str = "commits-own-term";
-    const TITLE: &'static str = "leaders only commit entries of their own term by counting replicas";
+    const TITLE: &'static str = "a leader counts replicas only for entries of its own term";
     const NEEDS_ONE_ORDER: bool = true;
 
     fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {

@@ -87,8 +87,8 @@ impl Invariant for ReadIndexFresh {
                 let (index, why) = floor?;
                 (read_index < index).then(|| {
                     let sentence = format!(
-                        "{node} served a linearizable read (operation {operation}) at index {read_index}, \
-                         although entry {index} was visible before the read arrived: {why}"
+                        "{node} served a linearizable read (operation {operation}) from log index {read_index}, but entry \
+                     {index} was visible before the read arrived ({why})"
                     );
                     Broken::at(index, None, sentence)
                 })

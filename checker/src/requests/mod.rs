@@ -532,7 +532,7 @@ impl<'a> History<'a> {
             (_, Some(revision)) => format!("{} with revision {revision}", self.event(id, "responded to")),
             (_, None) => self.event(id, "responded to"),
         };
-        let sentence = format!("{answer}. This response is wrong: {why}.");
+        let sentence = format!("{answer}. This response is wrong, because {why}.");
         Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence)
     }
 

@@ -178,7 +178,8 @@ impl<'a> Records<'a, '_> {
         let missing = self.writes(to, key).find(|value| !longest.contains(value))?;
         Some(Reason {
             words: format!(
-                "the longest read of {name}, {}, includes the {shown_of_a} from {a} but not the {missing} from {b}",
+                "the longest read of {name}, {}, includes the {shown_of_a} from {a} but not the {missing} from {b}, \
+                 so {missing} was appended later",
                 shown(&Value::List(longest.to_vec()))
             ),
             shown_by: Some(index),

@@ -71,7 +71,7 @@ pub(super) fn draw(name: &str, finding: &Finding, edges: &[(&DrawnOperation, Dep
     }
     Some(Figure {
         html: canvas.inline(y, &words::clip(super::prose::lead(finding), 1_000)),
-        caption: "An arrow means \"must come before\". The red steps create the dependencies.".to_owned(),
+        caption: "An arrow means \"must come before\". The reads and writes in red cause the arrows.".to_owned(),
     })
 }
 

@@ -74,7 +74,7 @@ pub(super) fn context(finding: &Finding, report: &Report) -> String {
         spans.any(|span| span.term > term && span.start_ns < culprit.invoked_ns)
     };
     let responses = match (other.and_then(in_term), in_term(culprit)) {
-        (Some(other), Some(culprit)) => format!(" {other}, but {culprit}."),
+        (Some(other), Some(culprit)) => format!(" The responses are from different terms: {other}, and {culprit}."),
         (None, Some(served)) if term(culprit).is_some_and(is_newer) => format!(" {served}, which was already over."),
         _ => String::new(),
     };
@@ -100,7 +100,7 @@ pub(super) fn footnote(finding: &Finding) -> String {
     let detected = format!("Detected at {}", words::moment(finding.time_ns));
     match finding.class {
         // Its context says how it was reduced.
-        AnomalyClass::MembersDiffer if from > 0 => String::new(),
+        AnomalyClass::MembersDiffer if !finding.operations.is_empty() => String::new(),
         AnomalyClass::MembersDiffer => format!("{detected}, when the replicas were compared."),
         // A user's check names its operations itself, so there was no search.
         _ if from == 0 || finding.operations.is_empty() => format!("{detected}."),

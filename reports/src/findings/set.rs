@@ -80,8 +80,8 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     Some(Figure {
         html: at_both_widths(name, picture),
         caption: format!(
-            "Each tick is an acknowledged add. The read at {} returned the blue elements, but not the red ones{}. Gray \
-             elements were added after it. In the last row, red marks every read that is missing a red element.",
+            "Each tick is an acknowledged add. Blue: returned by the read at {}. Red: missing from it{}. Gray: added \
+             after it. In the last row, the red reads are those that are missing a red element.",
             words::moment(read.invoked_ns),
             match by_node.is_empty() {
                 true => String::new(),

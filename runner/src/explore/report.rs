@@ -268,9 +268,9 @@ fn reached(part: &Part) -> Property {
             Some(stopped) => (Outcome::Unknown, stopped.to_string()),
             None => (Outcome::Vacuous, "stopped at the first violation".to_owned()),
         };
-        (verdict, format!("{states} states with {}: {why}", part.settings))
+        (verdict, format!("{why}, after {states} states ({})", part.settings))
     };
-    let title = format!("All states were explored ({})", part.name);
+    let title = format!("Exhaustive search ({})", part.name);
     coverage(&format!("explored-{}", part.name), &title, verdict, detail)
 }
 
@@ -292,7 +292,7 @@ fn what_happened(violation: &Counterexample) -> String {
 }
 
 fn finding(settings: &Settings, violation: &Counterexample) -> Finding {
-    let sentence = format!("In the model, {}. Bounds: {settings}.", what_happened(violation));
+    let sentence = format!("In the model, {}. Search limits: {settings}.", what_happened(violation));
     Finding {
         context: format!("Shortest trace: {}.", in_one_line(&violation.steps)),
         picture: violation.steps.last().map(|last| picture(&last.state, settings.nodes)),

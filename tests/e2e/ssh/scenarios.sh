@@ -73,7 +73,7 @@ start_until() {
 
 passes_and_finds_the_bug() {
   system ops none
-  expect 0 'Faults took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
+  expect 0 'faults that took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
     --time-limit 12s --rate 40 --seed 1 --verbose
   is_clean_within 0 db1 db2 db3
   system ops stale-reads

@@ -190,7 +190,10 @@ impl<H: AdminApi> Work<'_, H> {
                     )));
                 }
                 let gone = self.remove(node).await?;
-                Ok(format!("{node} is no longer member {gone}; {}", self.members_text()))
+                Ok(format!(
+                    "{node} (member ID {gone}) was removed; {}",
+                    self.members_text()
+                ))
             }
             Change::ReplaceLost if !self.admin.is_lost(node) => Err(GivenUp(format!("{node} was already replaced"))),
             Change::Replace | Change::ReplaceLost => {
@@ -274,7 +277,7 @@ impl<H: AdminApi> Work<'_, H> {
                     Err(refusal) => refusal,
                 }
             } else {
-                Refusal::from("the leader has not promoted it yet".to_owned())
+                Refusal::from("it is still a learner".to_owned())
             };
             if !is_learner || refusal.is(&ApiError::member_not_learner()) {
                 let members = self.list(attempt).await.unwrap_or_default();
@@ -363,7 +366,7 @@ impl<H: AdminApi> Work<'_, H> {
         why: &(impl std::fmt::Display + Sync),
         is_indeterminate: bool,
     ) -> Result<(), GivenUp> {
-        let text = format!("{what}: {why}");
+        let text = format!("{what} did not complete; {why}");
         self.order.answer.set(Effect::NotYet(text.clone()));
         *self.operator.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = text.clone();
         if self.admin.is_closed() || self.order.is_over() && !is_indeterminate {

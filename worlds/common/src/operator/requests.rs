@@ -18,7 +18,7 @@ impl Answer {
     /// Returns the result so far.
     pub fn get(&self) -> Effect {
         let effect = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        effect.unwrap_or_else(|| Effect::NotYet("no response yet".to_owned()))
+        effect.unwrap_or_else(|| Effect::NotYet("the request got no response".to_owned()))
     }
 }
 

@@ -70,14 +70,17 @@ async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -
     let now = seen.header.map_or(0, |header| header.revision);
     let revision = now.saturating_sub(i64::try_from(keep).unwrap_or(i64::MAX));
     if revision < 1 {
-        return Err(Refusal::from(format!("there are only {now} revisions")));
+        return Err(Refusal::from(format!("{now} revisions are too few to compact")));
     }
     let request = CompactionRequest {
         revision,
         ..CompactionRequest::default()
     };
     let _: CompactionResponse = admin.ask(member, method::COMPACT, request).await?;
-    Ok(format!("{} compacted revision {revision} of {now}", member.0))
+    Ok(format!(
+        "{} compacted up to revision {revision} (current revision {now})",
+        member.0
+    ))
 }
 
 async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result<String, Refusal> {

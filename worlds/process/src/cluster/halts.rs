@@ -61,7 +61,7 @@ impl Shared {
                 [only] => format!("process {}", only.pid),
                 many => format!("{} processes", many.len()),
             };
-            proofs.push(format!("{id} ({which}) is paused, with all threads stopped ({all})"));
+            proofs.push(format!("{id} ({which}) is paused: {all} of {all} threads stopped"));
         }
         match self.first_responding(nodes).await {
             Some(id) => escaped(id, "responds"),

@@ -192,7 +192,7 @@ impl LinkFault {
         let Fault::Isolate { direction, .. } = self.fault else {
             return match sum(self.pairs.iter().map(affected)) {
                 total if total.is_nothing() => Effect::NotYet(format!("no traffic on its links was {what}")),
-                total => Effect::Proved(format!("{what}: {}", BlockedTraffic(total))),
+                total => Effect::Proved(format!("{what} {}", BlockedTraffic(total))),
             };
         };
         // Each isolated node needs proof in each direction. Single pairs need none, since Raft followers send each other
@@ -215,10 +215,10 @@ impl LinkFault {
                 if blocked.is_nothing() && !is_enough {
                     return Effect::NotYet(format!("nothing was sent {way} {node} that could be {what}"));
                 }
-                proofs.push(format!("{way} {node}: {}", BlockedTraffic(blocked)));
+                proofs.push(format!("{} {way} {node}", BlockedTraffic(blocked)));
             }
         }
-        Effect::Proved(format!("{what} {}", proofs.join("; ")))
+        Effect::Proved(format!("{what} {}", proofs.join(", ")))
     }
 }
 

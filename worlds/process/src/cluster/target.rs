@@ -445,10 +445,7 @@ fn failed(error: WorldError) -> FaultError {
 fn reached_some(reached: &[NodeId], nodes: &[NodeId]) -> Result<(), FaultError> {
     if reached.is_empty() {
         let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-        return Err(FaultError(format!(
-            "none of these nodes is running: {}",
-            names.join(" ")
-        )));
+        return Err(FaultError(format!("{} was not running", names.join(" "))));
     }
     Ok(())
 }

@@ -109,7 +109,7 @@ impl SimTarget {
             .filter(|node| !down.contains(node))
             .copied()
             .collect();
-        Effect::NotYet(format!("{} did not crash", names(&up)))
+        Effect::NotYet(format!("{} did not reach the crash point", names(&up)))
     }
 
     pub(super) fn end_of_crash(&self, nodes: &[NodeId]) {

@@ -59,9 +59,9 @@ pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect
         DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "slow sync"),
         DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "failed sync"),
         DiskEffect::WriteError { .. } => (|disk| disk.write_errors, "failed write"),
-        DiskEffect::Full => (|disk| disk.full, "out-of-space error"),
+        DiskEffect::Full => (|disk| disk.full, "full-disk error"),
         DiskEffect::BitRot { .. } => (|disk| disk.bits_flipped, "flipped bit"),
-        DiskEffect::LatentSector { .. } => (|disk| disk.read_errors, "failed read"),
+        DiskEffect::LatentSector { .. } => (|disk| disk.read_errors, "failed disk read"),
         DiskEffect::LyingSync { .. } => (|disk| disk.lying_syncs, "skipped sync"),
     };
     let sum: u64 = active
@@ -70,7 +70,7 @@ pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect
         .map(|(node, before)| count(&simulator.disk_counters(*node)) - count(before))
         .sum();
     match sum {
-        0 => Effect::NotYet(format!("no {what} occurred")),
+        0 => Effect::NotYet(format!("no disk operation of the node triggered a {what}")),
         times => Effect::Proved(plural(times, what)),
     }
 }

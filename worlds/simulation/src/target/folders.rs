@@ -32,7 +32,7 @@ impl SimTarget {
             let is_ready = !self.lifecycles.not_ready().contains(&node);
             let why = "its process was killed, and its data directory was modified";
             if !is_ready || !self.lifecycles.crash(node, Crash::PROCESS, why) {
-                self.done(Effect::NotYet(format!("{node} was not ready")));
+                self.done(Effect::NotYet(format!("{node} was down or still starting")));
                 continue;
             }
             let mut image = self.simulator.seen_image(node);
@@ -109,5 +109,5 @@ fn some(files: &[String], what: &str, part: FolderPart) -> Result<String, String
     if files.is_empty() {
         return Err(format!("it has no {}", part.name()));
     }
-    Ok(format!("{what}: {}", files.join(" ")))
+    Ok(format!("{} {what}", files.join(" and ")))
 }

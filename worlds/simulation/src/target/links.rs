@@ -131,7 +131,7 @@ pub(super) fn effect(simulator: &Simulator, active: &InForce) -> Effect {
             return Effect::Proved(format!("blocked {}", proofs.join(", ")));
         }
         Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => match effect {
-            LinkEffect::Delay { .. } | LinkEffect::Slow { .. } => (|link| link.sent, "sent"),
+            LinkEffect::Delay { .. } | LinkEffect::Slow { .. } => (|link| link.sent, "slowed down"),
             LinkEffect::Loss { .. } => (|link| link.lost, "dropped"),
             LinkEffect::Duplicate { .. } => (|link| link.duplicated, "duplicated"),
             LinkEffect::Reorder { .. } => (|link| link.reordered, "reordered"),

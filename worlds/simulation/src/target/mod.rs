@@ -288,10 +288,7 @@ impl Target for SimTarget {
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         if may_lose_durable_data(fault) && !self.may_be_lost(nodes) {
-            let why = format!(
-                "the fault on {} was unsafe during a membership change, or while other nodes could lose data",
-                names(nodes)
-            );
+            let why = format!("skipped on {}, because a quorum could have lost data", names(nodes));
             return Err(FaultError(why));
         }
         self.begin(fault, nodes);
@@ -442,7 +439,7 @@ fn reached_some(reached: bool, nodes: &[NodeId]) -> Result<(), FaultError> {
     if reached {
         return Ok(());
     }
-    Err(FaultError(format!("none of these nodes is running: {}", names(nodes))))
+    Err(FaultError(format!("{} was not running", names(nodes))))
 }
 
 fn names(nodes: &[NodeId]) -> String {
