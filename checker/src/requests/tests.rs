@@ -147,12 +147,12 @@ fn wrong_answers_say_what_would_have_been_right() {
         (
             r#"{"key":"k1"}"#,
             r#""ok","revision":2,"output":{"kvs":[],"count":0}"#,
-            r#"k1 was "1" (revision 2, version 1), and is not shown"#,
+            r#"k1 was "1" (revision 2, version 1), but it is missing"#,
         ),
         (
             r#"{"key":"k1"}"#,
             r#""ok","revision":2,"output":{"kvs":[["k1","1",2,2,2,0]],"count":1}"#,
-            r#"is shown as "1" (revision 2, version 2)"#,
+            r#"is returned as "1" (revision 2, version 2)"#,
         ),
         (
             r#"{"key":"k1","revision":5}"#,
