@@ -108,6 +108,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/explore/",
     "runner/src/files.rs",
     "runner/src/holdings.rs",
+    "runner/src/nemesis/triggers/",
     "runner/src/extensions/",
     "runner/src/quorum/",
     "runner/src/shrink/processes.rs",

@@ -73,9 +73,6 @@ impl Settings {
             return self.resolve_for(system, registry, selection, Extensions::default());
         };
         file.require_installed()?;
-        if let Some(nodes) = self.nodes {
-            system.details_for(nodes)?;
-        }
         let (extensions, mut registry) = (Extensions::load(file)?, registry.clone());
         extensions.register(&mut registry);
         self.described_by(file, &extensions)?
@@ -89,10 +86,12 @@ impl Settings {
             .next()
             .filter(|_| file.functions().is_empty());
         let default = own.unwrap_or(file.default_workload().name());
+        let details = file.details()?;
+        let nodes = self.nodes.map(|nodes| details.roles.total(nodes));
         let given = Self {
             workload: Some(self.workload.clone().unwrap_or_else(|| default.to_owned())),
-            nodes: self.nodes.or_else(|| file.count()),
-            liveness_bound: self.liveness_bound.or(file.details()?.timeouts.recovery),
+            nodes: nodes.or_else(|| file.count()),
+            liveness_bound: self.liveness_bound.or(details.timeouts.recovery),
             nemesis: self.nemesis.clone().or_else(|| extensions.nemesis.faults.clone()),
             ..self.clone()
         };

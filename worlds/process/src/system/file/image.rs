@@ -31,7 +31,7 @@ impl RoleImage {
         let (this, directory, helper) = (self.clone(), directory.to_owned(), helper.to_owned());
         // The runtime would wait for a blocking task at its shutdown, so that Ctrl-C could not end a download.
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        std::thread::spawn(move || sender.send(this.open(&directory, &helper)));
+        std::thread::spawn(move || drop(sender.send(this.open(&directory, &helper))));
         let opened = receiver.await.map_err(std::io::Error::other).flatten();
         let opened = opened.map_err(|error| WorldError::ProgramUnusable {
             program: self.name.clone().into(),

@@ -71,12 +71,28 @@ impl Roles {
         Self { roles, main }
     }
 
+    /// Returns the total number of nodes for `--nodes`. A number that is too small for a total is the size of the main
+    /// role, so `--system redis --nodes 3` means three servers, with or without separate nodes for the sentinels.
+    pub fn total(&self, nodes: u16) -> u16 {
+        let others = self.others();
+        if (1..=others).contains(&nodes) {
+            nodes + others
+        } else {
+            nodes
+        }
+    }
+
+    /// Returns the number of nodes outside the main role.
+    fn others(&self) -> u16 {
+        self.roles.iter().map(|role| role.count).sum::<u16>() - self.roles[self.main].count
+    }
+
     /// Sets the total number of nodes.
     ///
     /// # Errors
     /// Returns an error if that leaves no node for the main role.
     pub fn resize(&mut self, nodes: u16) -> Result<(), String> {
-        let others = self.roles.iter().map(|role| role.count).sum::<u16>() - self.roles[self.main].count;
+        let others = self.others();
         let main = &mut self.roles[self.main];
         if others > 0 && nodes <= others {
             return Err(format!(

@@ -155,6 +155,7 @@ fn nodes_are_numbered_through_the_roles() {
         (Some(4), 2, 180)
     );
     let roles = &mut details.roles;
+    assert_eq!([1, 2, 6].map(|nodes| roles.total(nodes)), [2, 2, 6]);
     roles.resize(6).expect("five stores");
     let names: Vec<&str> = (1..=7).map(|node| roles.name_of(NodeId(node))).collect();
     assert_eq!(names, ["meta", "store", "store", "store", "store", "store", "store"]);
