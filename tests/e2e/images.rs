@@ -21,7 +21,8 @@ count = 1
 image = "toy.tar"
 user = "toy"
 init = ["python3", "-S", "-c", "import os; assert os.getuid() == 4242 and 'OUTSIDE' not in os.environ; os.stat('/app')"]
-command = "python3 -S /app/server.py register BUG {name} {client} {peer} {n1} {data}"
+command = "python3 -S /app/server.py register BUG {name} {client} {peer} {n1} /var/lib/toy"
+data_path = "/var/lib/toy"
 disk = "volatile"
 
 [client]

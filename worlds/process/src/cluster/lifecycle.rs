@@ -113,6 +113,9 @@ impl Shared {
         if let Some(path) = self.details.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
         }
+        if let Some(path) = &role.data_path {
+            job = job.data_at(path);
+        }
         if !role.env.is_empty() {
             let values = self.values(file, node);
             for (name, value) in &role.env {

@@ -43,6 +43,9 @@ pub(crate) struct NodeTable {
     /// A container image in which the node runs, without an engine: the path of a `.tar` archive or of an OCI layout, or
     /// a name such as `"redis:7"`. Default: the node runs a program of this machine.
     image: Option<String>,
+    /// A fixed path, such as `"/var/lib/mydb"`, at which each node also sees its own `{data}` directory. The parent
+    /// directory must exist, and must not be `/`. Default: none.
+    data_path: Option<Spanned<String>>,
     /// Environment variables for the node and its commands. The values may contain placeholders.
     #[serde(default)]
     env: BTreeMap<Spanned<String>, Spanned<String>>,
@@ -167,6 +170,7 @@ impl NodeTable {
             count: self.count.map_or(default.count, Spanned::into_inner),
             node: Some(node),
             image: self.image.map(|name| RoleImage::new(name, user.clone())),
+            data_path: self.data_path.map(data_path).transpose()?,
             user,
             env,
             init: steps(self.init, false)?,
@@ -193,6 +197,15 @@ fn texts(
         Ok((name.into_inner(), text.into_inner()))
     });
     entries.collect()
+}
+
+fn data_path(path: Spanned<String>) -> Result<String, Mistake> {
+    let parts: Vec<Component<'_>> = Path::new(path.get_ref()).components().collect();
+    if matches!(parts[..], [Component::RootDir, _, _, ..]) && !parts.contains(&Component::ParentDir) {
+        return Ok(path.into_inner());
+    }
+    let message = "expected an absolute path that is at least two levels deep, such as \"/var/lib/mydb\"";
+    Err((path.span(), message.to_owned()))
 }
 
 fn pattern(pattern: Spanned<String>) -> Result<String, Mistake> {

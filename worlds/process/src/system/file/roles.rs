@@ -19,6 +19,8 @@ pub(crate) struct Role {
     pub node: Option<NodeCommand>,
     pub user: Option<String>,
     pub image: Option<RoleImage>,
+    /// A second path of the data directory, the same for every node.
+    pub data_path: Option<String>,
     /// Environment variables; their values may contain placeholders.
     pub env: BTreeMap<String, String>,
     /// The commands that prepare the data directory.
@@ -39,6 +41,7 @@ impl Default for Role {
             node: None,
             user: None,
             image: None,
+            data_path: None,
             env: BTreeMap::new(),
             init: Vec::new(),
             first_start: None,
