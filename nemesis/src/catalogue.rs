@@ -29,8 +29,8 @@ impl Entry {
                  rejected at once if it reboots."
             }
             FaultKind::CrashAtPoint => {
-                "The node first passes the point up to three times. For a point that only recovery passes, the \
-                 power fails and returns first."
+                "The node may pass the point up to three times before it crashes there. If the point is reached only \
+                 during recovery, the node is power-cycled first."
             }
             FaultKind::Pause => "The node's sockets stay open.",
             FaultKind::SlowProcess => "It is suspended for 50, 80 or 95% of the time.",
@@ -101,8 +101,8 @@ impl Entry {
                 "The machine loses power. If a sync lied, a new member with an empty disk replaces the node."
             }
             FaultKind::WipedFolder | FaultKind::DeletedFiles => {
-                "A new member with an empty directory replaces a node that does not start or keeps waiting. A \
-                 node that starts stays."
+                "If the node does not start or keeps waiting, it is replaced by a new member with an empty \
+                 directory. If it starts, it stays in the cluster."
             }
             FaultKind::CutFile | FaultKind::OldFiles => {
                 "A node that rejects the damage gets its files back, or in the simulation is replaced by a new \
@@ -112,7 +112,7 @@ impl Entry {
                 "The clocks run at normal speed and keep their offset. A process whose clock is ahead is \
                  restarted."
             }
-            FaultKind::ClockJump => "It is not undone, but a process is restarted.",
+            FaultKind::ClockJump => "The jump is not undone. On real processes, the node is restarted.",
             FaultKind::WallJump => "The clock is corrected.",
             FaultKind::MemberReplace
             | FaultKind::MemberGrow

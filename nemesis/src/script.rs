@@ -44,7 +44,7 @@ impl Script {
     pub fn does(self) -> &'static str {
         match self {
             Self::LateAcks => {
-                "a paused leader resumes when another leads, and then gets what a follower had answered to it before"
+                "pauses the leader until another is elected, then resumes it and delivers a follower's delayed responses"
             }
         }
     }

@@ -25,8 +25,8 @@ pub struct InitArgs {
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
     #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
     from: Option<Shipped>,
-    /// Test the services of a Compose file; the files go beside it unless you name a directory, and --from adds the
-    /// client of a shipped system
+    /// Test the services of a Compose file. The new files are written next to it unless you name a directory. Add
+    /// --from to use the client of a shipped system
     #[arg(long, value_name = "FILE", conflicts_with_all = ["lang", "with"])]
     from_compose: Option<PathBuf>,
     /// Also write examples of these parts

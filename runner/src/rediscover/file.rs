@@ -27,7 +27,7 @@ pub(crate) struct BugTable {
     effect: String,
     /// A system without the bug, as in `--system`. Default: no fixed release is tested.
     fixed: Option<String>,
-    /// The classes of findings that show the bug. Default: any violation does.
+    /// The classes of findings that count as reproducing the bug. Default: any violation.
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
     shows: Vec<AnomalyClass>,

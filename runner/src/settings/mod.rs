@@ -56,8 +56,8 @@ pub struct Settings {
     /// Number of keys that the workload uses [default: 10; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     keys: Option<u32>,
-    /// Size of the largest values; the others are 1/8, 2/8 and so on of it [default: 0, which writes plain numbers; in
-    /// simulation, chosen by the seed]
+    /// Maximum size of a value. Smaller values are multiples of one eighth of this size [default: 0, which writes plain
+    /// numbers; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX), value_name = "BYTES")]
     value_bytes: Option<u32>,
     /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 5 in simulation]

@@ -22,6 +22,7 @@ pub(super) fn faults() -> String {
     for group in groups {
         let rows = members(group).map(|entry| {
             let world = match entry.worlds {
+                _ if matches!(entry.kind.name(), "link-duplicate" | "link-reorder") => " (not with proxies)",
                 ["simulation"] => " (simulation only)",
                 ["process"] => " (real processes only)",
                 _ => "",

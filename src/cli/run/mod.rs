@@ -49,7 +49,7 @@ pub struct RunCommand {
     /// In simulation, write the complete trace to this file, to compare runs byte for byte
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
-    /// Open the report in your browser; with --repeat, that of the first failure or else the last run
+    /// Open the report in your browser. With --repeat, open the first failing run, or the last run if none failed
     #[arg(help_heading = RESULTS, long)]
     open: bool,
     /// Print the report as one JSON object

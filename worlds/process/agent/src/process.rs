@@ -35,7 +35,7 @@ impl Process {
         Self::with_pid(self.pid).is_ok_and(|now| now == *self)
     }
 
-    /// Returns the processor time that all of its threads have used so far.
+    /// Returns the CPU time that all of its threads have used so far.
     ///
     /// # Errors
     /// Returns an error if the process is gone.
