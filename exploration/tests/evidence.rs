@@ -399,7 +399,7 @@ fn each_mistake_in_the_protocol_is_named_where_it_is_made() {
     assert_eq!(
         named,
         [
-            "vote-not-persisted: n2: it starts with a vote for member 0 in term 1 and a log up to entry 0; its vote for n1 in \
+            "vote-not-persisted: n2: it started with a vote for member 0 in term 1 and a log up to entry 0; its vote for n1 in \
              term 1 was durable",
             "older-term-by-count: n1: entry 1 of term 1 is committed; the leader of term 3 may only commit entries of \
              that term by counting replicas",

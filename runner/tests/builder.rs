@@ -228,7 +228,7 @@ fn parts_that_do_not_fit_are_rejected_before_anything_starts() {
     let checked = || base().check(Closure(unique));
     for (builder, expected) in [
         (base(), "nothing checks the workload take"),
-        (checked().set("workload", "tkae"), "bank, take)"),
+        (checked().set("workload", "tkae"), "did you mean \"take\"?"),
         (checked().set("workload", "watch"), "watch needs a client of etcd's API"),
         (checked().set("nodes", "0"), "expected a number from 1 to 9"),
         (checked().nemesis("reset"), "\"reset\""),
