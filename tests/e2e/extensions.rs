@@ -131,7 +131,7 @@ fn a_generator_is_read_only_as_far_as_needed_and_its_mistakes_are_harness_errors
         (
             format!("for _ in range(3): {append}"),
             0,
-            "no violation in 3 operations",
+            "3 operations passed the check fencing",
         ),
         (format!("{append}; print('{{}}')"), 4, "line 2: it has no string `type`"),
         ("raise SystemExit('last words')".to_owned(), 4, "ends with: last words"),

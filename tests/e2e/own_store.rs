@@ -270,7 +270,7 @@ fn a_report_shows_who_led_and_whether_the_nodes_hold_the_same() {
     assert_eq!(code, 0, "{said}");
     let seen = report(folder.path());
     assert_eq!(seen.leaders.first().map(|leader| leader.node), Some(NodeId(1)));
-    assert_eq!(members(&seen), (Outcome::Pass, "1 line on each node"));
+    assert_eq!(members(&seen), (Outcome::Pass, "1 entry on each node"));
 
     change(folder.path(), "store.toml", "echo same", "echo {name}");
     let (code, said) = run_with(folder.path(), "pause", 4);

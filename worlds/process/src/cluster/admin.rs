@@ -238,6 +238,6 @@ mod tests {
         let Departure::Later(why) = departure(NodeId(3), 2, 1) else {
             panic!("one of two is no majority");
         };
-        assert_eq!(why, "of the 2 members beside n3 1 are there, and 2 are a majority");
+        assert_eq!(why, "1 of the 2 members other than n3 are up, but a majority needs 2");
     }
 }
