@@ -221,7 +221,7 @@ fn the_habits_of_real_nodes_get_the_right_verdict() {
             "-w txn-rw-register",
             r#"r["txn"] = [[f, k, v or 0] for f, k, v in b.get("txn", [])]"#,
             1,
-            "must read as null",
+            "must be read as null",
         ),
         (
             "-w g-set",

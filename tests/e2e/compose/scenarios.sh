@@ -96,7 +96,7 @@ rejected() {
   # A shell would create the file.
   hostile='a b;$(touch touched).yaml'
   mv compose.yaml.own "$hostile"
-  rm store.toml client.py
+  rm store.toml store.schema.json client.py
   expect 0 "$tribunal" init --from-compose "$hostile"
   cp "$tests/toy/client.py" .
   expect 0 "$tribunal" run --system store.toml --nemesis none --time-limit 1s --min-ok 1

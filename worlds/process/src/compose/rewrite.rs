@@ -166,6 +166,25 @@ pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subne
             rewritten.names.extend(names.map(|name| (address, name.to_owned())));
         }
     }
+    // While containers stop and start, Podman's DNS server can be unreachable for half a minute.
+    for node in nodes {
+        let service = object(object(&mut config, "services"), node);
+        let own = match service.remove("extra_hosts") {
+            Some(Value::Array(entries)) => entries,
+            Some(Value::Object(entries)) => {
+                let entry = |(name, address): (&String, &Value)| Some(format!("{name}:{}", address.as_str()?).into());
+                entries.iter().filter_map(entry).collect()
+            }
+            _ => Vec::new(),
+        };
+        let names: BTreeSet<String> = rewritten
+            .names
+            .iter()
+            .map(|(to, name)| format!("{name}:{to}"))
+            .collect();
+        let all = own.into_iter().chain(names.into_iter().map(Value::from));
+        service.insert("extra_hosts".to_owned(), all.collect());
+    }
     rewritten.config = config.into();
     Ok(rewritten)
 }
