@@ -242,7 +242,8 @@ fn the_ready_files_can_be_run() {
             "etcd-watches.toml",
             "etcd.toml",
             "nightly.toml",
-            "pull-request.toml"
+            "pull-request.toml",
+            "rediscover.toml"
         ]
     );
     let folder = tempfile::tempdir().expect("a folder");
@@ -255,7 +256,7 @@ fn the_ready_files_can_be_run() {
             .args(["campaign", &path, "--list"])
             .output()
             .expect("it starts");
-        let (code, expected) = match name.starts_with("etcd") {
+        let (code, expected) = match name.starts_with("etcd") || name == "rediscover.toml" {
             true => (64, "3.5"),
             false => (0, ".append"),
         };

@@ -108,7 +108,13 @@ impl Running {
         }
         let deadline = Instant::now() + BOUND;
         loop {
-            let response = self.call(N1, put("k"), PATIENCE).await;
+            // A full disk still accepts a write that fits into the log's last page.
+            let large = Call::Put(PutRequest {
+                key: "k".into(),
+                value: vec![1; 8 << 10].into(),
+                ..PutRequest::default()
+            });
+            let response = self.call(N1, large, PATIENCE).await;
             assert!(response.is_err(), "{fault}: {response:?}");
             match target.effect(&fault, nodes).await {
                 Effect::Proved(_) => break,
