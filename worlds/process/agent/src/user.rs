@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
-use nix::unistd::{Uid, User, getegid, geteuid};
+use nix::unistd::{getegid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use crate::job::Job;
@@ -62,17 +62,35 @@ impl Account {
     fn of(job: &Job) -> io::Result<Option<Self>> {
         let Some(name) = &job.user else { return Ok(None) };
         let id = name.parse::<u32>().ok();
-        let found = id.map_or_else(|| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
-        let (user, group, entry) = match (found.ok().flatten(), id) {
-            (Some(user), _) => (user.uid.as_raw(), user.gid.as_raw(), Some((user.name, user.dir))),
-            (None, Some(id)) => (id, id, None),
-            (None, None) => {
-                let advice = "create it, or set `user` to an existing one such as \"nobody\"";
-                return Err(io::Error::other(format!("the user {name:?} does not exist: {advice}")));
-            }
+        // `getpwnam` would load NSS modules, which crashes a static binary. `getent` finds network accounts instead.
+        let local = Self::find(&fs::read_to_string("/etc/passwd").unwrap_or_default(), name);
+        let remote = || {
+            let found = Command::new("getent").args(["passwd", "--", name]).output().ok()?;
+            Self::find(&String::from_utf8_lossy(&found.stdout), name)
         };
-        let ids = Ids { user, group };
-        Ok(Some(Self { ids, entry }))
+        let unlisted = id.map(|id| Self {
+            ids: Ids { user: id, group: id },
+            entry: None,
+        });
+        let advice = "create it, or set `user` to an existing one such as \"nobody\"";
+        let account = local.or(unlisted).or_else(remote).map(Some);
+        account.ok_or_else(|| io::Error::other(format!("the user {name:?} does not exist: {advice}")))
+    }
+
+    /// Finds a user by name or id in text that has the format of `/etc/passwd`.
+    fn find(passwd: &str, wanted: &str) -> Option<Self> {
+        passwd
+            .lines()
+            .find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+                [name, _, user, group, _, home, ..] if name == wanted || user == wanted => Some(Self {
+                    ids: Ids {
+                        user: user.parse().ok()?,
+                        group: group.parse().ok()?,
+                    },
+                    entry: Some((name.to_owned(), home.into())),
+                }),
+                _ => None,
+            })
     }
 }
 
