@@ -143,6 +143,11 @@ impl Shards {
         });
         let there: BTreeSet<u64> = parts.iter().map(|(_, plan)| plan.shard.number).collect();
         let of = common.shard.of;
+        // A shard writes its summary last, so one without a summary was killed or is still running.
+        let unfinished = parts
+            .iter()
+            .filter(|(path, _)| of > 1 && !path.join(tribunal_reports::campaign::SUMMARY_FILE).exists());
+        problems.extend(unfinished.map(|(path, _)| format!("{} did not finish; resume it", path.display())));
         problems.extend(
             (1..=of)
                 .filter(|number| !there.contains(number))
