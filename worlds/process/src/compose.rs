@@ -1,6 +1,6 @@
 //! Nodes that are the services of a Compose file, under Docker or Podman.
 //!
-//! A [`Project`] is a private copy of the file's application: it has its own name, network and volumes, and everything
+//! A `Project` is a private copy of the file's application: it has its own name, network and volumes, and everything
 //! in it carries a label that names this process. The engine starts, kills and pauses the containers. The switch is
 //! attached from outside, with a TUN device in each container, so the images need nothing.
 
