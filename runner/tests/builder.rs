@@ -229,7 +229,10 @@ fn parts_that_do_not_fit_are_rejected_before_anything_starts() {
     for (builder, expected) in [
         (base(), "nothing checks the workload take"),
         (checked().set("workload", "tkae"), "did you mean \"take\"?"),
-        (checked().set("workload", "watch"), "watch needs a client for etcd's API"),
+        (
+            checked().set("workload", "watch"),
+            "watch needs a client for etcd's API",
+        ),
         (checked().set("nodes", "0"), "expected a number from 1 to 9"),
         (checked().nemesis("reset"), "\"reset\""),
         (checked().fault(FaultKind::MemberGrow), "does not support"),
