@@ -4,7 +4,8 @@
 //! one of a few runs fails in the same way, and the result consists of counts: how often the smaller schedule failed,
 //! and how often each run without one of its faults did not.
 //!
-//! Triggers are shrunk like faults. A search for crash points is first replaced by a trigger for each point it tried.
+//! Triggers are shrunk like faults. A search for crash points is first replaced by the triggers of its last scenario
+//! before the finding, and if those do not fail, by a trigger for each point that it tried.
 #![expect(clippy::disallowed_methods, reason = "the budget is real time")]
 
 use std::path::{Path, PathBuf};
@@ -142,9 +143,16 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], triggers: &[Trigger])
     {
         let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
         let earlier = record.firings.iter().filter(|firing| firing.time_ns <= found_ns);
-        let texts = earlier.filter_map(|firing| firing.trigger.as_deref()).unique();
-        let tried: Vec<Trigger> = texts.filter_map(|text| text.parse().ok()).collect();
-        candidates.extend((!tried.is_empty()).then(|| with(tried)));
+        let earlier = earlier.collect_vec();
+        let last_scenario = earlier.iter().rposition(|firing| !firing.in_recovery).unwrap_or(0);
+        let texts = |first: usize| earlier[first..].iter().filter_map(|firing| firing.trigger.as_deref());
+        for texts in [texts(last_scenario).collect_vec(), texts(0).unique().collect()]
+            .into_iter()
+            .dedup()
+        {
+            let tried: Vec<Trigger> = texts.into_iter().filter_map(|text| text.parse().ok()).collect();
+            candidates.extend((!tried.is_empty()).then(|| with(tried)));
+        }
     }
     candidates.push(with(triggers.to_vec()));
     candidates

@@ -1,12 +1,15 @@
 //! Arms triggers, detects their events, and offers the faults to the nemesis.
 //!
-//! One triggered fault is active at a time. While the cluster recovers from it, one more may start, so that recovery
-//! itself is tested. Then all triggers rest until clients make progress again, or the run would check nothing.
+//! While nodes recover from a triggered fault, up to three more may start, so that recovery itself is tested. Then all
+//! triggers rest until clients make progress again, or the run would check nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use itertools::Itertools as _;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::log::{self, LogLine};
@@ -14,8 +17,9 @@ use tribunal_history::{Fault, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::{Firing, Triggers};
 use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
-use super::points::{LOG_PREFIX, Moment, Points};
+use super::points::LOG_PREFIX;
 use super::record::{FiringRecord, TriggerCount, TriggerRecord};
+use super::search::{Cue, FAULTS_IN_A_ROW, Search};
 use super::sensors::{Observation, Sensors};
 use super::syntax::{Event, Target, Trigger};
 use crate::fault::surrounding;
@@ -32,6 +36,15 @@ const BACKOFF: Duration = Duration::from_millis(200);
 
 /// Head start of a trigger over the next one that has fired more often, so that frequent events starve no others.
 const HEAD_START: Duration = Duration::from_millis(100);
+
+/// Head start of a random node at crash points. Otherwise, the fastest node would take every crash.
+const NODE_HEAD_START: Duration = Duration::from_millis(100);
+
+/// Duration of a short crash of the search.
+const SHORT_CRASH: Duration = Duration::from_millis(100);
+
+/// Times from the arrival of a node's backlog to its crash, in milliseconds.
+const CATCH_UP_DELAYS_MS: Range<u64> = 50..250;
 
 /// Number of operations that must succeed after a restart before the cluster counts as recovered.
 const RECOVERY_OPERATIONS: u64 = 20;
@@ -54,6 +67,7 @@ pub(super) struct Config {
     pub permitted: Vec<Vec<NodeId>>,
     /// For each trigger, whether its fault must avoid the leader.
     pub spares_leader: Vec<bool>,
+    /// True if a majority or all of the nodes may be down at once.
     pub may_kill_all: bool,
     /// False if the disks only observe, and a kill must lose nothing.
     pub is_volatile: bool,
@@ -77,6 +91,9 @@ struct State {
     /// The first and the last moment at which triggers fire; `None` while they are closed.
     span: Option<(Duration, Duration)>,
     phase: Phase,
+    search: Search,
+    /// The node that has the head start at crash points.
+    favored: Option<NodeId>,
     /// The trigger that fired last.
     last: Option<usize>,
     /// The event that a step is waiting for, and its index in the record.
@@ -95,15 +112,41 @@ struct State {
 enum Phase {
     /// No triggered fault has been active since this time, which may be in the future.
     Healthy(Duration),
-    /// A triggered fault is active. `is_second` is true if it interrupted a recovery.
-    Faulty { is_second: bool },
-    Recovering {
-        is_second: bool,
-        since: Duration,
-        nodes: Vec<NodeId>,
-        /// Number of successful operations when the nodes were last seen not to be ready.
-        ok_before: u64,
-    },
+    /// A triggered fault has started, and the cluster has not recovered yet.
+    Disturbed(Episode),
+}
+
+/// Triggered faults that follow each other without a full recovery between them.
+#[derive(Debug, Default)]
+struct Episode {
+    /// The indexes of the triggers that have fired.
+    fired: Vec<usize>,
+    /// Number of those faults that have not ended.
+    active: usize,
+    /// The nodes whose fault has ended, and that have not been hit again.
+    recovering: Vec<NodeId>,
+    /// The node that the last fault hit; of several, the one on which its event occurred.
+    focus: Option<NodeId>,
+    /// The time at which the last fault ended.
+    since: Duration,
+    /// Number of successful operations when the nodes were last seen not to be ready.
+    ok_before: u64,
+}
+
+impl Episode {
+    /// Returns true if another fault may start.
+    fn is_open(&self, may_overlap: bool) -> bool {
+        self.fired.len() < FAULTS_IN_A_ROW && !self.recovering.is_empty() && (may_overlap || self.active == 0)
+    }
+}
+
+/// The state of the cluster, which decides which crash points are armed on a node.
+#[derive(Clone, Copy, Debug)]
+enum Moment {
+    /// The cluster has been healthy for this long.
+    Healthy(Duration),
+    /// Nodes are recovering. `is_restarted` is true if this node is one of them.
+    Recovery { is_restarted: bool },
 }
 
 /// An event whose fault has not started yet.
@@ -117,9 +160,13 @@ struct Pending {
     point: Option<String>,
     /// The trap that holds a file operation.
     trap: Option<Trap>,
+    /// The time between the event and `due`.
+    delay: Duration,
     due: Duration,
     /// The time at which the nemesis took it, and the trigger that repeats its fault.
     taken: Option<(Duration, Option<Trigger>)>,
+    /// The nodes that its fault hits.
+    victims: Vec<NodeId>,
 }
 
 impl Engine {
@@ -139,8 +186,16 @@ impl Engine {
             sees_files: config.nodes.iter().any(|node| observer.disk(*node).is_some()),
             ..TriggerRecord::default()
         };
+        let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
+        let chooses_kills = |trigger: &Trigger| {
+            trigger.fault == FaultKind::Kill && trigger.target.is_none() && trigger.duration.is_none()
+        };
+        let mut searches = config.triggers.iter().filter(|trigger| trigger.is_search());
+        let has_scenarios = config.nodes.len() > 1 && searches.all(chooses_kills);
         Self(Mutex::new(State {
-            rng: ChaCha8Rng::seed_from_u64(config.seed),
+            search: Search::new(has_scenarios, config.may_kill_all, &mut rng),
+            favored: config.nodes.choose(&mut rng).copied(),
+            rng,
             config,
             observer,
             recorder,
@@ -171,24 +226,21 @@ impl Engine {
     pub fn line(&self, line: &LogLine) {
         let kind = log::kind(&line.text);
         let mut state = self.lock();
-        let now = state.now();
         let point = format!("{LOG_PREFIX}{}", kind.trim());
         let is_point = !kind.trim().is_empty() && state.record.points.see_line(&point);
-        let matches = |event: &Event, moment, points: &Points| match event {
+        let matches = |event: &Event, moment| match event {
             Event::Log(pattern) => pattern.is_match(&line.text),
             Event::LogKind(wanted) => wanted == kind.trim(),
             Event::CrashPoints => {
                 is_point
-                    && points
-                        .unarmed(true, moment, now)
+                    && state
+                        .unarmed(true, moment)
                         .is_some_and(|unarmed| !unarmed.contains(&point))
             }
             _ => false,
         };
         let armed = state.armed(line.node);
-        let index = armed
-            .iter()
-            .find(|(_, event, moment)| matches(event, *moment, &state.record.points));
+        let index = armed.iter().find(|(_, event, moment)| matches(event, *moment));
         if let Some(index) = index.map(|(index, ..)| *index) {
             let description = format!("when {} logged {:?}", line.node, format!("{:.120}", kind.trim()));
             state.fire(index, line.node, description, Some(point), None);
@@ -234,6 +286,7 @@ impl State {
             }
             let (is_search, was_last) = (trigger.is_search(), self.last == Some(index));
             let moment = match self.phase {
+                Phase::Healthy(_) if trigger.is_in_recovery => return None,
                 Phase::Healthy(since) => {
                     let default = if is_search { Duration::ZERO } else { MARGIN };
                     let rest = self.config.interval.unwrap_or(default) * u32::from(was_last);
@@ -245,20 +298,46 @@ impl State {
                         .count()
                         .min(10);
                     let learned = if is_search { opened + MARGIN } else { opened };
-                    Moment::Healthy(now.checked_sub(learned.max(since + rest + HEAD_START * rivals as u32))?)
+                    let handicap = NODE_HEAD_START * u32::from(is_search && self.favored != Some(node));
+                    let start = learned.max(since + rest + HEAD_START * rivals as u32) + handicap;
+                    Moment::Healthy(now.checked_sub(start)?)
                 }
-                Phase::Recovering {
-                    is_second: false,
-                    ok_before,
-                    ..
-                } if is_search || !was_last => Moment::Recovery {
-                    rare: (ok_before / 50).max(3),
-                },
-                Phase::Recovering { .. } | Phase::Faulty { .. } => return None,
+                Phase::Disturbed(ref episode) => {
+                    let is_restarted = episode.recovering.contains(&node);
+                    if !episode.is_open(self.config.may_kill_all) || !is_search && episode.fired.contains(&index) {
+                        return None;
+                    }
+                    let moment = Moment::Recovery { is_restarted };
+                    let is_next = is_restarted && episode.focus == Some(node);
+                    if is_search {
+                        match self.search.crash(episode.fired.len())?.cue {
+                            Cue::Point => {}
+                            Cue::Restart => return is_next.then_some((index, &Event::Restart, moment)),
+                            Cue::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
+                        }
+                    }
+                    let fits = if matches!(trigger.event, Event::Restart) {
+                        is_next
+                    } else {
+                        is_restarted
+                    };
+                    if trigger.is_in_recovery && !fits {
+                        return None;
+                    }
+                    moment
+                }
             };
             Some((index, &trigger.event, moment))
         });
         awaited.chain(own).collect()
+    }
+
+    /// Returns the log lines or the file operations that are not armed as crash points, or `None` if none is armed.
+    fn unarmed(&self, of_logs: bool, moment: Moment) -> Option<BTreeSet<String>> {
+        match moment {
+            Moment::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now()),
+            Moment::Recovery { is_restarted } => self.search.unarmed(of_logs, is_restarted),
+        }
     }
 
     fn poll(&mut self) {
@@ -337,7 +416,10 @@ impl State {
 
     fn fire(&mut self, index: usize, node: NodeId, mut description: String, point: Option<String>, trap: Option<Trap>) {
         let trigger = self.config.triggers.get(index);
-        let delay = trigger.and_then(|trigger| trigger.delay).unwrap_or_default();
+        let cue = self.search.crash(self.episode().0.len()).map(|crash| crash.cue);
+        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(Cue::CatchUp);
+        let drawn = is_catch_up.then(|| Duration::from_millis(self.rng.random_range(CATCH_UP_DELAYS_MS)));
+        let delay = trigger.and_then(|trigger| trigger.delay).or(drawn).unwrap_or_default();
         if !delay.is_zero() {
             description += &format!(", {} later", humantime::format_duration(delay));
         }
@@ -347,8 +429,10 @@ impl State {
             description,
             point,
             trap: trap.filter(|_| delay.is_zero()),
+            delay,
             due: self.now() + delay,
             taken: None,
+            victims: Vec::new(),
         });
     }
 
@@ -363,31 +447,28 @@ impl State {
     }
 
     fn follow_recovery(&mut self, now: Duration, ok: u64) {
-        let (
-            Phase::Recovering {
-                since,
-                nodes,
-                ok_before,
-                ..
-            },
-            Some((opened, end)),
-        ) = (&mut self.phase, self.span)
-        else {
+        let (Phase::Disturbed(episode), Some((opened, end))) = (&mut self.phase, self.span) else {
             return;
         };
-        if !nodes
-            .iter()
-            .all(|node| self.observer.running(*node).is_some_and(|running| running.is_ready))
-        {
-            *ok_before = ok;
+        let next = self.search.crash(episode.fired.len());
+        if episode.is_open(self.config.may_kill_all) && next.is_some_and(|crash| crash.cue == Cue::Point) {
+            let rare = ok / 50 + 3 * self.record.firings.len() as u64;
+            self.search.await_points(&self.record.points, rare, &mut self.rng);
+        }
+        let is_ready = |node: &NodeId| self.observer.running(*node).is_some_and(|running| running.is_ready);
+        if episode.active > 0 || !episode.recovering.iter().all(is_ready) {
+            episode.ok_before = ok;
         }
         // The run keeps ahead of the number of operations that it needs.
         let progress = now
             .saturating_sub(opened)
             .div_duration_f64(end.saturating_sub(opened).max(MARGIN));
         let is_ahead = ok as f64 >= self.config.ok_min as f64 * progress * 1.5;
-        if is_ahead && (ok >= *ok_before + RECOVERY_OPERATIONS || now > *since + RECOVERY_MAX) {
+        let has_recovered = ok >= episode.ok_before + RECOVERY_OPERATIONS || now > episode.since + RECOVERY_MAX;
+        if is_ahead && has_recovered && episode.active == 0 && self.pending.is_none() {
             self.phase = Phase::Healthy(now);
+            self.search.advance(&mut self.rng);
+            self.favored = self.config.nodes.choose(&mut self.rng).copied();
         }
     }
 
@@ -407,7 +488,7 @@ impl State {
                         glob: glob.clone(),
                         nth: *nth,
                     },
-                    Event::CrashPoints => Matcher::AnyExcept(self.record.points.unarmed(false, moment, self.now())?),
+                    Event::CrashPoints => Matcher::AnyExcept(self.unarmed(false, moment)?),
                     _ => return None,
                 };
                 Some((index, matcher))
@@ -441,48 +522,76 @@ impl State {
         }
     }
 
-    /// Returns `trigger` with the target and the duration of its next fault, and with `point` in place of a search.
-    fn settle(&mut self, trigger: &Trigger, point: Option<&str>) -> Trigger {
+    /// Returns the triggers that have fired since the cluster was last healthy, and the nodes that are recovering.
+    fn episode(&self) -> (&[usize], &[NodeId]) {
+        match &self.phase {
+            Phase::Healthy(_) => (&[], &[]),
+            Phase::Disturbed(episode) => (&episode.fired, &episode.recovering),
+        }
+    }
+
+    /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
+    fn settle(&self, trigger: &Trigger, pending: &Pending) -> Trigger {
         let mut settled = trigger.clone();
-        let is_replicated = self.config.nodes.len() > 1;
-        let mut duration = if trigger.fault == FaultKind::Kill {
-            MARGIN
-        } else {
-            self.config.failover
-        };
-        if let (Event::CrashPoints, Some(event)) = (&trigger.event, point.and_then(|point| point.parse().ok())) {
-            settled.event = event;
-            if trigger.fault == FaultKind::Kill {
-                // Replicas hide what one node loses, and only a node that was down for a while has to catch up.
-                let draw = if is_replicated { self.rng.random_range(0..6) } else { 5 };
-                settled.target = trigger
-                    .target
-                    .or((draw < 2 && self.config.may_kill_all).then_some(Target::All));
-                duration = if draw == 2 {
-                    self.config.failover
-                } else {
-                    Duration::from_millis(100)
-                };
-            }
+        let is_kill = trigger.fault == FaultKind::Kill;
+        let mut duration = if is_kill { MARGIN } else { self.config.failover };
+        if let Some(crash) = self
+            .search
+            .crash(self.episode().0.len())
+            .filter(|_| trigger.is_search())
+        {
+            settled.event = match (&pending.point, crash.cue) {
+                (Some(point), _) => point.parse().unwrap_or(Event::CrashPoints),
+                (None, Cue::CatchUp) => Event::CatchUp,
+                (None, _) => Event::Restart,
+            };
+            settled.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
+            settled.is_in_recovery = self.episode().1.contains(&pending.node);
+            settled.target = trigger
+                .target
+                .or((crash.target != Target::Node).then_some(crash.target));
+            duration = if is_kill && !crash.is_long {
+                SHORT_CRASH
+            } else {
+                self.config.failover
+            };
         }
         settled.duration = trigger.duration.or(Some(duration));
         settled
     }
-}
 
-/// Returns the fault of a trigger that fired on `node`.
-fn fault_of(trigger: &Trigger, node: NodeId) -> Option<Fault> {
-    let select = match trigger.target.unwrap_or(Target::Node) {
-        Target::Node => Select::Nodes { nodes: vec![node] },
-        Target::Leader => Select::Leader { otherwise: node },
-        Target::Majority => Select::Majority { first: node },
-        Target::All => Select::All,
-    };
-    Some(match surrounding(trigger.fault, &[])? {
-        Fault::Pause { .. } => Fault::Pause { select },
-        Fault::Isolate { direction, .. } => Fault::Isolate { select, direction },
-        _ => Fault::Kill { select },
-    })
+    /// Returns the fault of the trigger with this index when it fires on `node`, or `None` if it has no target.
+    fn fault_of(&mut self, index: usize, trigger: &Trigger, node: NodeId) -> Option<Fault> {
+        let permitted = &self.config.permitted[index];
+        let running = permitted
+            .iter()
+            .copied()
+            .filter(|node| self.observer.running(*node).is_some());
+        let select = match trigger.target.unwrap_or(Target::Node) {
+            Target::Node => Select::Nodes { nodes: vec![node] },
+            Target::Other => {
+                let spared = self.sensors.leader().filter(|_| self.config.spares_leader[index]);
+                let others = running.filter(|other| *other != node && Some(*other) != spared);
+                let recovering = self.episode().1;
+                let others = others.min_set_by_key(|other| recovering.contains(other));
+                Select::Nodes {
+                    nodes: vec![others.into_iter().choose(&mut self.rng)?],
+                }
+            }
+            Target::Leader => Select::Leader { otherwise: node },
+            Target::Majority => Select::Majority { first: node },
+            // A node that is already down would make the fault conflict with the one that killed it.
+            Target::All => match running.collect_vec() {
+                nodes if nodes.is_empty() || nodes.len() == permitted.len() => Select::All,
+                nodes => Select::Nodes { nodes },
+            },
+        };
+        Some(match surrounding(trigger.fault, &[])? {
+            Fault::Pause { .. } => Fault::Pause { select },
+            Fault::Isolate { direction, .. } => Fault::Isolate { select, direction },
+            _ => Fault::Kill { select },
+        })
+    }
 }
 
 impl Triggers for Engine {
@@ -524,14 +633,19 @@ impl Triggers for Engine {
             .pending
             .take_if(|pending| pending.taken.is_none() && now >= pending.due)?;
         let trigger = state.config.triggers.get(pending.index).cloned();
-        let trigger = trigger.map(|trigger| state.settle(&trigger, pending.point.as_deref()));
-        let fault = trigger
-            .as_ref()
-            .and_then(|trigger| Some((fault_of(trigger, pending.node)?, trigger.duration?.as_millis() as u64)));
-        let firing = Firing::new(pending.node, fault);
+        let trigger = trigger.map(|trigger| state.settle(&trigger, &pending));
+        let fault = trigger.as_ref().and_then(|trigger| {
+            let fault = state.fault_of(pending.index, trigger, pending.node)?;
+            Some((fault, trigger.duration?.as_millis() as u64))
+        });
+        let firing = (trigger.is_none() || fault.is_some()).then(|| Firing::new(pending.node, fault));
         pending.taken = Some((now, trigger));
         state.pending = Some(pending);
-        Some(firing)
+        if firing.is_none() {
+            state.skip();
+            state.set_traps();
+        }
+        firing
     }
 
     fn skipped(&self) {
@@ -546,6 +660,7 @@ impl Triggers for Engine {
         let Some(pending) = &mut state.pending else {
             return Some(String::new());
         };
+        pending.victims = nodes.to_vec();
         let loses_power = state.config.is_volatile && fault.kind() == FaultKind::Kill && nodes.contains(&pending.node);
         if let Some(trap) = pending.trap.as_mut().filter(|_| loses_power) {
             trap.cuts_power = true;
@@ -567,7 +682,7 @@ impl Triggers for Engine {
     }
 
     fn started(&self, has_succeeded: bool) {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
         if state
             .pending
             .as_ref()
@@ -579,21 +694,34 @@ impl Triggers for Engine {
             state.skip();
         } else if let Some(pending) = state.pending.take() {
             let (taken, trigger) = pending.taken.unwrap_or_default();
-            let is_second = matches!(state.phase, Phase::Recovering { .. });
+            let in_recovery = matches!(state.phase, Phase::Disturbed(_));
             state.record.triggers[pending.index].fired += 1;
-            if let Some(point) = pending.point {
-                let point = state.record.points.0.entry(point).or_default();
+            if let Some(name) = pending.point {
+                let point = state.record.points.0.entry(name.clone()).or_default();
                 point.tried += 1;
-                point.tried_in_recovery += u64::from(is_second);
+                point.tried_in_recovery += u64::from(in_recovery);
+                if in_recovery {
+                    let is_restarted = state.episode().1.contains(&pending.node);
+                    state.search.tried((is_restarted, name));
+                }
             }
             if trigger.is_some() {
-                (state.phase, state.last) = (Phase::Faulty { is_second }, Some(pending.index));
+                let mut episode = match std::mem::replace(&mut state.phase, Phase::Healthy(taken)) {
+                    Phase::Healthy(_) => Episode::default(),
+                    Phase::Disturbed(episode) => episode,
+                };
+                episode.fired.push(pending.index);
+                episode.active += 1;
+                episode.focus = pending.victims.iter().copied().min_by_key(|node| *node != pending.node);
+                episode.recovering.retain(|node| !pending.victims.contains(node));
+                (state.phase, state.last) = (Phase::Disturbed(episode), Some(pending.index));
             }
             state.record.firings.push(FiringRecord {
                 time_ns: taken.as_nanos() as u64,
                 node: pending.node,
                 event: pending.description,
                 trigger: trigger.map(|trigger| trigger.to_string()),
+                in_recovery,
             });
         }
         state.ids.clear();
@@ -606,14 +734,10 @@ impl Triggers for Engine {
         for &node in nodes {
             state.sensors.lags(node, state.observer.received_bytes(node), since);
         }
-        if let (true, Phase::Faulty { is_second }) = (is_own, &state.phase) {
-            let (is_second, nodes, ok_before) = (*is_second, nodes.to_vec(), state.recorder.counts().ok);
-            state.phase = Phase::Recovering {
-                is_second,
-                since,
-                nodes,
-                ok_before,
-            };
+        if let (true, Phase::Disturbed(episode)) = (is_own, &mut state.phase) {
+            episode.active = episode.active.saturating_sub(1);
+            episode.recovering.extend(nodes);
+            (episode.since, episode.ok_before) = (since, state.recorder.counts().ok);
         }
         // The traps must be in place before the nodes restart.
         state.poll();

@@ -3,6 +3,7 @@
 mod engine;
 mod points;
 pub(crate) mod record;
+mod search;
 mod sensors;
 pub(crate) mod syntax;
 
@@ -131,7 +132,8 @@ impl Test {
             Some(Target::Leader) => Select::Leader { otherwise: NodeId(1) },
             Some(Target::Majority) => Select::Majority { first: NodeId(1) },
             Some(Target::All) => Select::All,
-            Some(Target::Node) | None if self.plan.nodes > 1 => return Ok(()),
+            Some(Target::Node | Target::Other) | None if self.plan.nodes > 1 => return Ok(()),
+            Some(Target::Other) => bail!("there is no other node; raise --nodes"),
             Some(Target::Node) | None => Select::All,
         };
         ensure!(
@@ -194,7 +196,9 @@ impl RunningTriggers {
                 .map(|trigger| !test.may_aim(trigger.fault, &leader))
                 .collect(),
             nodes,
-            may_kill_all: test.may_aim(FaultKind::Kill, &Select::All),
+            may_kill_all: [Select::All, Select::Majority { first: NodeId(1) }]
+                .iter()
+                .all(|select| test.may_aim(FaultKind::Kill, select)),
             is_volatile: plan.own_disks || test.backend.has_volatile_disks(),
             interval: plan.interval,
             failover: plan.election * 5,

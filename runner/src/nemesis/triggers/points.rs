@@ -28,7 +28,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(5);
 const OUT_OF_TURN: Duration = Duration::from_millis(600);
 
 /// One in so many crashes prefers a log line. File operations are exact, and more often matter.
-const LOG_EVERY: u64 = 4;
+pub(super) const LOG_EVERY: u64 = 4;
 
 /// The counts of one kind of point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,21 +41,23 @@ pub(crate) struct Point {
     pub tried_in_recovery: u64,
 }
 
+impl Point {
+    fn tried_when_healthy(&self) -> u64 {
+        self.tried.saturating_sub(self.tried_in_recovery)
+    }
+}
+
 /// The points of a run by name. A name is the event of a trigger that fires at that point.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Points(pub BTreeMap<String, Point>);
 
-/// The state of the cluster, which decides what is armed.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Moment {
-    /// Nodes are restarting. Only untried points that were seen at most this often are armed.
-    Recovery { rare: u64 },
-    /// The cluster has been healthy for this long.
-    Healthy(Duration),
-}
-
 pub(super) fn is_log(name: &str) -> bool {
     name.starts_with(LOG_PREFIX)
+}
+
+/// Returns true if the point is a rename or a delete, which destroy the old state.
+pub(super) fn destroys(name: &str) -> bool {
+    matches!(name.split(' ').nth(1), Some("rename" | "delete"))
 }
 
 impl Points {
@@ -68,20 +70,17 @@ impl Points {
         true
     }
 
-    /// Returns the log lines or the file operations that are not armed, or `None` if none is armed. Points that have
-    /// not been seen yet are armed first. `elapsed` is the time over which the points were counted.
-    pub(super) fn unarmed(&self, of_logs: bool, moment: Moment, elapsed: Duration) -> Option<BTreeSet<String>> {
-        let crashes: u64 = self.0.values().map(|point| point.tried).sum();
+    /// Returns the log lines or the file operations that are not armed once the cluster has been healthy for `waited`,
+    /// or `None` if none is armed. Points that have not been seen yet are armed first. `elapsed` is the time over which
+    /// the points were counted.
+    pub(super) fn unarmed(&self, of_logs: bool, waited: Duration, elapsed: Duration) -> Option<BTreeSet<String>> {
+        let crashes: u64 = self.0.values().map(Point::tried_when_healthy).sum();
         let has_files = self.0.keys().any(|name| !is_log(name));
         let has_turn = of_logs == (crashes % LOG_EVERY == LOG_EVERY - 1 || !has_files);
         let class = self.0.iter().filter(|(name, _)| is_log(name) == of_logs);
-        let waited = match moment {
-            Moment::Recovery { rare } => {
-                let others = class.filter(|(_, point)| point.tried > 0 || point.seen > rare);
-                return has_turn.then(|| others.map(|(name, _)| name.clone()).collect());
-            }
-            Moment::Healthy(waited) if has_turn => waited,
-            Moment::Healthy(waited) => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
+        let waited = match has_turn {
+            true => waited,
+            false => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
         };
         let (mut unarmed, mut delay) = (BTreeSet::new(), Duration::ZERO);
         let class = class
@@ -105,14 +104,9 @@ impl Points {
 }
 
 /// Returns the order in which points are tried on a healthy cluster. Of those that are about equally rare, renames and
-/// deletes come first, because they destroy the old state.
+/// deletes come first.
 fn priority(name: &str, point: &Point) -> (u64, u32, bool) {
-    let destroys = matches!(name.split(' ').nth(1), Some("rename" | "delete"));
-    (
-        point.tried.saturating_sub(point.tried_in_recovery),
-        point.seen.max(1).ilog2(),
-        !destroys,
-    )
+    (point.tried_when_healthy(), point.seen.max(1).ilog2(), !destroys(name))
 }
 
 #[cfg(test)]
@@ -133,22 +127,21 @@ mod tests {
         Points(all.iter().map(point).collect())
     }
 
-    fn armed(points: &Points, moment: Moment) -> Vec<&str> {
-        let unarmed = |name: &str| points.unarmed(is_log(name), moment, Duration::from_secs(20));
+    fn armed(points: &Points, waited: Duration) -> Vec<&str> {
+        let unarmed = |name: &str| points.unarmed(is_log(name), waited, Duration::from_secs(20));
         let names = points.0.keys().map(String::as_str);
         names
             .filter(|name| unarmed(name).is_some_and(|unarmed| !unarmed.contains(*name)))
             .collect()
     }
 
-    fn after(ms: u64) -> Moment {
-        Moment::Healthy(Duration::from_millis(ms))
+    fn after(ms: u64) -> Duration {
+        Duration::from_millis(ms)
     }
 
     #[test]
     fn untried_points_come_first_and_the_rarest_of_them_at_once() {
         let points = points(&[("frequent", 900, 0, 0), ("rare", 10, 0, 0), ("tried", 1, 1, 0)]);
-        assert_eq!(armed(&points, Moment::Recovery { rare: 10 }), ["rare"]);
         assert_eq!(armed(&points, after(900)), ["rare"]);
         assert_eq!(armed(&points, after(1_050)), ["frequent", "rare"]);
         assert_eq!(armed(&points, after(2_000)), ["frequent", "rare", "tried"]);
@@ -172,6 +165,6 @@ mod tests {
         assert_eq!(armed(&points, after(0)), ["file"]);
         points.0.entry("tried".to_owned()).or_default().tried = LOG_EVERY - 1;
         assert_eq!(armed(&points, after(0)), ["on log-kind a"]);
-        assert_eq!(armed(&points, Moment::Healthy(OUT_OF_TURN)), ["file", "on log-kind a"]);
+        assert_eq!(armed(&points, OUT_OF_TURN), ["file", "on log-kind a"]);
     }
 }

@@ -44,6 +44,9 @@ pub(crate) struct FiringRecord {
     pub event: String,
     /// A trigger that does the same again; `None` for a step of a sequence.
     pub trigger: Option<String>,
+    /// True if it interrupted the recovery from the fault before it.
+    #[serde(default)]
+    pub in_recovery: bool,
 }
 
 impl Record for TriggerRecord {

@@ -1,4 +1,4 @@
-//! The text of a trigger: `FAULT [TARGET] [for TIME] [delay TIME] [once] EVENT`.
+//! The text of a trigger: `FAULT [TARGET] [for TIME] [delay TIME] [once] [in-recovery] EVENT`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -31,12 +31,14 @@ const EVENTS: &str = "`before|after [3rd] OPERATION [GLOB]`, `on log REGEX`, `on
 #[derive(Clone, Debug)]
 pub(crate) struct Trigger {
     pub fault: FaultKind,
-    /// `None` means the node of the event. For crash points it means all nodes now and then.
+    /// `None` means the node of the event. For crash points it means that the search chooses.
     pub target: Option<Target>,
     pub duration: Option<Duration>,
     /// The time between the event and the fault.
     pub delay: Option<Duration>,
     pub is_once: bool,
+    /// True if it fires only on a node that is recovering from a triggered fault.
+    pub is_in_recovery: bool,
     pub event: Event,
 }
 
@@ -45,13 +47,16 @@ pub(crate) struct Trigger {
 pub(crate) enum Target {
     /// The node on which the event occurred.
     Node,
+    /// Another node that is running.
+    Other,
     Leader,
     Majority,
     All,
 }
 
-const TARGETS: [(&str, Target); 4] = [
+const TARGETS: [(&str, Target); 5] = [
     ("node", Target::Node),
+    ("other", Target::Other),
     ("leader", Target::Leader),
     ("majority", Target::Majority),
     ("all", Target::All),
@@ -114,7 +119,8 @@ impl FromStr for Trigger {
                 FAULTS.map(FaultKind::name).join(", ")
             )
         })?;
-        let (mut target, mut duration, mut delay, mut is_once) = (None, None, None, false);
+        let (mut target, mut duration, mut delay) = (None, None, None);
+        let (mut is_once, mut is_in_recovery) = (false, false);
         loop {
             let (keyword, after) = word(rest);
             let (value, after_value) = word(after);
@@ -131,6 +137,10 @@ impl FromStr for Trigger {
                     is_once = true;
                     after
                 }
+                "in-recovery" if !is_in_recovery => {
+                    is_in_recovery = true;
+                    after
+                }
                 _ if target.is_none()
                     && let Some((_, named)) = TARGETS.iter().find(|(name, _)| *name == keyword) =>
                 {
@@ -141,8 +151,13 @@ impl FromStr for Trigger {
             };
         }
         let event = rest.parse()?;
+        if is_in_recovery && matches!(event, Event::CrashPoints) {
+            return Err("crash points are tried in recoveries anyway; remove `in-recovery`".to_owned());
+        }
         if fault != FaultKind::Kill && matches!(target, Some(Target::Majority | Target::All)) {
-            return Err(format!("{fault} hits one node; use the target `node` or `leader`"));
+            return Err(format!(
+                "{fault} hits one node; use the target `node`, `other` or `leader`"
+            ));
         }
         Ok(Self {
             fault,
@@ -150,6 +165,7 @@ impl FromStr for Trigger {
             duration,
             delay,
             is_once,
+            is_in_recovery,
             event,
         })
     }
@@ -231,7 +247,10 @@ impl fmt::Display for Trigger {
                 )?;
             }
         }
-        write!(f, "{} {}", if self.is_once { " once" } else { "" }, self.event)
+        for (keyword, is_set) in [(" once", self.is_once), (" in-recovery", self.is_in_recovery)] {
+            f.write_str(if is_set { keyword } else { "" })?;
+        }
+        write!(f, " {}", self.event)
     }
 }
 
@@ -284,6 +303,7 @@ mod tests {
             "pause leader on log became (pre-)?leader at term \\d+",
             "isolate-inbound node on catch-up",
             "kill after 22nd write *",
+            "kill other in-recovery on restart",
             "kill on log-kind # became leader",
         ] {
             assert_eq!(parsed(text).as_deref(), Ok(text));
@@ -317,11 +337,11 @@ mod tests {
     #[test]
     fn random_words_are_rejected_or_printed_in_a_form_that_parses() {
         let words: Vec<&str> =
-            "all for delay 0s 1.5s once before before after after on log log sync sync 4294967295th 13 * é ( \t restart"
+            "all other in-recovery for delay 0s 1.5s once before before after after on log log sync sync 4294967295th 13 * é ( \t restart"
                 .split(' ')
                 .collect();
         let (mut rng, mut valid) = (rand_chacha::ChaCha8Rng::seed_from_u64(1), 0);
-        for _ in 0..20_000 {
+        for _ in 0..30_000 {
             let chosen: Vec<&str> = (0..rng.random_range(0..6))
                 .filter_map(|_| words.choose(&mut rng).copied())
                 .collect();

@@ -198,7 +198,7 @@ fn kind_of(path: &str) -> String {
         let stem = word.trim_end_matches(|c: char| c.is_ascii_digit());
         let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
         let is_hex = word.chars().all(|c| c.is_ascii_hexdigit()) && (has_digit(word) || word.len() >= 8);
-        if is_hex || has_digit(stem) && !word.starts_with("tmp") {
+        if is_hex || has_random_case(word) || has_digit(stem) && !word.starts_with("tmp") {
             kind.push('*');
         } else if word.starts_with("tmp") && word.len() > 3 {
             kind.push_str("tmp*");
@@ -213,6 +213,13 @@ fn kind_of(path: &str) -> String {
         }
     }
     kind
+}
+
+/// Returns true if the word changes its case more often than a name in camel case does.
+fn has_random_case(word: &str) -> bool {
+    let pairs = word.as_bytes().windows(2);
+    let changes = pairs.filter(|pair| pair[0].is_ascii_uppercase() != pair[1].is_ascii_uppercase());
+    word.len() >= 6 && changes.count() * 2 >= word.len()
 }
 
 #[cfg(test)]
@@ -230,6 +237,7 @@ mod tests {
             ("base/5/16384_fsm", "base/*/*_fsm"),
             ("journal/WiredTigerLog.0000000001", "journal/WiredTigerLog.*"),
             ("ib_logfile0", "ib_logfile*"),
+            ("S-R3F-YCsPmPjq/tav.idx", "S-*-*/tav.idx"),
             ("tmpk3x9q", "tmp*"),
             ("state.tmp", "state.tmp"),
             (".", "."),

@@ -1,0 +1,246 @@
+//! The search for crash points: which nodes crash at a point, and which crashes follow while they recover.
+//!
+//! Replicas hide what one node loses, so a single crash rarely shows a bug. The search therefore cycles through a few
+//! scenarios that leave the cluster with as little redundancy as the protocol allows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools as _;
+use rand::Rng;
+use rand::seq::{IteratorRandom as _, SliceRandom as _};
+
+use super::points::{LOG_EVERY, Points, destroys, is_log};
+use super::syntax::Target;
+
+/// The moment of a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cue {
+    /// A crash point.
+    Point,
+    /// The restart of a node, before it has caught up.
+    Restart,
+    /// A moment shortly after a restarted node has received its backlog, while it applies it at full speed.
+    CatchUp,
+}
+
+/// One crash of a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Crash {
+    pub cue: Cue,
+    pub target: Target,
+    /// True if the nodes stay down until the others have moved on without them.
+    pub is_long: bool,
+}
+
+const fn crash(cue: Cue, target: Target, is_long: bool) -> Crash {
+    Crash { cue, target, is_long }
+}
+
+/// The first crash of a scenario hits a healthy cluster, and each further one interrupts the recovery.
+const SCENARIOS: [&[Crash]; 5] = {
+    use Cue::{CatchUp, Point, Restart};
+    use Target::{All, Node, Other};
+    [
+        &[crash(Point, Node, false), crash(Point, Node, false)],
+        &[
+            crash(Point, Node, true),
+            crash(CatchUp, Node, true),
+            crash(CatchUp, Node, true),
+            crash(CatchUp, Node, false),
+        ],
+        &[crash(Point, All, false), crash(Point, All, false)],
+        // A lagging node is needed for the quorum, crashes as it catches up, and returns without its leader.
+        &[
+            crash(Point, Node, true),
+            crash(Restart, Other, true),
+            crash(Point, All, false),
+            crash(Restart, Other, true),
+        ],
+        // A node that has just caught up must pass on what it received.
+        &[
+            crash(Point, Node, true),
+            crash(Point, Other, true),
+            crash(Restart, Other, true),
+        ],
+    ]
+};
+
+/// Largest number of faults before the cluster is left to recover.
+pub(super) const FAULTS_IN_A_ROW: usize = 4;
+
+/// In a recovery, the moment after a rename or a delete on a restarted node is tried this many times as often as another
+/// point.
+const PREFERENCE: u64 = 3;
+
+/// Number of log lines that are armed in a recovery. With more, only the banner of a starting node would be hit.
+const LOGS_ARMED: usize = 3;
+
+/// A point in a recovery: true if it is on a restarted node, and its name.
+pub(super) type Place = (bool, String);
+
+/// The state of the search.
+#[derive(Debug)]
+pub(super) struct Search {
+    /// The indexes of the scenarios that this run uses.
+    permitted: &'static [usize],
+    /// The scenarios that remain of this cycle. The last one is the current one.
+    cycle: Vec<usize>,
+    /// Number of recoveries of each scenario in which a point was awaited.
+    recoveries: [u64; SCENARIOS.len()],
+    /// Number of times that each point was tried, or awaited in vain, in the recoveries of each scenario.
+    turns: BTreeMap<(usize, Place), u64>,
+    awaited: Option<Awaited>,
+}
+
+/// The points at which the current recovery is interrupted. Points that were unknown when it began count too.
+#[derive(Debug)]
+struct Awaited {
+    of_logs: bool,
+    armed: BTreeSet<Place>,
+    known: Vec<String>,
+}
+
+impl Search {
+    /// Creates a search. If `may_kill_all` is false, only one node is down at a time.
+    pub fn new(is_replicated: bool, may_kill_all: bool, rng: &mut impl Rng) -> Self {
+        let mut search = Self {
+            permitted: match (is_replicated, may_kill_all) {
+                (false, _) => &[0],
+                (true, false) => &[0, 1],
+                (true, true) => &[1, 2, 3, 4],
+            },
+            cycle: Vec::new(),
+            recoveries: [0; SCENARIOS.len()],
+            turns: BTreeMap::new(),
+            awaited: None,
+        };
+        search.advance(rng);
+        search
+    }
+
+    fn scenario(&self) -> usize {
+        self.cycle.last().copied().unwrap_or_default()
+    }
+
+    /// Returns the crash that follows `count` earlier ones in the current scenario.
+    pub fn crash(&self, count: usize) -> Option<Crash> {
+        SCENARIOS[self.scenario()].get(count).copied()
+    }
+
+    /// Moves on to the next scenario.
+    pub fn advance(&mut self, rng: &mut impl Rng) {
+        // Points that did not occur make way for others.
+        for place in self.awaited.take().into_iter().flat_map(|awaited| awaited.armed) {
+            self.count_turn(place);
+        }
+        self.cycle.pop();
+        if self.cycle.is_empty() {
+            self.cycle = self.permitted.to_vec();
+            self.cycle.shuffle(rng);
+        }
+    }
+
+    /// Chooses the points at which to interrupt a recovery, unless they have been chosen. On nodes that have not
+    /// restarted, only points that were seen at most `rare` times count: the others occur before the recovery has begun.
+    pub fn await_points(&mut self, points: &Points, rare: u64, rng: &mut impl Rng) {
+        if self.awaited.is_some() {
+            return;
+        }
+        let scenario = self.scenario();
+        self.recoveries[scenario] += 1;
+        let of_logs = self.recoveries[scenario].is_multiple_of(LOG_EVERY) || points.0.keys().all(|name| is_log(name));
+        let class = points.0.iter().filter(|(name, _)| is_log(name) == of_logs);
+        let elsewhere = class.clone().filter(|(_, point)| point.seen <= rare);
+        let places = class.clone().map(|(name, _)| (true, name.clone()));
+        let places = places.chain(elsewhere.map(|(name, _)| (false, name.clone())));
+        let cheapest = places.min_set_by_key(|place| {
+            let turns = self.turns.get(&(scenario, place.clone())).copied().unwrap_or(0);
+            let is_preferred = place.0 && place.1.starts_with("after ") && destroys(&place.1);
+            (turns + 1) * if is_preferred { 1 } else { PREFERENCE }
+        });
+        let count = if of_logs { LOGS_ARMED } else { cheapest.len() };
+        self.awaited = Some(Awaited {
+            of_logs,
+            armed: cheapest.into_iter().sample(rng, count).into_iter().collect(),
+            known: class.map(|(name, _)| name.clone()).collect(),
+        });
+    }
+
+    /// Returns the log lines or the file operations that are not armed on a node, or `None` if none is armed.
+    pub fn unarmed(&self, of_logs: bool, is_restarted: bool) -> Option<BTreeSet<String>> {
+        let awaited = self.awaited.as_ref().filter(|awaited| awaited.of_logs == of_logs)?;
+        let places = awaited.known.iter().map(|name| (is_restarted, name.clone()));
+        let unarmed = places.filter(|place| !awaited.armed.contains(place));
+        Some(unarmed.map(|(_, name)| name).collect())
+    }
+
+    /// Notes that a crash at this place has interrupted the recovery.
+    pub fn tried(&mut self, place: Place) {
+        self.awaited = None;
+        self.count_turn(place);
+    }
+
+    fn count_turn(&mut self, place: Place) {
+        *self.turns.entry((self.scenario(), place)).or_default() += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng as _;
+    use rand_chacha::ChaCha8Rng;
+
+    use super::super::points::Point;
+    use super::*;
+
+    /// Returns the targets of each scenario of one cycle.
+    fn cycle(is_replicated: bool, may_kill_all: bool) -> Vec<Vec<Target>> {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut search = Search::new(is_replicated, may_kill_all, &mut rng);
+        let targets = |_| {
+            let crashes = (0..).map_while(|count| search.crash(count));
+            let targets = crashes.map(|crash| crash.target).collect();
+            search.advance(&mut rng);
+            targets
+        };
+        (0..4).map(targets).collect()
+    }
+
+    #[test]
+    fn other_nodes_crash_only_if_a_majority_may() {
+        let all = cycle(true, true);
+        assert!(all.contains(&vec![Target::Node, Target::Other, Target::All, Target::Other]));
+        assert!(all.contains(&vec![Target::Node, Target::Other, Target::Other]));
+        assert!(all.iter().all(|targets| targets.len() <= FAULTS_IN_A_ROW));
+        for restricted in [cycle(true, false), cycle(false, true)] {
+            assert!(restricted.iter().flatten().all(|target| *target == Target::Node));
+        }
+    }
+
+    #[test]
+    fn recoveries_try_renames_first_and_every_point_in_the_end() {
+        // A recovery passes the first three points in this order, and never the others.
+        let passed = ["before write a", "after rename a", "after rename b"];
+        let names = passed.iter().chain(&["after delete never", "on log-kind never"]);
+        let point = Point {
+            seen: 1,
+            ..Point::default()
+        };
+        let points = Points(names.map(|name| ((*name).to_owned(), point)).collect());
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut search = Search::new(false, true, &mut rng);
+        let mut recover = || {
+            search.await_points(&points, 0, &mut rng);
+            let unarmed = search.unarmed(false, true);
+            let hit = unarmed.and_then(|unarmed| passed.into_iter().find(|name| !unarmed.contains(*name)));
+            if let Some(name) = hit {
+                search.tried((true, name.to_owned()));
+            }
+            search.advance(&mut rng);
+            hit
+        };
+        let hits: Vec<_> = (0..12).filter_map(|_| recover()).collect();
+        assert_eq!(hits[..2], ["after rename a", "after rename b"]);
+        assert!(hits.contains(&"before write a"), "{hits:?}");
+    }
+}
