@@ -11,11 +11,13 @@ use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
 
+const DEFAULT_DEFECT: &str = "ack-before-quorum";
+
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]
 pub struct DemoArgs {
     /// Bug to plant; see `tribunal list defects`
-    #[arg(long, default_value = "ack-before-quorum", value_name = "NAME")]
+    #[arg(long, default_value = DEFAULT_DEFECT, value_name = "NAME")]
     defect: String,
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
@@ -28,8 +30,10 @@ pub struct DemoArgs {
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
 pub fn run(args: DemoArgs) -> Exit {
     // The seed is fixed, so every user gets the same faults. A client of a partitioned leader hangs at its first read.
-    // With many clients, some write before that, which shows a lost write.
-    let mut run = RunArgs::from_words(&["--name=demo", "--time-limit=15s", "--seed=1", "--concurrency=6n"]);
+    // With many clients and three such partitions, some write before that, which shows a lost write.
+    let mut words = vec!["--name=demo", "--time-limit=15s", "--seed=1", "--concurrency=12n"];
+    words.extend((args.defect == DEFAULT_DEFECT).then_some("--nemesis=isolate"));
+    let mut run = RunArgs::from_words(&words);
     let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
         "runs" => String::new(),
         other => format!(" --runs-dir {}", shell_word(other)),
