@@ -156,9 +156,15 @@ impl Case {
         self.fixed = fixed.map(release).or(self.fixed.take());
     }
 
-    /// Removes the triggers, so that only the random faults are left.
+    /// Removes the triggers, so that only the random faults are left. Runs that had no other faults get random kills.
     pub fn remove_triggers(&mut self) {
+        let had_triggers = self.settings.iter().any(|setting| setting.flag == "trigger");
         self.settings.retain(|setting| setting.flag != "trigger");
+        for setting in &mut self.settings {
+            if had_triggers && setting.flag == "nemesis" && setting.values[0].0 == "none" {
+                "kill".clone_into(&mut setting.values[0].0);
+            }
+        }
     }
 
     /// Returns the flags of its runs, as they are written in a shell.
@@ -217,6 +223,19 @@ bug = { issue = 1, url = "u", effect = "e" }
         case.set_releases(None, Some("2.2.0"));
         assert_eq!(case.fixed.as_deref(), Some("nats:2.2.0,sync=always"));
         assert_eq!(case.flags(), "--nemesis kill");
+    }
+
+    #[test]
+    fn random_kills_replace_triggers_that_were_the_only_faults() {
+        for (faults, expected) in [
+            ("'none'\ntrigger = 'crash-points'", "--nemesis kill"),
+            ("'pause'\ntrigger = 'crash-points'", "--nemesis pause"),
+            ("'none'", "--nemesis none"),
+        ] {
+            let mut case = parse(FILE.replace("\"kill\"", faults)).expect("a bug").remove(0);
+            case.remove_triggers();
+            assert_eq!(case.flags(), expected);
+        }
     }
 
     #[test]
