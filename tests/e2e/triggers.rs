@@ -293,3 +293,27 @@ fn a_restart_and_a_log_line_interrupt_a_recovery() {
         );
     });
 }
+
+#[test]
+fn a_second_node_crashes_while_the_first_one_recovers() {
+    let Some(directory) = toy("none", "") else { return };
+    let triggers = [
+        "--trigger=kill once for 500ms after sync *.wal",
+        "--trigger=kill other for 500ms in-recovery on restart",
+    ];
+    let run = |seconds: u32| {
+        let limit = format!("--time-limit={seconds}s");
+        let arguments = ["--nemesis=none", "--min-ok=10", &limit, triggers[0], triggers[1]];
+        Run::new(&directory, &format!("relay-{seconds}"), &arguments)
+    };
+    let mut runs = [6, 20, 60].into_iter().map(run);
+    let run = runs
+        .find(|run| run.code != 3 && run.report().faults.len() >= 2)
+        .expect("two faults");
+    assert_eq!(run.code, 0, "{}", run.output);
+    let [first, second] = &run.report().faults[..] else {
+        panic!("`in-recovery` fired on a healthy cluster: {}", run.triggers());
+    };
+    assert!(second.nodes.len() == 1 && second.nodes != first.nodes);
+    assert_eq!(run.triggers()["firings"][1]["in_recovery"], true);
+}
