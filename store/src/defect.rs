@@ -17,7 +17,7 @@ named_enum! {
         /// A node that believes it leads answers linearizable reads, its own and forwarded ones, without confirming
         /// with a quorum that it still leads. Acts in `consensus::read`, before ReadIndex.
         ReadWithoutQuorum = "read-without-quorum" => (
-            "a deposed leader that has not noticed answers linearizable reads",
+            "a deposed leader serves linearizable reads without confirming its leadership",
             &[PROCESS, SIMULATION],
         ),
         /// The leader answers a put or a delete once its own log holds it durably, before a quorum does, as if that
@@ -39,108 +39,108 @@ named_enum! {
         /// itself syncs correctly. A follower that loses power in between forgets entries that the leader has counted
         /// it for. Acts in the writer of the log (`wal::writer`).
         CountUnsyncedFollower = "count-unsynced-follower" => (
-            "a follower answers the leader up to 250 ms before entries are durable",
+            "a follower acknowledges entries up to 250 ms before they are durable",
             &[PROCESS, SIMULATION],
         ),
         /// A vote is written to the log but not synced: the next sync covers it, at the latest after 250 ms. A node
         /// that loses power in between has forgotten its vote, and may vote again in the same term. Acts in the writer
         /// of the log (`wal::writer`).
-        VoteNotSynced = "vote-not-synced" => ("a vote is answered up to 250 ms before it is durable", &[SIMULATION]),
+        VoteNotSynced = "vote-not-synced" => ("a vote is granted up to 250 ms before it is durable", &[SIMULATION]),
         /// A follower that knows a leader answers linearizable reads from its own state, as if they were serializable.
         /// Acts in `consensus::read`, in place of asking the leader.
         FollowerServesLinearizableRead = "follower-serves-linearizable-read" => (
-            "a follower answers linearizable reads from its own state",
+            "a follower serves linearizable reads from its local state",
             &[PROCESS, SIMULATION],
         ),
         /// A read waits for the leader's confirmation, but not until the read index is applied locally. Acts in
         /// `consensus::read`, after the confirmation.
         ReadBeforeApply = "read-before-apply" => (
-            "a confirmed read does not wait until what it must see is applied",
+            "a linearizable read does not wait for its read index to be applied",
             &[SIMULATION],
         ),
         /// The leader answers linearizable reads without a quorum for as long as, by its own clock, no follower can
         /// have stood for election since a quorum last answered: one and a half election timeouts, with no margin for
         /// clocks that run at different speeds. Acts in `consensus::read`, before ReadIndex.
         LeaseRead = "lease-read" => (
-            "the leader reads by a lease that has no margin for clocks of different speed",
+            "the leader serves reads under a lease that has no margin for clock drift",
             &[SIMULATION],
         ),
         /// openraft's option `enable_leader_restore` is on (its default): a leader that restarts before anybody stood
         /// for election continues to lead in its old term, with a state that lags behind what it had acknowledged, and
         /// answers linearizable reads from it. Acts where openraft is configured (`consensus::node`).
         LeaderRestore = "leader-restore" => (
-            "a leader that restarts leads on in its term, with a state that is behind",
+            "a restarted leader resumes its term with stale state",
             &[SIMULATION],
         ),
         /// A follower whose forwarded write is not answered within an election timeout sends it again, although the
         /// first one may still take effect. Acts in `consensus::write`, where writes are forwarded.
-        ForwardTwice = "forward-twice" => ("a follower sends an unanswered write to the leader again", &[SIMULATION]),
+        ForwardTwice = "forward-twice" => ("a follower forwards a write again if the leader does not respond", &[SIMULATION]),
         /// A follower that gets no answer to a forwarded write, because the leader died or time ran out, tells the
         /// client that the write was refused (`too many requests`), although it may take effect. Acts in
         /// `consensus::write`, where writes are forwarded.
         LostAnswerTakenForRefusal = "lost-answer-taken-for-refusal" => (
-            "a forwarded write whose answer is lost is called refused",
+            "a forwarded write is reported as failed if its response is lost",
             &[SIMULATION],
         ),
         /// A transaction's conditions are evaluated when it is proposed, against the leader's state at that moment, and
         /// only the chosen branch goes through the log: concurrent writes in between are ignored. Acts in
         /// `consensus::write`, before the proposal.
         TxnNotAtomic = "txn-not-atomic" => (
-            "a transaction's conditions are decided before it has its place among other writes",
+            "a transaction's conditions are evaluated before it is ordered in the log",
             &[SIMULATION],
         ),
         /// The metadata of a snapshot is taken when it is saved, its state when it is begun: the metadata covers
         /// entries that were applied meanwhile, but the state lacks them. A member that starts from the snapshot never
         /// gets them. Acts in `consensus::machine`, where snapshots are built.
         SnapshotWithoutLogTail = "snapshot-without-log-tail" => (
-            "a snapshot names a later entry than its state has",
+            "a snapshot claims to include entries that it lacks",
             &[SIMULATION],
         ),
         /// A snapshot is labelled with the entry before the last one in its state. A member that starts from it, after
         /// a restart or because it lagged, applies that entry a second time. Acts in `consensus::machine`, where the
         /// state is frozen.
         ApplyTwiceAfterRestart = "apply-twice-after-restart" => (
-            "a snapshot names an earlier entry than its state has, which is then applied again",
+            "a snapshot records too low an index, so entries are applied twice after a restart",
             &[SIMULATION],
         ),
         /// A snapshot sent by another member is installed even if the local state is newer: a duplicate or late message
         /// reverts the state, and later entries are applied to the old one. Acts in `consensus::handler`, where
         /// snapshots arrive.
         StaleSnapshotInstalled = "stale-snapshot-installed" => (
-            "a late snapshot takes a newer state back",
+            "a delayed snapshot overwrites newer state",
             &[SIMULATION],
         ),
         /// A state loaded from a snapshot omits deleted keys, and takes its revision from the remaining ones. If the
         /// last change before the snapshot was a delete, revisions are reused. Acts in `consensus::machine`, where a
         /// snapshot is loaded.
         ReusedRevision = "reused-revision" => (
-            "after loading a snapshot a revision is given a second time",
+            "a revision is reused after a snapshot is loaded",
             &[SIMULATION],
         ),
         /// The folder is not synced when the log starts a new segment: a node that loses power loses the whole segment,
         /// however often the file itself was synced. Acts in the writer of the log (`wal::writer`), where segments are
         /// created.
         LostDirectorySync = "lost-directory-sync" => (
-            "a new segment's entry in its folder is not synced",
+            "the directory is not synced after a log segment is created",
             &[SIMULATION],
         ),
         /// Recovery ignores the checksums of the last batch's records, so that a batch torn by a crash is accepted with
         /// whatever it contains. Acts in `wal::recovery`, at the end of the last segment.
         TornRecordAccepted = "torn-record-accepted" => (
-            "recovery accepts the last batch of the log although it was cut",
+            "recovery accepts a torn batch at the end of the log",
             &[SIMULATION],
         ),
         /// Recovery takes damage in the last segment for the end of the log: everything after it is dropped, although
         /// it was durable and others rely on it. Acts in `wal::recovery`.
         DamageTakenForTheEnd = "damage-taken-for-the-end" => (
-            "recovery forgets what comes after a damaged batch",
+            "recovery drops all entries after a corrupt batch",
             &[SIMULATION],
         ),
         /// A truncation happens in memory but is not written. Entries appended afterwards replace the truncated ones
         /// with the same index, and the rest of the old tail returns after a restart. Acts in the writer of the log
         /// (`wal::writer`) and, in the same way, in recovery.
         TruncationNotLogged = "truncation-not-logged" => (
-            "a tail that was cut off the log comes back after a restart",
+            "truncated log entries reappear after a restart",
             &[SIMULATION],
         ),
         /// The leader counts removed members as if they had acknowledged every entry: if it and they would make a
@@ -154,34 +154,34 @@ named_enum! {
         /// replaced by an older copy, the member votes and acknowledges as if it had never promised anything else. Acts
         /// in `consensus::node`, where the folder is opened.
         FolderNotChecked = "folder-not-checked" => (
-            "a member starts from whatever its folder holds, emptied, cut or old",
+            "a member starts from an emptied, truncated or outdated data directory",
             &[SIMULATION],
         ),
         /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
         /// effects: from then on the members differ. This requires folders that were replaced by older copies. Acts in
         /// `consensus::log`, where a leader's entries are compared with the committed ones.
         OtherPastKept = "other-past-kept" => (
-            "a member that has applied other entries than its leader goes on with what they did",
+            "a member keeps the effects of applied entries that differ from its leader's",
             &[SIMULATION],
         ),
         /// A transaction that reads a compacted or future revision is refused by the member that answers it. The
         /// others, which need not answer, omit the reads and apply the rest: from then on the members differ. etcd up
         /// to 3.6 has this bug (issue 18667). Acts where commands are applied (`consensus::planted`).
         RefusedByOneMember = "refused-by-one-member" => (
-            "the member that refuses a transaction does nothing, and the others apply it",
+            "one member rejects a transaction, and the others apply it",
             &[PROCESS, SIMULATION],
         ),
         /// A compaction removes the states before its revision, but the revision is not recorded: a read at an earlier
         /// revision is answered from the remaining data instead of being refused. Acts where commands are applied
         /// (`consensus::planted`).
         CompactedReadAnswered = "compacted-read-answered" => (
-            "a read at a compacted revision is answered from what is left",
+            "a read at a compacted revision returns partial data instead of an error",
             &[PROCESS, SIMULATION],
         ),
         /// A watch that begins at a future revision receives all events from now on. etcd up to 3.5.21 has a bug of
         /// this kind (issue 20221). Acts in `service::watch`, where watches are created.
         FutureWatchBeginsNow = "future-watch-begins-now" => (
-            "a watch that begins at a later revision receives the events before it",
+            "a watch that starts at a future revision receives earlier events",
             &[PROCESS, SIMULATION],
         ),
         /// The last event of each watch response is sent again in a separate response. Acts in `service::planted`,
@@ -220,18 +220,18 @@ named_enum! {
         ),
         /// The previous key-value pair of an event is the current one. Acts in `service::planted`.
         PreviousIsCurrent = "previous-is-current" => (
-            "an event has the new value of its key where the previous one belongs",
+            "an event reports the new value of its key as the previous value",
             &[PROCESS, SIMULATION],
         ),
         /// A lock or an election does not wait until older claims are gone, so several clients hold it. Acts in
         /// `service::claim`.
         LockHeldTwice = "lock-held-twice" => (
-            "a lock is given to each client that asks for it",
+            "a lock is granted to every client that requests it",
             &[PROCESS, SIMULATION],
         ),
         /// A new leader ends all leases instead of renewing them. Acts in `consensus::lease`, where deadlines are kept.
         NewLeaderEndsLeases = "new-leader-ends-leases" => (
-            "a new leader ends leases that were renewed with the one before it",
+            "a new leader revokes leases that the previous leader renewed",
             &[PROCESS, SIMULATION],
         ),
     }

@@ -46,7 +46,7 @@ pub struct MaelstromSettings {
     /// Distribution of the latencies
     #[arg(long, default_value = "constant", value_parser = one_of(&Distribution::ALL, |one| one.name().into()), value_name = "TYPE")]
     latency_dist: Distribution,
-    /// Percentage of messages between nodes that are lost
+    /// Percentage of messages that are lost, except those to and from clients
     #[arg(long, default_value = "0", value_parser = percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject

@@ -36,7 +36,7 @@ pub enum WorldError {
     UnknownDisk(String),
 
     /// A requested port is not available.
-    #[error("{at} cannot be listened on ({reason}); choose another --base-port")]
+    #[error("cannot listen on {at} ({reason}); choose another --base-port")]
     PortTaken {
         /// The address.
         at: std::net::SocketAddr,
@@ -46,13 +46,13 @@ pub enum WorldError {
 
     /// `--upgrade-to` was used for a system that a file describes.
     #[error(
-        "{0} is described by a file, and --upgrade-to is for etcd and the bundled store; \
-         write the upgrade as a fault of its own into that file"
+        "--upgrade-to supports only etcd and the bundled store, not {0}; \
+         define the upgrade as a custom fault in the system file"
     )]
     NoOtherVersion(String),
 
     /// Defects were requested for a system other than the bundled store.
-    #[error("defects can be planted in the bundled store alone, not in {system}: leave out {defects}")]
+    #[error("defects can be planted only in the bundled store, not in {system}; remove {defects}")]
     NotOurs {
         /// The system, as in `--system`.
         system: String,
@@ -72,7 +72,7 @@ pub enum WorldError {
     },
 
     /// A version of etcd is not installed and cannot be built.
-    #[error("etcd {version} cannot be had: {reason}")]
+    #[error("etcd {version} is not available: {reason}")]
     NoSuchVersion {
         /// The version.
         version: String,

@@ -20,7 +20,7 @@ use crate::helper;
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
 
 /// The error if the user has no cache folder.
-pub(super) const NO_HOME: &str = "this user has no home to keep it in; name a folder with XDG_CACHE_HOME";
+pub(super) const NO_HOME: &str = "this user has no home directory for the cache; set XDG_CACHE_HOME";
 
 /// Number of lines of Go's output in an error.
 const TAIL_LINES: usize = 6;
@@ -301,7 +301,7 @@ mod tests {
     fn refused(script: &str, version: &str) -> String {
         let folder = tempfile::tempdir().expect("a folder");
         let versions = with_go(folder.path(), script);
-        let error = versions.get(version).expect_err("it cannot be had").to_string();
+        let error = versions.get(version).expect_err("it is not available").to_string();
         assert!(versions.built().is_empty(), "nothing is left that passes for it");
         error
     }
