@@ -95,7 +95,7 @@ impl Entry {
             FaultKind::SyncError => "The node restarts without its unsynced data.",
             FaultKind::WriteError | FaultKind::DiskFull => "The disk is restored, and a node that exited is restarted.",
             FaultKind::BitRot | FaultKind::LatentSector => {
-                "A node that rejects the damage gets its data back and is restarted."
+                "If the node detects the damage and does not start, Tribunal restores its data and restarts it."
             }
             FaultKind::LyingSync => {
                 "The machine loses power. If a sync lied, a new member with an empty disk replaces the node."
@@ -105,8 +105,8 @@ impl Entry {
                  directory. If it starts, it stays in the cluster."
             }
             FaultKind::CutFile | FaultKind::OldFiles => {
-                "A node that rejects the damage gets its files back, or in the simulation is replaced by a new \
-                 member."
+                "If the node detects the damage and does not start, Tribunal restores its files. In simulation, a \
+                 new member replaces it instead."
             }
             FaultKind::ClockDrift => {
                 "The clocks run at normal speed and keep their offset. A process whose clock is ahead is \
@@ -129,33 +129,35 @@ impl Entry {
 pub fn group_notes(group: &str) -> &'static str {
     match group {
         "partition" => {
-            "Each direction is a separate kind, because each reveals different bugs. A leader that receives \
-             nothing still sends heartbeats, and a leader that cannot send still believes that it leads."
+            "`isolate-inbound` and `isolate-outbound` are separate faults, because they reveal different bugs. A \
+             leader that receives nothing still sends heartbeats, and a leader that cannot send still believes \
+             that it leads."
         }
         "link" => {
-            "On processes, three in ten link faults hit one direction of one link between the leader and a \
-             follower. Proxies carry byte streams, so a lossy link only delays bytes there. Duplicated and \
-             reordered packets need the private network or the simulation."
+            "In runs on real processes, 30% of link faults affect only one direction of a link between the leader \
+             and a follower. Proxies carry byte streams, so behind proxies a lossy link only delays data. \
+             Duplicated and reordered packets need the private network or the simulation."
         }
         "disk" => {
-            "On processes, all of these faults except `bit-rot` need the volatile disk. If the machine cannot \
-             provide it, `--nemesis disk` reports why, and `all` leaves them out."
+            "In runs on real processes, all of these faults except `bit-rot` need the volatile disk. If the \
+             machine cannot provide it, `--nemesis disk` reports why, and `all` leaves them out."
         }
         "folder" => {
-            "On processes, these faults and `bit-rot` damage only files that the system promises to verify: the \
-             log and the snapshots of the bundled store, the log of etcd (its database has no checksums), and the \
-             `damage` patterns of a system file. etcd treats a truncated log as the result of a crash and loses \
-             acknowledged writes, so `all` leaves out `cut-file` for etcd. `old-files` restores a file from 300 \
-             ms earlier, which no checksum detects, so `all` includes it only for the bundled store. For both \
-             faults, that store is stopped with SIGTERM, because after a power failure it cannot know where its \
-             log ended."
+            "In runs on real processes, these faults and `bit-rot` damage only files whose integrity the store \
+             checks. For the bundled store, those are the log and the snapshots. For etcd, it is only the log, \
+             because the database has no checksums. For your own store, they are the files that match `damage` in \
+             the system file.\n\netcd treats a truncated log as the result of a crash and loses acknowledged \
+             writes, so `all` leaves out `cut-file` for etcd. `old-files` restores a file from 300 ms earlier, \
+             which no checksum detects, so `all` includes it only for the bundled store.\n\nBefore `cut-file` or \
+             `old-files`, Tribunal stops the bundled store with SIGTERM. A kill can simulate a power failure, \
+             after which the store cannot tell that the end of its log is missing."
         }
         "clock" => {
-            "On processes, Tribunal patches the code that reads the time in the node's memory (x86-64 only). The \
-             machine's clock and `CLOCK_BOOTTIME` never change. The kernel wakes threads by the real clock, so a \
-             thread that sleeps until an absolute time wakes late by the skew; the timers of Go and Tokio are not \
-             affected. The `lease` workload leaves out `clock-drift` and `clock-jump`, because leases assume that \
-             clocks run at the same speed."
+            "In runs on real processes, Tribunal patches the code that reads the time in the node's memory (x86-64 \
+             only). The machine's clock and `CLOCK_BOOTTIME` never change. The kernel's timers still use the \
+             unmodified clock. If a node's clock is ahead, a thread that sleeps until an absolute time therefore \
+             oversleeps by that amount. The timers of Go and Tokio are not affected. The `lease` workload leaves \
+             out `clock-drift` and `clock-jump`, because leases assume that clocks run at the same speed."
         }
         "membership" => {
             "These faults work with the bundled store, and with a system file that has a `[membership]` table. \

@@ -27,7 +27,7 @@ pub struct QuorumArgs {
     /// Plant a bug in the bundled store; see `tribunal list defects`
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     defect: Vec<String>,
-    /// How long to confirm that a minority acknowledges no write
+    /// How long to keep trying writes while only a minority is running; none may succeed
     #[arg(long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
     silence: Duration,
     /// Test durability instead: write under faults, kill all nodes at once, and check that every majority has every

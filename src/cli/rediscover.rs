@@ -30,7 +30,7 @@ pub struct RediscoverArgs {
     /// Test only one of the two releases
     #[arg(long, value_enum, value_name = "RELEASE")]
     only: Option<Release>,
-    /// Leave out the triggers, and inject only random faults; kills if the runs have no others
+    /// Inject only random faults, without triggers. Runs that have only triggers get random kills instead
     #[arg(long)]
     no_triggers: bool,
     /// Time limit for finding each bug

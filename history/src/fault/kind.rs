@@ -203,7 +203,7 @@ kinds! {
     CrashAfterPolls {
         name: "crash-after-polls",
         group: "kill",
-        does: "crashes nodes after a number of task polls, at any point where they wait",
+        does: "crashes nodes at an arbitrary await point, after a random number of task polls",
         proof: "the node crashed at that poll",
         worlds: SIMULATED,
         needs: Needs::Nothing,
@@ -239,7 +239,7 @@ kinds! {
     LinkDuplicate {
         name: "link-duplicate",
         group: "link",
-        does: "duplicates calls on a node's links",
+        does: "duplicates calls (RPCs) between a node and its peers",
         proof: "calls were duplicated",
         worlds: SIMULATED,
         needs: Needs::AnotherNode,

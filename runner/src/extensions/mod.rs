@@ -62,7 +62,7 @@ pub(crate) struct Document {
     /// A program that implements your own model. It replaces the built-in specification for every workload that has no
     /// model of its own.
     model: Option<Spanned<Words>>,
-    /// Your own workload, which `--workload NAME` selects. For the name of a built-in workload, you can set only
+    /// Your own workload, which `--workload NAME` selects. If NAME is a built-in workload, the only key allowed is
     /// `model`.
     #[serde(default)]
     workload: BTreeMap<Spanned<String>, WorkloadTable>,

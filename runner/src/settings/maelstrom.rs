@@ -25,7 +25,7 @@ pub struct MaelstromSettings {
     /// Program that implements a node
     #[arg(long, value_name = "FILE")]
     bin: PathBuf,
-    /// Number of nodes, named n0, n1 and so on [default: five nodes, n1 to n5]
+    /// Number of nodes. With this flag, their names start at n0 [default: five nodes, n1 to n5]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100), value_name = "COUNT")]
     node_count: Option<u16>,
     /// Names of the nodes, such as n1,n2

@@ -56,8 +56,8 @@ pub struct Settings {
     /// Number of keys that the workload uses [default: 10; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     keys: Option<u32>,
-    /// Maximum size of a value. Smaller values are multiples of one eighth of this size [default: 0, which writes plain
-    /// numbers; in simulation, chosen by the seed]
+    /// Maximum size of a value. The size of each value is a multiple of one eighth of this maximum [default: 0, which
+    /// writes plain numbers; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX), value_name = "BYTES")]
     value_bytes: Option<u32>,
     /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 5 in simulation]
@@ -85,8 +85,9 @@ pub struct Settings {
     /// Let up to N faults be active at the same time, from 1 to 4 [default: 1, or that of the system file]
     #[arg(help_heading = FAULTS, long, value_parser = clap::value_parser!(u16).range(1..=tribunal_nemesis::OVERLAP_MAX.into()), value_name = "N")]
     overlap: Option<u16>,
-    /// Targets that faults must avoid: `all`, `majority`, `leader` or a node, for every fault or for one, as in
-    /// `kill:all,n1`. `none` removes the exclusions of the system file
+    /// Targets that faults must avoid: `all`, `majority`, `leader` or a node. A prefix limits one target to one fault:
+    /// with `kill:all,n1`, no kill hits all nodes, and no fault hits n1. `none` removes the exclusions of the system
+    /// file
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     exclude: Vec<String>,
     /// Start a fault on an event, as in `kill before rename *.snap` or `pause on log became leader`. `crash-points`

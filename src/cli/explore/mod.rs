@@ -29,7 +29,7 @@ enum How {
     Check(check::CheckArgs),
     /// Follow random traces in a model that is too large to check completely
     Walk(walk::WalkArgs),
-    /// Replay the model's traces on the bundled store, and compare them after each step
+    /// Replay the model's traces on the bundled store, and compare the store's state with the model's after each step
     Replay(replay::ReplayArgs),
     /// Check that the model allows every step that the nodes of a run took
     Validate(Box<validate::ValidateArgs>),

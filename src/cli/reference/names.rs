@@ -97,7 +97,8 @@ pub(super) fn workloads() -> String {
     page += &table(["Workload", "What nodes implement", "Specification"], rows);
 
     page += "\n## Specifications\n\nA specification defines which histories are correct. `tribunal check --spec` \
-             accepts these names.\n";
+             accepts these names. The default model `invariant` means that the specification checks its own fixed \
+             rule, not a consistency model.\n";
     let specifications = tribunal_checker::specifications().iter();
     let rows = specifications.map(|one| [code([one.name]), sentence(one.summary), code([one.consistency])]);
     page + &table(["Specification", "Description", "Default model"], rows)

@@ -39,8 +39,8 @@ pub(crate) struct FaultTable {
     /// The nodes that a new fault hits: `leader`, `follower`, `majority`, `all`, `restarted`, or nodes such as `n1,n2`.
     /// Default: the nodes take turns.
     pub target: Option<Spanned<String>>,
-    /// A fault that begins before `start` and ends after `stop`: `kill`, `pause`, `isolate`, `isolate-inbound` or
-    /// `isolate-outbound`. Default: none.
+    /// A built-in fault that stays active while your fault runs, from before `start` until after `stop`: `kill`,
+    /// `pause`, `isolate`, `isolate-inbound` or `isolate-outbound`. Default: none.
     pub during: Option<Spanned<String>>,
 }
 

@@ -19,10 +19,11 @@ const FIND_MODULES: &str = "import sys, importlib.util as u; print(*(m for m in 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Requires {
-    /// Programs, each with the instruction that installs it. A name with a `/` is the path of a file that must exist.
+    /// Maps each required program to an installation hint, which is printed if the program is missing. A name with a
+    /// `/` is the path of a file that must exist.
     #[serde(default)]
     programs: BTreeMap<String, Spanned<String>>,
-    /// Top-level modules that `python3` must find, each with the instruction that installs it.
+    /// Maps each top-level module that `python3` must find to an installation hint.
     #[serde(default)]
     python: BTreeMap<String, Spanned<String>>,
 }
