@@ -600,6 +600,15 @@ fn a_history_has_the_same_verdict_in_every_form() {
         assert_eq!(verdict(&report, "linearizable"), Outcome::Fail, "{form}");
         assert_eq!(report.findings.len(), 1, "{form}");
     }
+    // Neither an export onto its input nor one that fails may change a file, which the comparison below would show.
+    for (from, more, expected) in [
+        ("again.jsonl", &["jsonl"][..], "would overwrite the input"),
+        ("first.jsonl", &["edn", "--key", "no-such-key"], "no-such-key"),
+    ] {
+        let output = tribunal(&[&["check", &path(from), "--out", &path("again.jsonl"), "--export"], more].concat());
+        assert_eq!(code(&output), 64, "{more:?}");
+        assert!(text(&output.stderr).contains(expected), "{}", text(&output.stderr));
+    }
     assert_eq!(
         std::fs::read(path("first.jsonl")).expect("reads"),
         std::fs::read(path("again.jsonl")).expect("reads")

@@ -32,6 +32,7 @@ pub mod manifest;
 mod named;
 pub mod names;
 pub mod operation;
+pub mod output;
 pub mod picture;
 pub mod reason;
 pub mod record;

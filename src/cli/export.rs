@@ -1,6 +1,5 @@
 //! `tribunal check FILE --export FORMAT --out FILE`: converts a history to another format.
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
@@ -8,6 +7,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use tribunal_history::binary::{self, Compression};
 use tribunal_history::import::Stream;
+use tribunal_history::output::OutputFile;
 use tribunal_history::{export, jsonl};
 
 /// The formats in which a history can be written.
@@ -51,13 +51,17 @@ impl ExportArgs {
         }
         let mut stream = super::check::open(from)?;
         let to = self.out.as_deref().unwrap_or(Path::new("-"));
-        let out: Box<dyn Write> = if to == Path::new("-") {
-            Box::new(io::stdout().lock())
+        let cannot_convert = || format!("cannot convert {} to {}", from.display(), to.display());
+        if to == Path::new("-") {
+            self.write_to(format, &mut stream, BufWriter::new(io::stdout().lock()))
+                .with_context(cannot_convert)?;
         } else {
-            Box::new(File::create(to).with_context(|| format!("cannot write {}", to.display()))?)
-        };
-        self.write_to(format, &mut stream, BufWriter::new(out))
-            .with_context(|| format!("cannot convert {} to {}", from.display(), to.display()))?;
+            let cannot_write = || format!("cannot write {}", to.display());
+            let mut output = OutputFile::create(to, &[from]).with_context(cannot_write)?;
+            self.write_to(format, &mut stream, BufWriter::new(&mut output))
+                .with_context(cannot_convert)?;
+            output.commit().with_context(cannot_write)?;
+        }
         super::check::say_if_truncated(&stream, from);
         Ok(())
     }

@@ -53,7 +53,7 @@ fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
     let looked = simulated::look(plan, &policy, &Quiet, &interrupted, keep_trace);
     let trace = looked.ended.trace.as_deref().unwrap_or_default();
     if let Some(path) = &args.trace {
-        std::fs::write(path, trace).map_err(RunError::write(path))?;
+        tribunal_history::output::write(path, &[&args.dir], trace).map_err(RunError::write(path))?;
     }
     if output::verbose_count() > 1 {
         output::lines(tribunal_simulation::trace::lines(trace).map(|line| line.to_string()));

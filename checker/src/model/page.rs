@@ -48,7 +48,7 @@ impl Verdict {
     /// # Errors
     /// Returns an error if the file cannot be written.
     pub fn write_page(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        fs::write(path, self.page())
+        tribunal_history::output::write(path.as_ref(), &[], self.page().as_bytes())
     }
 
     /// Writes the page to a new file that is named after the running test, and returns its path.

@@ -122,7 +122,7 @@ pub fn with_progress(
         Backend::Simulation(_) => interrupt::flag().and_then(|interrupted| {
             let (report, dir, ended) = simulated::run_test(&test, policy, &shown, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
-                std::fs::write(path, bytes).map_err(RunError::write(path))?;
+                tribunal_history::output::write(path, &[], bytes).map_err(RunError::write(path))?;
             }
             Ok((report, dir))
         }),
