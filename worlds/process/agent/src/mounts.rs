@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::cannot;
 use crate::job::Job;
@@ -129,6 +130,27 @@ fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Re
             Ok(metadata) if metadata.is_dir() => fs::create_dir(&to).and_then(|()| bind(&from, &to))?,
             Ok(_) => File::create(&to).and_then(|_| bind(&from, &to))?,
             Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Makes the mount at `top` read-only, with all mounts below it.
+pub(crate) fn make_read_only(top: &Path) -> io::Result<()> {
+    let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?).into_owned();
+    let points = table.lines().filter_map(|line| line.split(' ').nth(4));
+    let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
+    for point in points.filter(|point| point.starts_with(top)) {
+        // A mount that is hidden or closed to this process is out of the job's reach too.
+        let Ok(status) = statvfs(&point) else { continue };
+        // A user namespace may not drop these flags. They have the same values in both types.
+        let locked = status.flags() & (FsFlags::ST_NOSUID | FsFlags::ST_NODEV | FsFlags::ST_NOEXEC);
+        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+        let flags = flags | MsFlags::from_bits_truncate(locked.bits());
+        match mount(NOTHING, &point, NOTHING, flags, NOTHING) {
+            // Another mount covers this mount point.
+            Err(nix::Error::EINVAL) if point != top => {}
+            remounted => remounted?,
         }
     }
     Ok(())
