@@ -36,6 +36,11 @@ fn a_user_without_privileges_gets_the_faults_that_need_none() {
 }
 
 #[test]
+fn the_users_files_do_not_change() {
+    scenario("leaves_the_users_files_alone");
+}
+
+#[test]
 fn bad_hosts_are_reported_before_anything_starts() {
     scenario("reports_bad_hosts_before_anything_starts");
 }

@@ -80,6 +80,22 @@ passes_and_finds_the_bug() {
   expect 1 'stale' run --system "$file" --nemesis isolate --nemesis-interval 1s --time-limit 60s --fail-fast --rate 100 --seed 1
 }
 
+leaves_the_users_files_alone() {
+  system ops none
+  echo mine >"$directory/notes"
+  sed -i "s#^ssh.upload.*#ssh.upload = ['*.py', 'notes']\nssh.directory = '~/data'#; s#-S server.py#-S careless.py . server.py#" "$file"
+  mkdir "$HOSTS/db1/home/ops/data"
+  echo mine >"$HOSTS/db1/home/ops/data/notes"
+  checksum() { tar --sort=name --mtime=@0 -cP "$directory" "$HOSTS/db1/home/ops/data" | sha256sum; }
+  local before
+  before=$(checksum)
+  for _ in 1 2; do
+    expect 0 '^PASS' run --system "$file" --nemesis none --time-limit 1s --min-ok 1
+  done
+  [ "$(checksum)" = "$before" ] || fail "files have changed: $(ls -lR "$directory" "$HOSTS/db1/home/ops")"
+  [ -d "$HOSTS/db2/home/ops/data" ] || fail "~ is not the home directory: $(ls -A "$HOSTS/db2/home/ops")"
+}
+
 works_without_privileges() {
   system guest none
   expect 0 '/dev/net/tun' doctor "$file"

@@ -26,7 +26,7 @@ pub(crate) struct SshTable {
     sudo: bool,
     /// The directory on each host under which a node gets its data directory. Default: `.cache/tribunal` in the
     /// user's home directory.
-    directory: Option<String>,
+    directory: Option<Spanned<String>>,
     /// Whether the data of a node remains on its host after the run. Default: false.
     #[serde(default)]
     keep_data: bool,
@@ -99,10 +99,27 @@ pub(super) fn check(
         upload: table.upload.into_iter().map(Spanned::into_inner).collect(),
         config: table.config.map(|path| folder.join(path)),
         uses_sudo: table.sudo,
-        directory: table.directory.map(Into::into),
+        directory: table
+            .directory
+            .map(|path| {
+                let expected = "expected an absolute path, or one that starts with \"~/\"; no shell expands it";
+                remote_directory(path.get_ref()).ok_or((path.span(), expected.to_owned()))
+            })
+            .transpose()?,
         keeps_data: table.keep_data,
         agent: table.agent.map(|path| folder.join(path)),
     }))
+}
+
+/// Converts `directory` to a path for the agent, which starts in the user's home directory. Returns `None` if the text
+/// needs a shell, as `~ops` and `$HOME` do.
+fn remote_directory(text: &str) -> Option<PathBuf> {
+    let path = Path::new(text);
+    match path.strip_prefix("~") {
+        _ if text.contains('$') => None,
+        Ok(in_home) => Some(in_home.to_owned()),
+        Err(_) => (!text.starts_with('~')).then(|| path.to_owned()),
+    }
 }
 
 /// Returns whether `ssh` can take a text only as a destination. It passes the user and the host to a shell in
@@ -119,6 +136,21 @@ fn is_destination(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tilde_is_the_home_directory_and_never_a_name() {
+        for (text, expected) in [
+            ("~/data", Some("data")),
+            ("~//data", Some("data")),
+            ("~", Some("")),
+            ("data", Some("data")),
+            ("/srv/~", Some("/srv/~")),
+            ("~ops/data", None),
+            ("$HOME/data", None),
+        ] {
+            assert_eq!(remote_directory(text), expected.map(PathBuf::from), "{text}");
+        }
+    }
 
     #[test]
     fn a_destination_is_never_an_option_or_shell_text() {
