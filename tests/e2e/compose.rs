@@ -32,6 +32,16 @@ fn under_podman_the_toy_passes_and_its_bug_is_found() {
 }
 
 #[test]
+fn under_docker_the_users_files_do_not_change() {
+    scenario("docker", "private_files");
+}
+
+#[test]
+fn under_podman_the_users_files_do_not_change() {
+    scenario("podman", "private_files");
+}
+
+#[test]
 fn under_docker_nothing_is_left_after_a_kill_during_each_fault() {
     scenario("docker", "killed");
 }

@@ -57,6 +57,34 @@ verdicts() {
   BUG=stale-reads expect 1 "${run[@]}" --nemesis isolate --nemesis-interval 2s --time-limit 2m --fail-fast
 }
 
+# The node cannot parse the log in the data directory, so it starts only if its own is empty.
+private_files() {
+  mkdir -p project/{conf,data,bound,source}
+  cp "$tests/toy/"{careless,client}.py project
+  echo mine | tee project/{conf,bound,source}/notes >/dev/null
+  echo 'not the log of this run' >project/data/log
+  cat >project/compose.yaml <<END
+services:
+  db:
+    image: localhost/toy:1
+    pull_policy: never
+    expose: [7000]
+    command: python3 -S /careless.py /etc/toy:/data:/var/lib/toy:/new:/src /app/server.py register none n1 0.0.0.0:7000 0.0.0.0:7001 db:7001 /data
+    volumes: [./careless.py:/careless.py, ./conf:/etc/toy, ./data:/data, bound:/var/lib/toy, ./new:/new, ./source:/src]
+volumes:
+  bound: {driver_opts: {type: none, o: bind, device: $PWD/project/bound}}
+END
+  sed '/^services/d' store.toml >project/store.toml
+  local run=("$tribunal" run --system project/store.toml --nemesis none --time-limit 1s --min-ok 1) before
+  expect 4 "${run[@]}"
+  grep -qF 'mounts."/src" = "copy"' out err || fail "the setting is not named: $(cat out err)"
+  printf '[mounts]\n"/src" = "copy"\n' >>project/store.toml
+  before=$(tar --sort=name -c project | sha256sum)
+  expect 0 "${run[@]}"
+  expect 0 "${run[@]}"
+  [ "$(tar --sort=name -c project | sha256sum)" = "$before" ] || fail "the project has changed: $(ls -lR project)"
+}
+
 killed() {
   for fault in kill pause isolate; do
     during $fault
@@ -92,6 +120,9 @@ rejected() {
   rejects "is for s390x" "${run[@]}"
   sed 's/^  data:/  data: {external: true}/' compose.yaml.own >compose.yaml
   rejects "volumes.data is external" "${run[@]}"
+
+  sed 's/^  second:/&\n    volumes_from: ["container:bystander"]/' compose.yaml.own >compose.yaml
+  rejects 'remove `volumes_from`' "${run[@]}"
 
   # A shell would create the file.
   hostile='a b;$(touch touched).yaml'

@@ -1,12 +1,13 @@
 //! Nodes that are the services of a Compose file, under Docker or Podman.
 //!
-//! A `Project` is a private copy of the file's application: it has its own name, network and volumes, and everything
-//! in it carries a label that names this process. The engine starts, kills and pauses the containers. The switch is
-//! attached from outside, with a TUN device in each container, so the images need nothing.
+//! A `Project` is a private copy of the file's application: it has its own name, network, volumes and mounts, and
+//! everything in it carries a label that names this process. The engine starts, kills and pauses the containers. The
+//! switch is attached from outside, with a TUN device in each container, so the images need nothing.
 
 mod container;
 mod engine;
 mod janitor;
+mod mounts;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use self::engine::Engine;
 pub use self::engine::EngineKind;
 use self::janitor::{Janitor, Owner};
 pub use self::janitor::{remove_leftovers, serve_janitor};
+pub(crate) use self::mounts::MountMode;
+use self::mounts::PrivateMounts;
 use self::rewrite::Rewritten;
 use crate::error::WorldError;
 use crate::network::{Site, try_private_network};
@@ -48,7 +51,8 @@ pub(crate) struct Project {
     rewritten: Rewritten,
     /// The id of each node's container, once they have started.
     containers: OnceLock<BTreeMap<NodeId, String>>,
-    janitor: Mutex<Option<Janitor>>,
+    /// Dropped in this order, so that the containers are gone before their files.
+    cleanup: Mutex<Option<(Janitor, PrivateMounts)>>,
 }
 
 impl Project {
@@ -58,14 +62,15 @@ impl Project {
         settings: &Compose,
         nodes: u16,
         helper: &Path,
+        run_dir: &Path,
     ) -> Result<Self, WorldError> {
         let project = settings
             .require_count(nodes)
-            .and_then(|()| Self::check(file.path.clone(), settings, helper));
+            .and_then(|()| Self::check(file.path.clone(), settings, helper, run_dir));
         project.map_err(|message| error_in(&file.path, settings, message))
     }
 
-    fn check(file: PathBuf, settings: &Compose, helper: &Path) -> Result<Self, String> {
+    fn check(file: PathBuf, settings: &Compose, helper: &Path, run_dir: &Path) -> Result<Self, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("attaching the switch to containers needs root; run this command with sudo".to_owned());
         }
@@ -75,14 +80,16 @@ impl Project {
         let owner = Owner::current().map_err(|error| format!("cannot identify this process: {error}"))?;
         let name = owner.project();
         let config = engine.compose(&name, &settings.file, &["config", "--format", "json"], engine::TIMEOUT)?;
-        let config: Value = serde_json::from_str(&config)
+        let mut config: Value = serde_json::from_str(&config)
             .map_err(|error| format!("`compose config` printed invalid JSON ({error}); install Compose 2 or later"))?;
+        let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"));
+        let mounts = mounts.map_err(|error| error.to_string())?;
         let rewritten = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
         for image in &rewritten.native_images {
             engine.check_architecture(image)?;
         }
         Ok(Self {
-            janitor: Mutex::new(Some(Janitor::start(&engine, &owner)?)),
+            cleanup: Mutex::new(Some((Janitor::start(&engine, &owner)?, mounts))),
             engine,
             name,
             settings: settings.clone(),
@@ -144,7 +151,7 @@ impl Project {
     /// Interrupts the engine's commands, removes everything that was created, and waits for that.
     pub(crate) fn close(&self) {
         self.engine.close();
-        drop(self.janitor.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.cleanup.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 }
 

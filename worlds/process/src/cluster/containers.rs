@@ -19,7 +19,7 @@ pub(super) fn project(config: &ClusterConfig) -> Result<Option<Arc<Project>>, Wo
         return Ok(None);
     };
     let nodes = config.nodes.saturating_add(config.spares);
-    Project::prepare(file, &settings, nodes, &config.trampoline).map(|project| Some(Arc::new(project)))
+    Project::prepare(file, &settings, nodes, &config.trampoline, &config.run_dir).map(|project| Some(Arc::new(project)))
 }
 
 impl Wiring {

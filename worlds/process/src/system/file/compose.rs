@@ -1,4 +1,4 @@
-//! The keys `compose`, `services`, `port` and `engine`: nodes that are the services of a Compose file.
+//! The keys `compose`, `services`, `port`, `engine` and `mounts`: nodes that are the services of a Compose file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -10,7 +10,7 @@ use super::NodeCommand;
 use super::Spanned;
 use super::error::{Mistake, unknown};
 use crate::NetworkMode;
-use crate::compose::EngineKind;
+use crate::compose::{EngineKind, MountMode};
 use crate::system::template::Template;
 
 /// Maximum number of nodes.
@@ -31,6 +31,8 @@ pub struct Compose {
     pub port: u16,
     /// The engine, if the system file chooses one.
     pub engine: Option<EngineKind>,
+    /// The modes of bind mounts, by their path inside the containers.
+    pub(crate) mounts: BTreeMap<String, MountMode>,
     /// The position of the key `compose` in the system file.
     pub(crate) offset: usize,
 }
@@ -100,17 +102,18 @@ fn container_port(entry: &Value) -> Option<u16> {
     text.rsplit(':').next()?.split(['/', '-']).next()?.parse().ok()
 }
 
-/// The keys `services`, `port` and `engine`.
+/// The keys `services`, `port`, `engine` and `mounts`.
 type Keys = (
     Option<Spanned<Vec<Spanned<String>>>>,
     Option<Spanned<u16>>,
     Option<Spanned<EngineKind>>,
+    BTreeMap<Spanned<String>, MountMode>,
 );
 
 /// Checks the keys. If there is a Compose file, returns a stand-in for the command of the nodes, and the settings.
 pub(super) fn check(
     file: Option<Spanned<String>>,
-    (chosen, port, engine): Keys,
+    (chosen, port, engine, mounts): Keys,
     network: Option<&Spanned<NetworkMode>>,
     directory: &Path,
 ) -> Result<Option<(NodeCommand, Compose)>, Mistake> {
@@ -118,7 +121,8 @@ pub(super) fn check(
         let stray = chosen
             .map(|it| it.span())
             .or(port.map(|it| it.span()))
-            .or(engine.map(|it| it.span()));
+            .or(engine.map(|it| it.span()))
+            .or(mounts.keys().next().map(Spanned::span));
         let message = "this key describes a Compose file; add `compose = \"compose.yaml\"`, or remove it";
         return stray.map_or(Ok(None), |span| Err((span, message.to_owned())));
     };
@@ -161,6 +165,10 @@ pub(super) fn check(
             .filter(|port| (1..=u16::MAX - 2).contains(port))
             .ok_or((span, missing.to_owned()))?,
         engine: engine.map(Spanned::into_inner),
+        mounts: mounts
+            .into_iter()
+            .map(|(target, mode)| (target.into_inner(), mode))
+            .collect(),
         offset: file.span().start,
     };
     let node = NodeCommand {

@@ -20,7 +20,7 @@ use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
 use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
 use crate::NetworkMode;
-use crate::compose::EngineKind;
+use crate::compose::{EngineKind, MountMode};
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
 #[derive(Deserialize, JsonSchema)]
@@ -63,6 +63,10 @@ pub struct Document {
     port: Option<Spanned<u16>>,
     /// The engine that runs the Compose file. Default: the first one that responds.
     engine: Option<Spanned<EngineKind>>,
+    /// What a run does with each bind mount, by its path inside the containers: "copy", "empty" or "share". Default:
+    /// configuration is copied, and data starts empty.
+    #[serde(default)]
+    mounts: BTreeMap<Spanned<String>, MountMode>,
 
     /// The network between the nodes: "private" gives each node its own host, "proxy" uses TCP proxies on loopback
     /// addresses, and "auto" is private where the machine allows it. Default: "proxy".
@@ -124,7 +128,7 @@ impl Document {
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
         let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
         let own_faults: Vec<String> = self.fault.keys().map(|name| name.get_ref().clone()).collect();
-        let keys = (self.services, self.port, self.engine);
+        let keys = (self.services, self.port, self.engine, self.mounts);
         let (containers, compose) = compose::check(self.compose, keys, self.network.as_ref(), &folder)?.unzip();
         let started = |(node, roles)| (Nodes::Started(node), roles);
         let (nodes, roles) = match (self.node, self.role.first().map(Spanned::span), self.endpoints) {
