@@ -15,17 +15,17 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tribunal_checker::budget::Budget;
+use tribunal_checker::check::entries;
 use tribunal_checker::generate::{
     Shape, Wrong, different_values, events_with_revisions, five_values, hundred_keys, list_transactions, revisions,
     stream, ten_lists,
 };
-use tribunal_checker::judge::entries;
 use tribunal_checker::linearizability::revision_order::{self, Verdict};
 use tribunal_checker::linearizability::rounds::{Decision, Decisions, decide};
 use tribunal_checker::linearizability::{Entry, by_key};
 use tribunal_checker::online::{Follow as _, Zones, follow, read_ahead};
 use tribunal_checker::spec::{CasRegister, Kv, Recorded, Register, Spec};
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::Event;
 use tribunal_history::binary::{BinaryError, Compression, Reader, Writer};
 use tribunal_history::import::read_any;
@@ -145,7 +145,7 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 const AGAIN_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the verdict on all objects, including certificates.
-fn judged<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
+fn checked<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
     let mut budget = Budget::new(u64::MAX, Some(TIME_MAX), 8 << 30);
     let Decisions { decisions, engines } = decide(&by_key(history), &mut budget);
     let mut verdict = "valid";
@@ -166,7 +166,7 @@ fn judged<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
 fn report<S: Spec>(name: &str, history: &[Entry<S>]) {
     let before = memory_kib("VmRSS:");
     reset_peak();
-    let (verdict, times) = timed(|| judged(black_box(history)));
+    let (verdict, times) = timed(|| checked(black_box(history)));
     let memory = memory_kib("VmHWM:").zip(before).map_or_else(
         || "?".to_owned(),
         |(peak, before)| format!("{} KiB", peak.saturating_sub(before)),
@@ -228,7 +228,7 @@ fn millis(time: Duration) -> String {
     format!("{:.3} ms", time.as_secs_f64() * 1e3)
 }
 
-/// Judges all keys of one store by the revisions in its responses.
+/// Checks all keys of one store by the revisions in its responses.
 fn with_revisions(name: &str, shape: &Shape) {
     let history = revisions(shape);
     let entries: Vec<_> = history.iter().collect();
@@ -261,8 +261,8 @@ fn from_events(name: &str, operations: usize, specification: &str, events: &[Eve
     };
     let before = memory_kib("VmRSS:");
     reset_peak();
-    let (judgement, times) = timed(|| judge(specification, black_box(events), &options).expect("well formed"));
-    let verdict = match judgement.findings.first() {
+    let (result, times) = timed(|| check(specification, black_box(events), &options).expect("well formed"));
+    let verdict = match result.findings.first() {
         Some(finding) => format!("invalid: {}", finding.class),
         None => "valid".to_owned(),
     };
@@ -275,11 +275,11 @@ fn from_events(name: &str, operations: usize, specification: &str, events: &[Eve
         "",
         millis(times.shortest),
         millis(times.processor),
-        judgement.engine
+        result.engine
     );
 }
 
-/// Judges each file by itself, and prints the sum of the best of five runs, like the reference figures.
+/// Checks each file by itself, and prints the sum of the best of five runs, like the reference figures.
 fn porcupine() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/porcupine");
     for (kind, extension) in [("jepsen", "log"), ("kv", "txt")] {
@@ -313,7 +313,7 @@ fn best_of_five<S: Recorded>(file: &Path) -> Duration {
     let entries = entries::<S>(&operations).expect("operations of the specification").done;
     let once = || {
         let begun = Instant::now();
-        black_box(judged(black_box(&entries)));
+        black_box(checked(black_box(&entries)));
         begun.elapsed()
     };
     (0..5).map(|_| once()).min().unwrap_or_default()

@@ -1,11 +1,11 @@
-//! A custom specification, and a history judged by it: `cargo run -p tribunal-checker --example own_specification`.
+//! A custom specification, and a history checked by it: `cargo run -p tribunal-checker --example own_specification`.
 //!
 //! The store under test hands out tickets: each request gets a number, and later requests get higher ones. No built-in
 //! specification covers that, so this one does. [`Spec`] is the object, in ten lines; [`Recorded`] parses the
 //! operations that a test recorded.
 
 use tribunal_checker::spec::{Fields, ParseOperation, Recorded, Spec};
-use tribunal_checker::{Options, judge_as};
+use tribunal_checker::{Options, check_as};
 use tribunal_history::{Event, Operation};
 
 /// The last ticket that was handed out.
@@ -62,11 +62,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for line in history.lines().filter(|line| !line.is_empty()) {
         events.push(serde_json::from_str(line)?);
     }
-    let judgement = judge_as::<Tickets>(&events, &Options::default())?;
-    println!("{:?}: {}", judgement.outcome, judgement.detail);
-    for finding in &judgement.findings {
+    let verdict = check_as::<Tickets>(&events, &Options::default())?;
+    println!("{:?}: {}", verdict.outcome, verdict.detail);
+    for finding in &verdict.findings {
         println!("{}", finding.sentence);
     }
-    assert_eq!(judgement.findings.len(), 1, "ticket 6 came after ticket 7 was out");
+    assert_eq!(verdict.findings.len(), 1, "ticket 6 came after ticket 7 was out");
     Ok(())
 }

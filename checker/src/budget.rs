@@ -1,4 +1,4 @@
-//! The limits of a judgement: steps, time, memory.
+//! The limits of a verdict: steps, time, memory.
 //!
 //! This is the only module of the crate that reads a clock. Steps are checked first: they are the same on every
 //! machine, so a verdict that ran out of steps can be repeated exactly.

@@ -1,4 +1,4 @@
-//! Consistency models that a history can be judged by.
+//! Consistency models that a history can be checked by.
 //!
 //! A specification defines an object; a model defines which orders of its operations may explain a history. The models
 //! of transactions are those of Adya (1999), with the sessions and real time of Cerone and Gotsman (2018) and of Elle's

@@ -103,9 +103,9 @@ pub(crate) fn is_violated(specification: &str, events: &[Event], operations: &[O
 }
 
 /// Finds the lost writes. Returns `None` if the history lacks the reads that this takes.
-type Rule = fn(&[Operation], Phases) -> Option<Losses>;
+type LossFinder = fn(&[Operation], Phases) -> Option<Losses>;
 
-fn rule(specification: &str) -> Option<Rule> {
+fn rule(specification: &str) -> Option<LossFinder> {
     Some(match specification {
         "bank" => bank,
         "counter" => counter,

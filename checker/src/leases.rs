@@ -1,4 +1,4 @@
-//! Judges leases: a lease lives while it is renewed in time, and ends for good some time after its last renewal.
+//! Checks leases: a lease lives while it is renewed in time, and ends for good some time after its last renewal.
 //!
 //! A renewal that was answered gives the lease its full time, counted from just before the renewal was sent. During
 //! that time no answer may say that the lease or its key is gone, unless the lease was revoked. The clock is read
@@ -26,7 +26,7 @@ use crate::requests::{Format, History};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::etcd_kv::Refusal;
 use crate::spec::{Fields, ParseOperation};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lease";
@@ -60,11 +60,11 @@ const FORMAT: Format = Format {
     describe,
 };
 
-/// Judges a history of the workload `lease`.
+/// Checks a history of the workload `lease`.
 ///
 /// # Errors
 /// Fails if the events contradict each other, an operation is unknown, or another model is requested.
-pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let leases = leases(&operations)?;
@@ -103,18 +103,21 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     } else {
         (checked == 0).then(|| "no lease was renewed or read".to_owned())
     };
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
-    let mut judgement = counted.found("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
-    if let Some(why) = untested.filter(|_| judgement.outcome != Outcome::Fail) {
-        (judgement.outcome, judgement.detail) = (Outcome::Vacuous, format!("{why}, so leases were not tested"));
+    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
+    let mut verdict = counted.found("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
+    if let Some(why) = untested.filter(|_| verdict.outcome != Outcome::Fail) {
+        (verdict.outcome, verdict.detail) = (Outcome::Vacuous, format!("{why}, so leases were not tested"));
     }
-    judgement.partitions = leases.len();
-    judgement.findings.truncate(options.findings_max);
-    Ok(judgement)
+    verdict.partitions = leases.len();
+    verdict.findings.truncate(options.findings_max);
+    Ok(verdict)
 }
 
+#[doc(hidden)]
+pub use check as judge;
+
 /// Measures sensitivity, on the operations of one lease at a time.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let (all, began) = (leases(&operations)?, beginnings(events));
     let window = |at: usize| all[at].all.iter().map(|(_, one)| (*one).clone()).collect();
@@ -173,8 +176,8 @@ fn anomalies(
     operations: &[Operation],
     leases: &[Lease],
     began: &[u64],
-) -> Result<Vec<Anomaly>, JudgeError> {
-    let mut found: BTreeMap<AnomalyClass, Vec<Found>> = BTreeMap::new();
+) -> Result<Vec<Anomaly>, CheckError> {
+    let mut found: BTreeMap<AnomalyClass, Vec<LeaseViolation>> = BTreeMap::new();
     for lease in leases {
         let early = lease.ended_early();
         // The consequences of an early end are not reported again.
@@ -190,7 +193,7 @@ fn anomalies(
             found.entry(class).or_default().extend(one);
         }
     }
-    let first = |(class, found): (AnomalyClass, Vec<Found>)| {
+    let first = |(class, found): (AnomalyClass, Vec<LeaseViolation>)| {
         let more = if_any(found.len().saturating_sub(1), |n| {
             format!(" The same happened to {n}.", n = plural(n, "other lease"))
         });
@@ -271,7 +274,7 @@ fn beginnings(events: &[Event]) -> Vec<u64> {
 }
 
 /// The time at which a violation was complete, the operations that show it, and a sentence.
-type Found = (u64, Vec<usize>, String);
+type LeaseViolation = (u64, Vec<usize>, String);
 
 impl<'a> Lease<'a> {
     /// Returns the operations on the lease that satisfy a condition, with their indexes.
@@ -315,7 +318,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds a second grant of this lease's id while the lease must still exist.
-    fn granted_again(&self, (index, grant): (usize, &Operation)) -> Option<Found> {
+    fn granted_again(&self, (index, grant): (usize, &Operation)) -> Option<LeaseViolation> {
         let end = grant.completed_ns?;
         let may_be_revoked = self
             .those(|one| one.function == "revoke" && one.ending != Ending::Fail)
@@ -336,7 +339,7 @@ impl<'a> Lease<'a> {
 
     /// Finds a grant of less time than was requested, or the first renewal whose response has another time to live than
     /// the lease. A store may grant more, as etcd does below its minimum.
-    fn wrong_time(&self) -> Option<Found> {
+    fn wrong_time(&self) -> Option<LeaseViolation> {
         let ttl = |value: &Value| value.get("ttl").and_then(Value::as_int);
         let (index, grant) = self.all[0];
         if let Some((requested, granted)) = ttl(&grant.input).zip(ttl(&grant.output))
@@ -364,7 +367,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first answer that the lease is gone although its time is not over and nobody can have revoked it.
-    fn ended_early(&self) -> Option<Found> {
+    fn ended_early(&self) -> Option<LeaseViolation> {
         self.those(|one| self.is_gone(one)).find_map(|(index, gone)| {
             let end = gone.completed_ns?;
             let mut revokes = self.those(|one| one.function == "revoke" && one.ending != Ending::Fail);
@@ -394,7 +397,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first answer that the lease or its key exists after an answer that it is gone.
-    fn came_back(&self) -> Option<Found> {
+    fn came_back(&self) -> Option<LeaseViolation> {
         let (gone, said) = self
             .those(|one| self.is_gone(one))
             .min_by_key(|(_, one)| one.completed)?;
@@ -423,7 +426,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first answer that the lease exists long after it had to end.
-    fn never_ended(&self, began: &[u64]) -> Option<Found> {
+    fn never_ended(&self, began: &[u64]) -> Option<LeaseViolation> {
         self.those(Self::is_there).find_map(|(index, there)| {
             // A request that timed out may have arrived late and renewed the lease for the last time.
             let others = self.those(|other| other.function != "look" && other.invoked < there.invoked);
@@ -473,8 +476,8 @@ fn describe(operation: &Operation) -> String {
 mod tests {
     use super::*;
 
-    /// Judges the history of one lease: begin and end of each request in milliseconds, function, input and output.
-    fn judged(steps: &[(u64, u64, &str, &str, &str)]) -> Judgement {
+    /// Checks the history of one lease: begin and end of each request in milliseconds, function, input and output.
+    fn checked(steps: &[(u64, u64, &str, &str, &str)]) -> HistoryVerdict {
         let mut events = Vec::new();
         for (index, (begin, end, function, input, output)) in steps.iter().enumerate() {
             let seq = index * 2;
@@ -491,7 +494,7 @@ mod tests {
             ];
             events.extend(lines.map(|line| serde_json::from_str(&line).expect("an event")));
         }
-        judge(&events, &Options::default()).expect("a history of leases")
+        check(&events, &Options::default()).expect("a history of leases")
     }
 
     const GRANT: (u64, u64, &str, &str, &str) = (0, 10, "grant", r#"{"ttl":2}"#, r#"{"lease":5,"ttl":2}"#);
@@ -503,7 +506,7 @@ mod tests {
     fn a_lease_may_end_when_its_time_is_over_and_not_before() {
         let end = |at: u64| {
             let renewed = (1_500, 1_510, "renew", RENEW, r#"{"ttl":2}"#);
-            judged(&[GRANT, ATTACH, renewed, (at - 10, at, "look", LOOK, "false")])
+            checked(&[GRANT, ATTACH, renewed, (at - 10, at, "look", LOOK, "false")])
         };
         assert_eq!(end(3_500).outcome, Outcome::Pass, "2 s after the renewal was sent");
         let early = end(3_000);
@@ -515,14 +518,14 @@ mod tests {
              0.5 s too early.";
         assert_eq!(early.findings[0].sentence, sentence);
         assert_eq!(early.findings[0].operations.len(), 3, "what gave it time, and its end");
-        let gone = judged(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);
+        let gone = checked(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);
         assert_eq!(gone.outcome, Outcome::Fail, "the lease itself may be missing too");
     }
 
     #[test]
     fn a_revoked_lease_cannot_be_renewed() {
         let renewed = |ttl| {
-            judged(&[
+            checked(&[
                 GRANT,
                 (100, 110, "revoke", RENEW, "null"),
                 (200, 210, "renew", RENEW, ttl),
@@ -531,21 +534,21 @@ mod tests {
         assert_eq!(renewed(r#"{"ttl":0}"#).outcome, Outcome::Pass);
         let sentence = "Lease 5 (TTL 2 s) was revoked through n2 at 0.110 s, but n2 renewed it at 0.210 s.";
         assert_eq!(renewed(r#"{"ttl":2}"#).detail, sentence);
-        assert_eq!(judged(&[GRANT]).outcome, Outcome::Vacuous);
+        assert_eq!(checked(&[GRANT]).outcome, Outcome::Vacuous);
     }
 
     #[test]
     fn a_key_that_was_perhaps_never_there_says_nothing() {
         let renewed = (500, 510, "renew", RENEW, r#"{"ttl":2}"#);
         assert_eq!(
-            judged(&[GRANT, renewed, (600, 610, "look", LOOK, "false")]).outcome,
+            checked(&[GRANT, renewed, (600, 610, "look", LOOK, "false")]).outcome,
             Outcome::Pass
         );
     }
 
     #[test]
     fn a_lease_that_is_left_alone_ends_some_time() {
-        let look = |at| judged(&[GRANT, ATTACH, (at, at + 1, "look", LOOK, "true")]);
+        let look = |at| checked(&[GRANT, ATTACH, (at, at + 1, "look", LOOK, "true")]);
         assert_eq!(look(16_000).outcome, Outcome::Pass);
         let late = look(18_000);
         assert_eq!(

@@ -51,10 +51,10 @@
 //! An indeterminate operation (the client timed out) may have taken effect at any time after its invocation, or never.
 //! A definite failure had no effect; if its value is read all the same, the finding says so.
 //!
-//! Registers, sets, queues and other common objects are built in. [`judge`](fn@judge) checks recorded events against one:
+//! Registers, sets, queues and other common objects are built in. [`check`](fn@check) checks recorded events against one:
 //!
 //! ```
-//! use tribunal_checker::{Options, judge};
+//! use tribunal_checker::{Options, check};
 //! use tribunal_history::{Event, Outcome};
 //!
 //! let history = r#"
@@ -67,9 +67,9 @@
 //!     .filter(|line| !line.is_empty())
 //!     .map(|line| serde_json::from_str(line).expect("an event"))
 //!     .collect();
-//! let judgement = judge("register", &events, &Options::default()).expect("a history of registers");
-//! assert_eq!(judgement.outcome, Outcome::Fail);
-//! println!("{}", judgement.findings[0].sentence);
+//! let result = check("register", &events, &Options::default()).expect("a history of registers");
+//! assert_eq!(result.outcome, Outcome::Fail);
+//! println!("{}", result.findings[0].sentence);
 //! ```
 //!
 //! [`online`] follows a history while it is recorded, and reports a violation with the event that completes it.
@@ -79,6 +79,7 @@
 //! that implements [`linearizability::Search`].
 
 pub mod budget;
+pub mod check;
 pub mod consistency;
 mod counters;
 pub mod durability;
@@ -87,7 +88,6 @@ pub mod explain;
 mod faults;
 pub mod generate;
 mod invariants;
-pub mod judge;
 pub mod leases;
 pub mod linearizability;
 pub mod locks;
@@ -112,8 +112,21 @@ mod verdict;
 pub mod watches;
 mod weaker;
 
+pub use check::{CheckError, HistoryVerdict, Options, Specification, check, check_as, check_under, specifications};
 pub use consistency::{Consistency, ConsistencyModel};
-pub use judge::{JudgeError, Judgement, Options, Specification, judge, judge_as, judge_under, specifications};
+
+#[doc(hidden)]
+pub use judge::{JudgeError, Judgement, judge, judge_as, judge_under};
+
+/// Former name of [`check`](mod@check), with the former names of its items.
+#[doc(hidden)]
+pub mod judge {
+    pub use crate::check::*;
+    pub use crate::check::{
+        CheckError as JudgeError, HistoryVerdict as Judgement, check as judge, check_as as judge_as,
+        check_under as judge_under,
+    };
+}
 
 /// Former name of [`raft`], with the former names of its items.
 #[deprecated(note = "it is called `raft`; see there for `IncarnationEvents`, `Location` and `LogReader`")]

@@ -19,31 +19,31 @@ use crate::minimise::{Minimal, minimise_erased};
 use crate::sort::sort_by_number;
 use crate::spec::erased::{self, Reader, erase};
 use crate::spec::{CasRegister, Erased, Kv, ParseOperation, Recorded, Register, Spec};
-use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, keys, only};
+use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, keys, only};
 use crate::weaker;
 
 /// Checks a history of objects against linearizability or a weaker model.
-pub(crate) fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub(crate) fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
-        return weaker::judge(reader, model, events, options);
+        return weaker::check(reader, model, events, options);
     }
     only(&Consistency::OF_OBJECTS, reader.name(), options)?;
     judge_paired(reader, events, &pair(events)?, options)
 }
 
-/// Judges linearizability, given the `operations` that were paired from `events`.
+/// Checks linearizability, given the `operations` that were paired from `events`.
 pub(crate) fn judge_paired(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let clock = Budget::new(options.steps, options.time, options.memory_bytes);
-    let judged = match COMPILED.iter().find(|(own, _)| own() == reader.specification()) {
+    let checked = match COMPILED.iter().find(|(own, _)| own() == reader.specification()) {
         Some((_, decide)) => decide(operations, clock.clone())?,
         None => {
             let observes = |op: &erased::Op, ret: &erased::Ret| reader.observes(op, ret);
-            Judged::new(&read(reader, operations)?, observes, decide, clock.clone())
+            ObjectDecisions::new(&read(reader, operations)?, observes, decide, clock.clone())
         }
     };
     Ok(explained(
@@ -51,7 +51,7 @@ pub(crate) fn judge_paired(
         events,
         operations,
         options,
-        &judged,
+        &checked,
         &clock,
         &minimise_erased,
     ))
@@ -60,30 +60,30 @@ pub(crate) fn judge_paired(
 /// Shrinks the operations on one object that is not linearizable, within a number of steps and a time limit.
 pub(crate) type Minimise<'a> = dyn Fn(&[erased::Entry], u64, Duration) -> Minimal<Erased> + 'a;
 
-/// Turns decisions into a judgement, with a finding for each object that is not linearizable.
+/// Turns decisions into a verdict, with a finding for each object that is not linearizable.
 pub(crate) fn explained(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
     options: &Options,
-    judged: &Judged,
+    checked: &ObjectDecisions,
     clock: &Budget,
     minimise: &Minimise<'_>,
-) -> Judgement {
-    let mut judgement = Judgement {
-        partitions: judged.objects.len(),
-        reads: judged.reads,
-        steps: judged.steps,
-        engine: judged.engines.iter().join(", "),
-        ..Judgement::counted(reader.name(), Linearizable, operations)
+) -> HistoryVerdict {
+    let mut verdict = HistoryVerdict {
+        partitions: checked.objects.len(),
+        reads: checked.reads,
+        steps: checked.steps,
+        engine: checked.engines.iter().join(", "),
+        ..HistoryVerdict::counted(reader.name(), Linearizable, operations)
     };
     let mut errors: Vec<String> = Vec::new();
     let mut open: Vec<String> = Vec::new();
     let mut illegal: Vec<&Object> = Vec::new();
-    for object in &judged.objects {
+    for object in &checked.objects {
         match &object.decision {
             // Only a replay makes this decision.
-            Decision::Linearizable(_) => judgement.certificates_verified += 1,
+            Decision::Linearizable(_) => verdict.certificates_verified += 1,
             Decision::Refuted(error) => errors.push(format!("{}: {error}", object.name())),
             Decision::NotLinearizable => illegal.push(object),
             Decision::Unknown {
@@ -101,7 +101,7 @@ pub(crate) fn explained(
             _ => Duration::MAX,
         };
         let minimal = minimise(&object.entries, options.minimise_steps, time);
-        judgement.steps += minimal.steps;
+        verdict.steps += minimal.steps;
         if minimal.proved_again == Some(false) {
             errors.push(format!(
                 "{}: two search algorithms disagree about the same {} operations",
@@ -110,7 +110,7 @@ pub(crate) fn explained(
             ));
             continue;
         }
-        judgement.findings.push(explain::explain(&Facts {
+        verdict.findings.push(explain::explain(&Facts {
             events,
             operations,
             partition: &Partition::new(object.key.clone(), &object.entries),
@@ -119,16 +119,16 @@ pub(crate) fn explained(
         }));
     }
     // A finding with a narrow name says most, so it comes before those without one.
-    sort_by_number(&mut judgement.findings, |finding| finding.time_ns);
-    sort_by_number(&mut judgement.findings, |finding| {
+    sort_by_number(&mut verdict.findings, |finding| finding.time_ns);
+    sort_by_number(&mut verdict.findings, |finding| {
         u64::from(finding.class == AnomalyClass::NotLinearizable)
     });
-    conclude(&mut judgement, illegal.len(), &open, &errors);
-    judgement
+    conclude(&mut verdict, illegal.len(), &open, &errors);
+    verdict
 }
 
 /// The decisions on a history, before they are explained.
-pub(crate) struct Judged {
+pub(crate) struct ObjectDecisions {
     objects: Vec<Object>,
     /// Operations that succeeded and observed a value.
     reads: usize,
@@ -151,13 +151,18 @@ static COMPILED: [(fn() -> TypeId, Decide); 3] = [
     (TypeId::of::<Kv>, decide_as::<Kv>),
 ];
 
-type Decide = fn(&[Operation], Budget) -> Result<Judged, ParseOperation>;
+type Decide = fn(&[Operation], Budget) -> Result<ObjectDecisions, ParseOperation>;
 
-fn decide_as<S: Recorded>(operations: &[Operation], budget: Budget) -> Result<Judged, ParseOperation> {
-    Ok(Judged::new(&entries::<S>(operations)?, S::observes, decide, budget))
+fn decide_as<S: Recorded>(operations: &[Operation], budget: Budget) -> Result<ObjectDecisions, ParseOperation> {
+    Ok(ObjectDecisions::new(
+        &entries::<S>(operations)?,
+        S::observes,
+        decide,
+        budget,
+    ))
 }
 
-impl Judged {
+impl ObjectDecisions {
     /// Decides all partitions within `budget`, whose time began before the operations were read.
     pub(crate) fn new<S: Spec>(
         entries: &Entries<S>,
@@ -232,17 +237,17 @@ impl Object {
 }
 
 /// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
-fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: &[String]) {
-    let verified = judgement.certificates_verified;
-    let violated = match (illegal, judgement.partitions) {
+fn conclude(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], errors: &[String]) {
+    let verified = verdict.certificates_verified;
+    let violated = match (illegal, verdict.partitions) {
         (_, 1) => "the history is not linearizable".to_owned(),
         (1, all) => format!("1 of {} is not linearizable", keys(all)),
         (_, all) => format!("{} of {} are not linearizable", grouped(illegal), keys(all)),
     };
-    judgement.detail = judgement.counts();
-    if !judgement.findings.is_empty() {
+    verdict.detail = verdict.counts();
+    if !verdict.findings.is_empty() {
         let key = |finding: &Finding| finding.key.clone();
-        let by_class = judgement.findings.iter().chunk_by(|finding| finding.class);
+        let by_class = verdict.findings.iter().chunk_by(|finding| finding.class);
         let named = by_class.into_iter().map(|(class, findings)| {
             let keys = findings.filter_map(key).join(", ");
             match class {
@@ -253,23 +258,23 @@ fn conclude(judgement: &mut Judgement, illegal: usize, open: &[String], errors: 
         });
         let named = named.filter(|named| !named.is_empty()).join(" and ");
         let named = if_any(named.len(), |_| format!(": {named}"));
-        let more = if_any(illegal - judgement.findings.len(), |n| {
+        let more = if_any(illegal - verdict.findings.len(), |n| {
             format!(" and {} more", grouped(n))
         });
         let left = if_any(open.len(), |n| format!("; {} undecided", grouped(n)));
-        judgement.conclude(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
+        verdict.conclude(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
     } else if !errors.is_empty() {
-        judgement.contradicted(&errors.join("; "));
+        verdict.contradicted(&errors.join("; "));
     } else if illegal > 0 {
-        judgement.conclude(Outcome::Fail, &violated);
+        verdict.conclude(Outcome::Fail, &violated);
     } else if !open.is_empty() {
         const SHOWN: usize = 3;
         let more = if_any(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
-        judgement.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
-    } else if judgement.reads == 0 {
-        judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
+        verdict.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
+    } else if verdict.reads == 0 {
+        verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
     } else {
-        judgement.detail += &format!(
+        verdict.detail += &format!(
             "; {verified} verified by replay",
             verified = plural(verified, "linearization")
         );

@@ -19,10 +19,10 @@ use crate::spec::{
     UniqueIds, UnorderedQueue,
 };
 use crate::transactions::{self, Kind};
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 use crate::{counters, leases, locks, requests, sets, watches};
 
-/// A specification that histories can be judged by.
+/// A specification that histories can be checked by.
 #[derive(Clone, Copy, Debug)]
 pub struct Specification {
     /// Its name.
@@ -30,13 +30,13 @@ pub struct Specification {
     /// A one-line summary.
     pub summary: &'static str,
     /// The default model: the strongest that the specification knows. An etcd history with reads marked serializable is
-    /// judged by [`Consistency::SerializableReads`] instead.
+    /// checked by [`Consistency::SerializableReads`] instead.
     pub consistency: Consistency,
-    pub(crate) judge: Judge,
+    pub(crate) check: CheckFn,
     /// Creates the online checker, if the specification has one.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
     /// See [`sensitivity`](crate::sensitivity::sensitivity).
-    pub(crate) sensitivity: Sense,
+    pub(crate) sensitivity: SensitivityFn,
     /// See [`Specification::property`].
     pub(crate) property: Option<(&'static str, &'static str)>,
 }
@@ -48,19 +48,19 @@ impl Specification {
     }
 }
 
-/// Judges a history.
-type Judge = fn(&[Event], &Options) -> Result<Judgement, JudgeError>;
+/// Checks a history.
+type CheckFn = fn(&[Event], &Options) -> Result<HistoryVerdict, CheckError>;
 
 /// Injects a number of errors of each kind into a history, and reports which ones would have been detected.
-type Sense = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, JudgeError>;
+type SensitivityFn = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, CheckError>;
 
 /// Returns a specification that is neither followed online nor measured for sensitivity.
-const fn offline(name: &'static str, summary: &'static str, consistency: Consistency, judge: Judge) -> Specification {
+const fn offline(name: &'static str, summary: &'static str, consistency: Consistency, check: CheckFn) -> Specification {
     Specification {
         name,
         summary,
         consistency,
-        judge,
+        check,
         follow: None,
         sensitivity: |_, _, _| Ok(None),
         property: None,
@@ -71,12 +71,12 @@ const fn specification<S: Recorded>() -> Specification {
     Specification {
         follow: Some(online::searched::<S>),
         sensitivity: sensitivity::of::<S>,
-        ..offline(S::NAME, S::SUMMARY, Linearizable, judge_as::<S>)
+        ..offline(S::NAME, S::SUMMARY, Linearizable, check_as::<S>)
     }
 }
 
 const fn invariant<I: invariants::Invariant>() -> Specification {
-    offline(I::NAME, I::SUMMARY, Invariant, invariants::judge::<I>)
+    offline(I::NAME, I::SUMMARY, Invariant, invariants::check::<I>)
 }
 
 const fn guarantee<G: Guarantee>() -> Specification {
@@ -100,12 +100,12 @@ static ALL: &[Specification] = &[
     },
     invariant::<CausalReverse>(),
     Specification {
-        judge: counters::judge,
+        check: counters::judge,
         ..specification::<Counter>()
     },
     guarantee::<Echo>(),
     Specification {
-        judge: crate::revisions::judge,
+        check: crate::revisions::check,
         sensitivity: sensitivity::of_etcd,
         ..specification::<EtcdKv>()
     },
@@ -115,7 +115,7 @@ static ALL: &[Specification] = &[
             requests::SPECIFICATION,
             requests::SUMMARY,
             Linearizable,
-            requests::judge,
+            requests::check,
         )
     },
     Specification {
@@ -128,29 +128,29 @@ static ALL: &[Specification] = &[
     specification::<Kv>(),
     Specification {
         sensitivity: leases::sensitivity,
-        ..offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::judge)
+        ..offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::check)
     },
     Specification {
         name: transactions::LIST_APPEND,
         summary: "transactions that append to lists and read them",
         consistency: Consistency::StrictSerializable,
-        judge: transactions::judge_lists,
+        check: transactions::check_lists,
         follow: None,
         property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
     },
     Specification {
         sensitivity: locks::sensitivity,
-        ..offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::judge)
+        ..offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::check)
     },
     offline(
         transactions::LONG_FORK,
         "transactions that write one register, or read several from one snapshot",
         Consistency::SnapshotIsolation,
-        transactions::judge_long_fork,
+        transactions::check_long_fork,
     ),
     Specification {
-        judge: judge_multi_register,
+        check: check_multi_register,
         ..specification::<MultiRegister>()
     },
     specification::<Mutex>(),
@@ -165,13 +165,13 @@ static ALL: &[Specification] = &[
         name: transactions::RW_REGISTER,
         summary: "transactions that write registers and read them",
         consistency: Consistency::StrictSerializable,
-        judge: transactions::judge_registers,
+        check: transactions::check_registers,
         follow: None,
         property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
     },
     Specification {
-        judge: sets::judge,
+        check: sets::judge,
         follow: Some(online::set),
         ..specification::<Set>()
     },
@@ -186,7 +186,7 @@ static ALL: &[Specification] = &[
     specification::<UnorderedQueue>(),
     Specification {
         sensitivity: watches::sensitivity,
-        ..offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::judge)
+        ..offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::check)
     },
 ];
 
@@ -195,33 +195,33 @@ pub fn specifications() -> &'static [Specification] {
     ALL
 }
 
-/// Judges `events` by the specification with this name.
-pub fn judge(specification: &str, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+/// Checks `events` by the specification with this name.
+pub fn check(specification: &str, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     match specifications().iter().find(|known| known.name == specification) {
-        Some(known) => (known.judge)(events, options),
-        None => Err(JudgeError::NoSuchSpecification {
+        Some(known) => (known.check)(events, options),
+        None => Err(CheckError::NoSuchSpecification {
             name: specification.to_owned(),
             known: specifications().iter().map(|known| known.name).join(", "),
         }),
     }
 }
 
-/// Judges `events` by the specification `S`, which may be your own.
-pub fn judge_as<S: Recorded>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+/// Checks `events` by the specification `S`, which may be your own.
+pub fn check_as<S: Recorded>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     judge_by(reader::<S>(), events, options)
 }
 
 /// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].
-pub fn judge_under(
+pub fn check_under(
     specification: &str,
     model: ConsistencyModel,
     events: &[Event],
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let kind = match (specification, model) {
         (_, ConsistencyModel::Basic(model)) => {
             let consistency = Some(model);
-            return judge(
+            return check(
                 specification,
                 events,
                 &Options {
@@ -237,7 +237,7 @@ pub fn judge_under(
         _ => None,
     };
     if let Some(kind) = kind {
-        return transactions::judge_under(kind, events, model, options);
+        return transactions::check_under(kind, events, model, options);
     }
     // The specification names its own models when it rejects one that it does not have.
     let other = if model == ConsistencyModel::CounterBounds {
@@ -245,18 +245,18 @@ pub fn judge_under(
     } else {
         model.nearest()
     };
-    let known = match judge_under(specification, other.into(), &[], options) {
-        Err(JudgeError::NoSuchConsistency { known, .. }) => known,
+    let known = match check_under(specification, other.into(), &[], options) {
+        Err(CheckError::NoSuchConsistency { known, .. }) => known,
         result => result?.consistency.to_string(),
     };
-    Err(JudgeError::NoSuchConsistency {
+    Err(CheckError::NoSuchConsistency {
         specification: specification.to_owned(),
         consistency: model.to_string(),
         known,
     })
 }
 
-/// Returns the online checker for a specification; none if there is none, so that a history can only be judged at its
+/// Returns the online checker for a specification; none if there is none, so that a history can only be checked at its
 /// end.
 pub fn follow(specification: &str) -> Option<Box<dyn Follow>> {
     let known = specifications().iter().find(|known| known.name == specification)?;
@@ -270,7 +270,7 @@ pub fn sensitivity(
     events: &[Event],
     each: usize,
     options: &Options,
-) -> Result<Option<Sensitivity>, JudgeError> {
+) -> Result<Option<Sensitivity>, CheckError> {
     match specifications().iter().find(|known| known.name == specification) {
         Some(known) => (known.sensitivity)(events, each, options),
         None => Ok(None),
@@ -278,12 +278,12 @@ pub fn sensitivity(
 }
 
 /// Checks a history of `multi-register`: a long one by its dependencies if they confirm it, any other by a search.
-fn judge_multi_register(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+fn check_multi_register(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     const SEARCHED_MAX: usize = 200;
     let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(ConsistencyModel::Basic));
     let confirmed = long.filter(|_| events.len() > SEARCHED_MAX).and_then(|mut long| {
         events.iter().try_for_each(|event| long.event(event)).ok()?;
         long.finish(&[], options).ok()?
     });
-    confirmed.map_or_else(|| judge_as::<MultiRegister>(events, options), Ok)
+    confirmed.map_or_else(|| check_as::<MultiRegister>(events, options), Ok)
 }

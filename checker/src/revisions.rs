@@ -1,7 +1,7 @@
-//! Judges etcd's contract, and says which part of it is violated.
+//! Checks etcd's contract, and says which part of it is violated.
 //!
-//! The specification `etcd-kv` is judged by the revisions first ([`revision_order`]). If that fails, the revisions and
-//! versions are erased and the values are judged alone ([`Values`]). If these are not linearizable either, the findings
+//! The specification `etcd-kv` is checked by the revisions first ([`revision_order`]). If that fails, the revisions and
+//! versions are erased and the values are checked alone ([`Values`]). If these are not linearizable either, the findings
 //! say so as for any register. Otherwise the *revision contract* is violated: two changes share a revision, a revision
 //! goes back in time, nothing can have made it, or it does not show the right state.
 //!
@@ -24,16 +24,16 @@ use crate::objects::judge_paired;
 use crate::spec::Recorded;
 use crate::spec::erased::{self, reader, restore};
 use crate::spec::etcd_kv::{EtcdKv, Op, Values, erasable};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 use crate::weaker::serializable_reads::{mark_again, unmarked};
 
 mod long;
 
 pub use long::LongHistory;
 
-/// Judges `events` as the history of all keys of one etcd. The default model is linearizability, or
+/// Checks `events` as the history of all keys of one etcd. The default model is linearizability, or
 /// [`Consistency::SerializableReads`] if there are such reads.
-pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&Consistency::OF_ETCD, EtcdKv::NAME, options)?;
     let operations = pair(events)?;
     let entries = entries::<EtcdKv>(&operations)?;
@@ -46,23 +46,26 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         ..options.clone()
     };
     if has_marks && model == Consistency::Linearizable {
-        let mut judgement = judge(&unmarked(events), &options)?;
-        mark_again(&mut judgement.findings, events);
-        return Ok(judgement);
+        let mut verdict = check(&unmarked(events), &options)?;
+        mark_again(&mut verdict.findings, events);
+        return Ok(verdict);
     }
-    let case = Case {
+    let case = RevisionCheck {
         events,
         operations: &operations,
         entries: &entries,
         options: &options,
     };
-    let mut judgement = case.decide()?;
-    judgement.consistency = model;
-    for finding in &mut judgement.findings {
+    let mut verdict = case.decide()?;
+    verdict.consistency = model;
+    for finding in &mut verdict.findings {
         finding.property = model.name().to_owned();
     }
-    Ok(judgement)
+    Ok(verdict)
 }
+
+#[doc(hidden)]
+pub use check as judge;
 
 /// Returns the default model for these operations, which are in order of their calls.
 fn model_of(entries: &[&Entry<EtcdKv>]) -> Consistency {
@@ -74,18 +77,18 @@ fn model_of(entries: &[&Entry<EtcdKv>]) -> Consistency {
     }
 }
 
-/// Returns a judgement that has only the counts of these operations.
-fn counted(operations: &[Operation]) -> Judgement {
-    Judgement::counted(EtcdKv::NAME, Consistency::Linearizable, operations)
+/// Returns a verdict that has only the counts of these operations.
+fn counted(operations: &[Operation]) -> HistoryVerdict {
+    HistoryVerdict::counted(EtcdKv::NAME, Consistency::Linearizable, operations)
 }
 
-/// Completes the `counted` judgement of these entries with the outcome by their revisions.
-fn judgement(entries: &[&Entry<EtcdKv>], counted: Judgement, outcome: Outcome, detail: &str) -> Judgement {
+/// Completes the `counted` verdict of these entries with the outcome by their revisions.
+fn verdict(entries: &[&Entry<EtcdKv>], counted: HistoryVerdict, outcome: Outcome, detail: &str) -> HistoryVerdict {
     let observes = |entry: &&&Entry<EtcdKv>| {
         entry.is_required() && entry.ret.as_ref().is_some_and(|ret| EtcdKv::observes(&entry.op, ret))
     };
     let reads = entries.iter().filter(observes).count();
-    Judgement {
+    HistoryVerdict {
         outcome,
         reads,
         certificates_verified: usize::from(outcome == Outcome::Pass),
@@ -102,7 +105,7 @@ fn judgement(entries: &[&Entry<EtcdKv>], counted: Judgement, outcome: Outcome, d
     }
 }
 
-/// Decides what [`judge`] would decide, without an explanation.
+/// Decides what [`check`] would decide, without an explanation.
 pub(crate) fn decisions(
     partitions: &[erased::Partition<'_>],
     is_exclusive: bool,
@@ -135,15 +138,15 @@ pub(crate) fn decisions(
 /// More steps than any search that ends takes; a step costs about a microsecond.
 const SEARCH_STEPS_MAX: u64 = 50_000_000;
 
-struct Case<'a> {
+struct RevisionCheck<'a> {
     events: &'a [Event],
     operations: &'a [Operation],
     entries: &'a [&'a Entry<EtcdKv>],
     options: &'a Options,
 }
 
-impl Case<'_> {
-    fn decide(&self) -> Result<Judgement, JudgeError> {
+impl RevisionCheck<'_> {
+    fn decide(&self) -> Result<HistoryVerdict, CheckError> {
         let steps = self.options.steps.min(SEARCH_STEPS_MAX);
         match revision_order::decide(self.entries, self.options.owns_store, steps) {
             Verdict::Linearizable(_) => Ok(self.linearizable()),
@@ -160,33 +163,33 @@ impl Case<'_> {
         }
     }
 
-    fn judgement(&self, outcome: Outcome, detail: &str) -> Judgement {
-        judgement(self.entries, counted(self.operations), outcome, detail)
+    fn verdict(&self, outcome: Outcome, detail: &str) -> HistoryVerdict {
+        verdict(self.entries, counted(self.operations), outcome, detail)
     }
 
-    fn linearizable(&self) -> Judgement {
-        let mut judgement = self.judgement(Outcome::Pass, "the revision order was verified by replay");
-        if judgement.reads == 0 {
-            judgement.outcome = Outcome::Vacuous;
+    fn linearizable(&self) -> HistoryVerdict {
+        let mut verdict = self.verdict(Outcome::Pass, "the revision order was verified by replay");
+        if verdict.reads == 0 {
+            verdict.outcome = Outcome::Vacuous;
         }
-        judgement
+        verdict
     }
 
-    /// Judges the values alone; none if some result cannot be checked without revisions.
-    fn values(&self) -> Option<Result<Judgement, JudgeError>> {
+    /// Checks the values alone; none if some result cannot be checked without revisions.
+    fn values(&self) -> Option<Result<HistoryVerdict, CheckError>> {
         let parsed = self.operations.iter().filter_map(|one| EtcdKv::parse(one).ok());
-        let judged = match erasable(parsed)? {
+        let checked = match erasable(parsed)? {
             true => judge_paired(reader::<Values<true>>(), self.events, self.operations, self.options),
             false => judge_paired(reader::<Values<false>>(), self.events, self.operations, self.options),
         };
-        Some(judged.map(|mut judgement| {
-            judgement.engine = format!("revisions, {}", judgement.engine);
-            judgement
+        Some(checked.map(|mut verdict| {
+            verdict.engine = format!("revisions, {}", verdict.engine);
+            verdict
         }))
     }
 
     /// Explains why the revisions have no legal order.
-    fn conflict(&self, conflict: &Conflict) -> Result<Judgement, JudgeError> {
+    fn conflict(&self, conflict: &Conflict) -> Result<HistoryVerdict, CheckError> {
         let values = self.values().transpose()?;
         let about_values = match &values {
             Some(values) if values.outcome == Outcome::Fail => return Ok(values.clone()),
@@ -195,37 +198,37 @@ impl Case<'_> {
             }
             _ => "the revisions are inconsistent; it is unknown whether the values alone are linearizable",
         };
-        let mut judgement = self.judgement(Outcome::Fail, about_values);
+        let mut verdict = self.verdict(Outcome::Fail, about_values);
         if let Some(values) = values {
-            judgement.engine = values.engine;
-            judgement.steps += values.steps;
+            verdict.engine = values.engine;
+            verdict.steps += values.steps;
         }
-        judgement.findings.push(self.finding(conflict));
-        Ok(judgement)
+        verdict.findings.push(self.finding(conflict));
+        Ok(verdict)
     }
 
-    /// Judges the values alone when the revisions are undecided; the values may be wrong all the same.
-    fn open(&self, why: &str) -> Result<Judgement, JudgeError> {
+    /// Checks the values alone when the revisions are undecided; the values may be wrong all the same.
+    fn open(&self, why: &str) -> Result<HistoryVerdict, CheckError> {
         match self.values().transpose()? {
             Some(values) if values.outcome == Outcome::Fail => Ok(values),
-            _ => Ok(self.judgement(Outcome::Unknown, why)),
+            _ => Ok(self.verdict(Outcome::Unknown, why)),
         }
     }
 
     /// Searches for an order, because the revisions do not give one.
-    fn without_order(&self) -> Result<Judgement, JudgeError> {
-        let mut judged = judge_paired(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
-        if judged.outcome == Outcome::Fail {
+    fn without_order(&self) -> Result<HistoryVerdict, CheckError> {
+        let mut checked = judge_paired(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
+        if checked.outcome == Outcome::Fail {
             if let Some(values) = self.values().transpose()?
                 && values.outcome == Outcome::Fail
             {
                 return Ok(values);
             }
-            for finding in &mut judged.findings {
+            for finding in &mut checked.findings {
                 finding.class = AnomalyClass::RevisionContract;
             }
         }
-        Ok(judged)
+        Ok(checked)
     }
 
     fn operation(&self, entry: u32) -> &Operation {
@@ -280,7 +283,7 @@ impl Case<'_> {
                     self.revision(shown_by)
                 ),
             ),
-            Conflict::Refused { .. } => unreachable!("what was refused is not judged here"),
+            Conflict::Refused { .. } => unreachable!("what was refused is not checked here"),
             Conflict::Contents { entry } => (
                 self.with_maker(entry),
                 format!(
@@ -346,8 +349,8 @@ mod tests {
 
     #[test]
     fn an_empty_history_says_nothing() {
-        let judged = judge(&[], &Options::default()).expect("no operations are well formed");
-        assert_eq!(judged.outcome, Outcome::Vacuous);
+        let checked = check(&[], &Options::default()).expect("no operations are well formed");
+        assert_eq!(checked.outcome, Outcome::Vacuous);
         assert_eq!(EtcdKv::default().revision(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Measures the sensitivity of a passing check: errors are injected into the history, and it is judged again.
+//! Measures the sensitivity of a passing check: errors are injected into the history, and it is checked again.
 //!
 //! After a pass, the order that explains the history is changed as one of three errors would have changed it, and the
 //! results are replaced by those that clients would have got:
@@ -7,11 +7,11 @@
 //! - **lost acknowledgement**: an acknowledged change never took effect, and later reads do not show it;
 //! - **duplicated effect**: a change takes effect again, after a later one.
 //!
-//! Each changed history is judged by an engine. The error was *caught* if the history is not linearizable. One that is
+//! Each changed history is checked by an engine. The error was *caught* if the history is not linearizable. One that is
 //! not caught shows a place that no operation observed: an error there would have gone unnoticed. This says how much a
 //! pass is worth; it does not change the verdict.
 //!
-//! A history of etcd is judged by its revisions, and the new results hold as much as its clients had recorded.
+//! A history of etcd is checked by its revisions, and the new results hold as much as its clients had recorded.
 //! Transactions have errors of their own: see [`Mutation::OF_TRANSACTIONS`].
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub use crate::registry::sensitivity;
 use crate::revisions;
 use crate::spec::erased::{Entry, Partition, Reader, reader};
 use crate::spec::{Erased, EtcdKv, Recorded, Spec};
-use crate::verdict::{JudgeError, Options};
+use crate::verdict::{CheckError, Options};
 
 pub(crate) mod transactions;
 pub(crate) mod windows;
@@ -73,7 +73,7 @@ pub struct Caught {
     pub tried: usize,
     /// Those that were found to be wrong.
     pub caught: usize,
-    /// Those that could not be judged within the budget.
+    /// Those that could not be checked within the budget.
     pub undecided: usize,
 }
 
@@ -101,14 +101,14 @@ pub struct Sensitivity {
 }
 
 /// Like [`sensitivity`], for a custom specification.
-pub fn of<S: Recorded>(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+pub fn of<S: Recorded>(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, CheckError> {
     of_decided(reader::<S>(), events, each, options, &|partitions, budget| {
         decide(partitions, budget).decisions
     })
 }
 
-/// Like [`sensitivity`], for an etcd, which is judged by its revisions.
-pub(crate) fn of_etcd(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+/// Like [`sensitivity`], for an etcd, which is checked by its revisions.
+pub(crate) fn of_etcd(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, CheckError> {
     of_decided(reader::<EtcdKv>(), events, each, options, &|partitions, budget| {
         revisions::decisions(partitions, options.owns_store, budget)
     })
@@ -123,16 +123,16 @@ pub(crate) fn of_decided(
     each: usize,
     options: &Options,
     decide: &Decide<'_>,
-) -> Result<Option<Sensitivity>, JudgeError> {
+) -> Result<Option<Sensitivity>, CheckError> {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
     let entries = read(reader, &operations)?;
     let partitions = entries.partitions();
-    let mut explained: Vec<Explained<'_>> = Vec::with_capacity(partitions.len());
+    let mut explained: Vec<LinearizedPartition<'_>> = Vec::with_capacity(partitions.len());
     let decisions = decide(&partitions, &mut budget);
     for (partition, decision) in partitions.iter().zip(decisions) {
         match decision {
-            Decision::Linearizable(order) => explained.push(Explained {
+            Decision::Linearizable(order) => explained.push(LinearizedPartition {
                 reader,
                 partition,
                 order,
@@ -169,17 +169,17 @@ pub(crate) fn of_decided(
 }
 
 /// A partition with a legal order of its operations.
-struct Explained<'a> {
+struct LinearizedPartition<'a> {
     reader: &'a dyn Reader,
     partition: &'a Partition<'a>,
     order: Linearization,
 }
 
-/// Steps for judging one changed history: a few seconds of search at most.
+/// Steps for checking one changed history: a few seconds of search at most.
 const STEPS_EACH: u64 = 5_000_000;
 
 fn tried(
-    explained: &[Explained<'_>],
+    explained: &[LinearizedPartition<'_>],
     mutation: Mutation,
     each: usize,
     decide: &Decide<'_>,
@@ -222,7 +222,7 @@ fn tried(
     result
 }
 
-impl Explained<'_> {
+impl LinearizedPartition<'_> {
     fn entry(&self, index: usize) -> &Entry {
         self.partition.entries[self.order[index] as usize]
     }

@@ -13,11 +13,11 @@ use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Spec};
 
 /// The tokens that strings can consist of, with the operations that write or append them.
-pub struct Tokens<'a>(BTreeMap<String, Makers<'a>>);
+pub struct Tokens<'a>(BTreeMap<String, TokenWriters<'a>>);
 
 /// An operation that replaces the string by a token, and one that appends the token.
 #[derive(Default)]
-struct Makers<'a> {
+struct TokenWriters<'a> {
     writes: Option<&'a Op>,
     adds: Option<&'a Op>,
 }
@@ -26,7 +26,7 @@ impl<'a> Tokens<'a> {
     /// Returns none if one token is a prefix of another, or if any operation is neither a read nor a change of a
     /// string.
     pub fn of(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Self> {
-        let mut tokens: BTreeMap<String, Makers<'a>> = BTreeMap::new();
+        let mut tokens: BTreeMap<String, TokenWriters<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
             if !is_of_string(&class) || leaves_something_empty(&entry.op, &class) {

@@ -10,7 +10,9 @@ use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::spec::ParseOperation;
 
-/// Limits and options of a judgement.
+pub(crate) use {CheckError as JudgeError, HistoryVerdict as Judgement};
+
+/// Limits and options of a verdict.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Maximum number of search steps for all partitions together; a step is one attempt to linearize an operation.
@@ -27,7 +29,7 @@ pub struct Options {
     /// True if the history has every change since the store was created, so that a revision that no operation can have
     /// made is a violation. Otherwise such a revision leaves the verdict open. Only `etcd-kv` uses it.
     pub owns_store: bool,
-    /// The model to judge by; `None` for the strongest that the specification knows.
+    /// The model to check by; `None` for the strongest that the specification knows.
     pub consistency: Option<Consistency>,
 }
 
@@ -48,12 +50,12 @@ impl Default for Options {
 
 /// The verdict on a history, with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
-    /// The outcome for the property that [`Judgement::consistency`] names.
+pub struct HistoryVerdict {
+    /// The outcome for the property that [`HistoryVerdict::consistency`] names.
     pub outcome: Outcome,
-    /// The model that the history was judged by, or the nearest basic one; see [`Judgement::model`].
+    /// The model that the history was checked by, or the nearest basic one; see [`HistoryVerdict::model`].
     pub consistency: Consistency,
-    /// The specification that the history was judged by.
+    /// The specification that the history was checked by.
     pub specification: String,
     /// The number of objects, each checked separately.
     pub partitions: usize,
@@ -77,13 +79,13 @@ pub struct Judgement {
     pub findings: Vec<Finding>,
 }
 
-impl From<Judgement> for Vec<Judgement> {
-    fn from(only: Judgement) -> Self {
+impl From<HistoryVerdict> for Vec<HistoryVerdict> {
+    fn from(only: HistoryVerdict) -> Self {
         vec![only]
     }
 }
 
-impl Judgement {
+impl HistoryVerdict {
     /// Returns the model that the history was checked against. One that is not basic is the name of its engine.
     pub fn model(&self) -> ConsistencyModel {
         ConsistencyModel::named(&self.engine).unwrap_or(self.consistency.into())
@@ -100,7 +102,7 @@ impl Judgement {
         self
     }
 
-    /// Returns a judgement that passes and has only the counts of the operations.
+    /// Returns a verdict that passes and has only the counts of the operations.
     pub(crate) fn counted(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
         let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
         Self {
@@ -163,9 +165,9 @@ impl Judgement {
     }
 }
 
-/// Reasons why a history cannot be judged.
+/// Reasons why a history cannot be checked.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub enum JudgeError {
+pub enum CheckError {
     /// No specification has this name.
     #[error("{}", tribunal_history::names::UnknownName::new("specification", .name, .known.split(", ")).listed_as("specifications"))]
     NoSuchSpecification {
@@ -174,14 +176,14 @@ pub enum JudgeError {
         /// The names that exist.
         known: String,
     },
-    /// The specification cannot be judged by this model.
+    /// The specification cannot be checked by this model.
     #[error("{specification} cannot be checked against {consistency}; it supports: {known}")]
     NoSuchConsistency {
         /// The specification.
         specification: String,
         /// The model.
         consistency: String,
-        /// The models that it can be judged by.
+        /// The models that it can be checked by.
         known: String,
     },
     /// The events contradict each other.
@@ -192,7 +194,7 @@ pub enum JudgeError {
     Parse(#[from] ParseOperation),
 }
 
-impl JudgeError {
+impl CheckError {
     /// Returns the event that is at fault, if there is one.
     pub fn event(&self) -> Option<Seq> {
         match self {
@@ -204,10 +206,10 @@ impl JudgeError {
 }
 
 /// Returns an error if the requested model is not one of `known`.
-pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options) -> Result<(), JudgeError> {
+pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options) -> Result<(), CheckError> {
     match options.consistency.filter(|model| !known.contains(model)) {
         None => Ok(()),
-        Some(other) => Err(JudgeError::NoSuchConsistency {
+        Some(other) => Err(CheckError::NoSuchConsistency {
             specification: specification.to_owned(),
             consistency: other.to_string(),
             known: known.iter().map(|model| model.name()).join(", "),

@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::path::Path;
 
 use tribunal_checker::generate::Draw;
-use tribunal_checker::{Consistency, Judgement, Options, judge};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::import::{Guess, Stream};
 use tribunal_history::{AnomalyClass, Outcome, ProcessId};
 
@@ -12,14 +12,14 @@ fn open(text: &str) -> Result<Stream, String> {
     Stream::new(Path::new("x"), Cursor::new(text.as_bytes().to_vec())).map_err(|error| error.to_string())
 }
 
-fn checked_as(text: &str, specification: Option<&str>, consistency: Option<Consistency>) -> Judgement {
+fn checked_as(text: &str, specification: Option<&str>, consistency: Option<Consistency>) -> HistoryVerdict {
     let mut stream = open(text).unwrap_or_else(|error| panic!("{error}: {text}"));
     let specification = specification.or(stream.specification()).expect("a specification");
     let options = Options {
         consistency,
         ..Options::default()
     };
-    judge(specification, &stream.read_all().unwrap(), &options).unwrap()
+    check(specification, &stream.read_all().unwrap(), &options).unwrap()
 }
 
 fn outcome(text: &str) -> Outcome {
@@ -172,12 +172,12 @@ fn the_other_workloads_of_maelstrom_are_recognized() {
 
 #[test]
 fn a_duplicate_in_a_set_is_a_violation() {
-    let judgement = checked_as(&rows(&[(0, "add", "4", "4"), (1, "read", "nil", "[4 4]")]), None, None);
-    let [finding] = judgement.findings.as_slice() else {
-        panic!("{judgement:?}")
+    let verdict = checked_as(&rows(&[(0, "add", "4", "4"), (1, "read", "nil", "[4 4]")]), None, None);
+    let [finding] = verdict.findings.as_slice() else {
+        panic!("{verdict:?}")
     };
     assert_eq!(
-        (judgement.outcome, finding.class),
+        (verdict.outcome, finding.class),
         (Outcome::Fail, AnomalyClass::DuplicateElements)
     );
     assert!(
@@ -274,13 +274,13 @@ fn sessions_of_plume_and_dbcop_are_transactions_without_real_time() {
     ] {
         for text in sessions(version) {
             assert!(!open(&text).unwrap().has_real_time());
-            let judgement = checked_as(&text, None, Some(Consistency::StrongSessionSerializable));
+            let verdict = checked_as(&text, None, Some(Consistency::StrongSessionSerializable));
             assert_eq!(
-                judgement.findings.first().map(|finding| finding.class),
+                verdict.findings.first().map(|finding| finding.class),
                 expected,
                 "{text}"
             );
-            assert_eq!((judgement.operations, judgement.failed), (3, 1), "{text}");
+            assert_eq!((verdict.operations, verdict.failed), (3, 1), "{text}");
         }
     }
     assert!(error("w(1,1,0,0)\nw(1,2,0)").starts_with("x:2:1: expected r(key,value,session,transaction)"));

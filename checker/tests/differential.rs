@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use tribunal_checker::Options;
-use tribunal_checker::judge::{self, judge};
+use tribunal_checker::check::{self, check};
 use tribunal_checker::linearizability::{Answer, Entry, Partition, Search, Wgl, brute, by_key, verify};
 use tribunal_checker::spec::{Many, Recorded, Register, Spec};
 use tribunal_history::operation::pair;
@@ -16,7 +16,7 @@ use tribunal_history::{Ending, Event, Operation, Outcome};
 
 fn read(events: &[Event]) -> (Vec<Operation>, Vec<Entry<Register>>) {
     let operations = pair(events).expect("generated histories are well formed");
-    let entries = judge::entries(&operations).expect("and of registers");
+    let entries = check::entries(&operations).expect("and of registers");
     (operations, entries.done)
 }
 
@@ -96,9 +96,9 @@ fn the_engine_agrees_with_exact_sets_on_wider_histories() {
     );
 }
 
-/// The checker judges each key by itself; here all keys are judged together.
+/// The checker checks each key by itself; here all keys are checked together.
 #[test]
-fn judging_by_key_agrees_with_judging_all_keys_at_once() {
+fn checking_by_key_agrees_with_checking_all_keys_at_once() {
     let mut rng = ChaCha8Rng::seed_from_u64(3);
     for round in 0..rounds(5_000) {
         let history = Small::any(&mut rng, 7).history(&mut rng);
@@ -107,11 +107,11 @@ fn judging_by_key_agrees_with_judging_all_keys_at_once() {
         let together = together(&entries);
         let expected = brute::try_every_order(&together);
         assert_eq!(by_key.iter().all(engine), expected, "round {round}: {operations:#?}");
-        let judgement = judge("register", &history.events, &Options::default()).expect("judged");
-        match judgement.outcome {
+        let verdict = check("register", &history.events, &Options::default()).expect("checked");
+        match verdict.outcome {
             Outcome::Pass | Outcome::Vacuous => assert!(expected, "round {round}: {operations:#?}"),
             Outcome::Fail => assert!(!expected, "round {round}: {operations:#?}"),
-            other => panic!("round {round}: {other:?}: {}", judgement.detail),
+            other => panic!("round {round}: {other:?}: {}", verdict.detail),
         }
     }
 }

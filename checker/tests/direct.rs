@@ -7,7 +7,7 @@ use tribunal_checker::linearizability::rounds::{Decision, Engine, decide};
 use tribunal_checker::linearizability::{Entry, Partition, brute};
 use tribunal_checker::minimise::minimise;
 use tribunal_checker::spec::{Counter, FifoQueue, Set, counter, fifo_queue, set};
-use tribunal_checker::{Consistency, ConsistencyModel, Judgement, Options, judge, judge_under};
+use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict, Options, check, check_under};
 use tribunal_history::{AnomalyClass, Completion, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
 use super::small::{Odds, rounds, small};
@@ -62,8 +62,8 @@ fn small_counter(draw: &mut Draw, operations_max: u64, least: i64) -> Vec<Entry<
     })
 }
 
-fn bounds(entries: &[Entry<Counter>]) -> Judgement {
-    judge_under(
+fn bounds(entries: &[Entry<Counter>]) -> HistoryVerdict {
+    check_under(
         "counter",
         ConsistencyModel::CounterBounds,
         &events(entries, |index| index),
@@ -142,7 +142,7 @@ fn the_bounds_of_a_counter_accuse_no_linearizable_history_and_find_most_others()
             bounds(&entries).outcome == Outcome::Fail,
         );
         assert!(!(is_legal && is_found), "{entries:?}");
-        let whole = judge("counter", &events(&entries, |index| index), &Options::default()).unwrap();
+        let whole = check("counter", &events(&entries, |index| index), &Options::default()).unwrap();
         assert_eq!(
             (whole.outcome != Outcome::Fail, whole.model()),
             (is_legal, Consistency::Linearizable.into())
@@ -204,7 +204,7 @@ fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
             consistency,
             ..Options::default()
         };
-        judge("counter", &events(&entries, |index| index), &options).unwrap()
+        check("counter", &events(&entries, |index| index), &options).unwrap()
     };
     let passed = checked(Wrong::Nothing, None);
     assert_eq!(
@@ -301,9 +301,9 @@ fn sequential_consistency_is_decided_as_by_trying_every_order() {
             consistency: Some(Consistency::Sequential),
             ..Options::default()
         };
-        let judgement = judge("counter", &events(&entries, |index| clients[index]), &options).unwrap();
+        let verdict = check("counter", &events(&entries, |index| clients[index]), &options).unwrap();
         assert_eq!(
-            matches!(judgement.outcome, Outcome::Pass | Outcome::Vacuous),
+            matches!(verdict.outcome, Outcome::Pass | Outcome::Vacuous),
             is_legal,
             "{entries:?} {clients:?}"
         );

@@ -1,7 +1,7 @@
 //! Acknowledged writes must be present at the end of a run, whatever the consistency model.
 
 use tribunal_checker::sensitivity::sensitivity;
-use tribunal_checker::{Consistency, Options, durability, judge};
+use tribunal_checker::{Consistency, Options, check, durability};
 use tribunal_history::{AnomalyClass, Event, Outcome, Phase, PhaseEvent, Seq, Value};
 
 use crate::support::History;
@@ -67,7 +67,7 @@ fn a_lost_append_is_found_although_the_history_is_serializable() {
     };
     let events = history(&format!("{writes}\n--\n{}", read(2, "[1]")));
     assert_eq!(
-        judge("list-append", &events, &options).expect("checked").outcome,
+        check("list-append", &events, &options).expect("checked").outcome,
         Outcome::Pass
     );
 }
@@ -148,8 +148,8 @@ fn accounts_that_start_empty_total_zero_and_may_be_overdrawn() {
         (r#"{"0":47,"1":53}"#, Outcome::Pass),
     ] {
         let events = history(&format!("{transfer}\n1 read null {read}\n1 read null {read}"));
-        let judgement = judge("bank", &events, &Options::default()).expect("checked");
-        assert_eq!(judgement.outcome, expected, "{read}");
+        let result = check("bank", &events, &Options::default()).expect("checked");
+        assert_eq!(result.outcome, expected, "{read}");
     }
 }
 
@@ -158,8 +158,8 @@ fn imported_accounts_may_not_be_overdrawn() {
     let mut history = History::default();
     history.nodes.insert(0, 0);
     history.invoke(0, "read", Value::Null).ok(0, json("[-3,3]"));
-    let judgement = judge("bank", &history.events, &Options::default()).expect("checked");
-    assert_eq!(judgement.outcome, Outcome::Fail);
+    let result = check("bank", &history.events, &Options::default()).expect("checked");
+    assert_eq!(result.outcome, Outcome::Fail);
 }
 
 #[test]
@@ -175,8 +175,8 @@ fn a_queue_is_tested_only_if_it_was_emptied() {
         (format!("{enqueues}\n1 dequeue null 2"), Outcome::Pass),
         (format!("{enqueues}\n1 drain null [2]"), Outcome::Pass),
     ] {
-        let judgement = judge("total-queue", &history(&lines), &Options::default()).expect("checked");
-        assert_eq!(judgement.outcome, expected, "{lines}");
+        let result = check("total-queue", &history(&lines), &Options::default()).expect("checked");
+        assert_eq!(result.outcome, expected, "{lines}");
     }
 }
 

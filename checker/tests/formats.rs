@@ -1,7 +1,7 @@
 //! One history has one verdict, whatever its format, with or without keys, whatever the order of its rows if they have
 //! an index or a time, and whatever the names of its clients.
 //!
-//! Histories of a few clients are generated for each kind of object, some with stale answers. Each is judged as the
+//! Histories of a few clients are generated for each kind of object, some with stale answers. Each is checked as the
 //! events that Tribunal would have recorded, and must get the same verdict in every supported format.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use std::io::Cursor;
 use std::path::Path;
 
 use tribunal_checker::generate::Draw;
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::binary::{Compression, Writer};
 use tribunal_history::import::Stream;
 use tribunal_history::{Event, Outcome};
@@ -575,10 +575,8 @@ fn verdict(specification: &str, file: Vec<u8>) -> Result<Outcome, String> {
         minimise_steps: 1_000,
         ..Options::default()
     };
-    let judged = judge(specification, &events, &options);
-    judged
-        .map(|judgement| judgement.outcome)
-        .map_err(|error| error.to_string())
+    let checked = check(specification, &events, &options);
+    checked.map(|result| result.outcome).map_err(|error| error.to_string())
 }
 
 /// Tries 25 histories of each kind of object, or the number in `TRIBUNAL_DIFFERENTIAL`.

@@ -69,10 +69,10 @@ fn top_level_modules_have_no_import_cycle() {
     let cycle = in_cycles(imports.clone());
     assert!(
         cycle.is_empty(),
-        "{cycle:?} import each other; checks import `verdict`, not `judge`"
+        "{cycle:?} import each other; checks import `verdict`, not `check`"
     );
 
-    let wrong = imported("use crate::{budget, judge::Options};");
+    let wrong = imported("use crate::{budget, check::Options};");
     imports.get_mut("watches").unwrap().extend(wrong);
-    assert_eq!(in_cycles(imports), ["judge", "registry", "watches"]);
+    assert_eq!(in_cycles(imports), ["check", "registry", "watches"]);
 }

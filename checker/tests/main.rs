@@ -2,11 +2,11 @@
 //! the whole crate: a new file is a module here. Tests that try every order of many histories are in `every_order`.
 
 mod brought;
+mod check;
 mod differential;
 mod direct;
 mod durability;
 mod formats;
-mod judge;
 mod layers;
 mod minimise;
 mod naming;

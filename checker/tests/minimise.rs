@@ -8,8 +8,8 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::Options;
 use tribunal_checker::budget::Budget;
+use tribunal_checker::check::{self, check};
 use tribunal_checker::generate::{Shape, Wrong, hundred_keys};
-use tribunal_checker::judge::{self, judge};
 use tribunal_checker::linearizability::rounds::{Decision, decide};
 use tribunal_checker::linearizability::{brute, by_key};
 use tribunal_checker::minimise::minimise;
@@ -29,10 +29,10 @@ fn minimised(planted: Planted) -> Vec<(AnomalyClass, usize)> {
             seed,
         };
         let history = shape.history(planted);
-        let judgement = judge("register", &history.events, &Options::default()).expect("a history of registers");
-        assert_eq!(judgement.outcome, Outcome::Fail, "seed {seed}: {}", judgement.detail);
+        let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+        assert_eq!(verdict.outcome, Outcome::Fail, "seed {seed}: {}", verdict.detail);
         let operations = pair(&history.events).expect("well formed");
-        for finding in &judgement.findings {
+        for finding in &verdict.findings {
             assert!(finding.minimised.proved_again, "seed {seed}: {finding:#?}");
             assert!(finding.minimised.from > 500, "seed {seed}: {:?}", finding.minimised);
             assert_eq!(finding.minimised.to, finding.operations.len());
@@ -79,7 +79,7 @@ fn a_planted_lost_write_is_found_and_small() {
     assert!(named * 2 > found.len(), "{found:?}");
 }
 
-/// Judges a long history of an object whose operations do not name the values that they make, with a wrong last
+/// Checks a long history of an object whose operations do not name the values that they make, with a wrong last
 /// operation. The sentence of the finding must contain `why`.
 fn last_is_wrong(
     specification: &str,
@@ -94,10 +94,9 @@ fn last_is_wrong(
         history.invoke(client, function, input).ok(client, output);
     }
     history.invoke(7, wrong.0, Value::Null).ok(7, wrong.1);
-    let judgement =
-        judge(specification, &history.events, &Options::default()).expect("operations of the specification");
-    let [finding] = judgement.findings.as_slice() else {
-        panic!("{specification}: {}", judgement.detail);
+    let verdict = check(specification, &history.events, &Options::default()).expect("operations of the specification");
+    let [finding] = verdict.findings.as_slice() else {
+        panic!("{specification}: {}", verdict.detail);
     };
     assert!(finding.minimised.proved_again, "{specification}: {finding:#?}");
     assert!(finding.operations.len() <= 6, "{specification}: {finding:#?}");
@@ -133,14 +132,14 @@ fn values_that_repeat_leave_few_operations() {
         history.write(0, "k", round % 2);
     }
     history.read(1, "k", 0);
-    let judgement = judge("register", &history.events, &Options::default()).expect("registers");
+    let verdict = check("register", &history.events, &Options::default()).expect("registers");
     assert_eq!(
-        judgement.findings[0].operations.len(),
+        verdict.findings[0].operations.len(),
         3,
         "{}",
-        judgement.findings[0].sentence
+        verdict.findings[0].sentence
     );
-    assert!(judgement.findings[0].minimised.proved_again);
+    assert!(verdict.findings[0].minimised.proved_again);
 }
 
 /// Twenty clients on one key: a search takes millions of steps to refute the whole history, but shrinking must not.
@@ -155,7 +154,7 @@ fn much_concurrency_does_not_hinder_shrinking() {
             seed: 7,
         };
         let operations = pair(&shape.history(planted).events).expect("well formed");
-        let entries = judge::entries::<Register>(&operations).expect("registers");
+        let entries = check::entries::<Register>(&operations).expect("registers");
         let minimal = minimise(&entries.partitions()[0], 2_000_000);
         assert!(minimal.entries.len() <= 6, "{planted:?}: {minimal:#?}");
         assert_eq!(minimal.proved_again, Some(true), "{planted:?}: {minimal:#?}");
@@ -169,7 +168,7 @@ fn every_small_counterexample_is_illegal_by_itself() {
     for round in 0..crate::support::cases(20_000) {
         let history = Small::any(&mut rng, 9).history(&mut rng);
         let operations = pair(&history.events).expect("well formed");
-        for partition in judge::entries::<Register>(&operations).expect("registers").partitions() {
+        for partition in check::entries::<Register>(&operations).expect("registers").partitions() {
             if brute::try_every_order(&partition.to_vec()) {
                 continue;
             }

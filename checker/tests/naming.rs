@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::support::{History, cas, differs, read, swapped, write};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::{
     AnomalyClass, Direction, Event, Fault, Finding, NemesisAction, NemesisEvent, NodeId, Outcome, Select, Seq, Value,
 };
@@ -213,9 +213,9 @@ fn found(wrong: Wrong) -> Vec<Finding> {
     let mut found = Vec::new();
     for seed in 0..60 {
         let history = history(wrong, seed);
-        let judgement = judge("register", &history.events, &Options::default()).expect("a history of registers");
-        for finding in &judgement.findings {
-            assert_eq!(judgement.outcome, Outcome::Fail);
+        let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+        for finding in &verdict.findings {
+            assert_eq!(verdict.outcome, Outcome::Fail);
             let at = format!("{wrong:?}, seed {seed}: {finding:#?}");
             assert_ne!(finding.class, AnomalyClass::NotLinearizable, "{at}");
             assert!(finding.minimised.proved_again, "{at}");
@@ -226,7 +226,7 @@ fn found(wrong: Wrong) -> Vec<Finding> {
                 assert!(finding.sentence.contains(named), "no {named:?}: {at}");
             }
         }
-        found.extend(judgement.findings);
+        found.extend(verdict.findings);
     }
     assert!(found.len() >= 40, "{wrong:?} is found {} times only", found.len());
     found
@@ -281,9 +281,9 @@ fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
         .invoke(3, "cas", cas("k7", 2365, 2401))
         .info(3)
         .cas(2, "k7", 2365, 2413, differs(2401));
-    let judgement = judge("register", &history.events, &Options::default()).expect("a history of registers");
-    let [finding] = judgement.findings.as_slice() else {
-        panic!("one finding, not {:#?}", judgement.findings);
+    let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+    let [finding] = verdict.findings.as_slice() else {
+        panic!("one finding, not {:#?}", verdict.findings);
     };
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert_eq!(
@@ -308,9 +308,9 @@ fn two_values_seen_each_after_the_other_are_a_stale_read() {
         .invoke(1, "read", read("a"))
         .ok(0, 1.into())
         .ok(1, 2.into());
-    let judgement = judge("register", &history.events, &Options::default()).expect("a history of registers");
-    let [finding] = judgement.findings.as_slice() else {
-        panic!("one finding, not {:#?}", judgement.findings);
+    let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+    let [finding] = verdict.findings.as_slice() else {
+        panic!("one finding, not {:#?}", verdict.findings);
     };
     assert_eq!(finding.class, AnomalyClass::StaleRead);
     assert!(
@@ -327,9 +327,9 @@ fn a_compare_that_failed_against_its_own_value_was_executed_twice() {
     let mut history = History::default();
     history.write(0, "k4", 565);
     history.cas(14, "k4", 565, 566, differs(566));
-    let judgement = judge("register", &history.events, &Options::default()).expect("judged");
-    assert_eq!(judgement.outcome, Outcome::Fail);
-    let finding = &judgement.findings[0];
+    let verdict = check("register", &history.events, &Options::default()).expect("checked");
+    assert_eq!(verdict.outcome, Outcome::Fail);
+    let finding = &verdict.findings[0];
     assert_eq!(finding.class, AnomalyClass::ExecutedTwice, "{}", finding.sentence);
     assert!(
         finding.sentence.contains("the operation ran twice"),
@@ -341,6 +341,6 @@ fn a_compare_that_failed_against_its_own_value_was_executed_twice() {
     history.write(0, "k4", 565);
     history.invoke(1, "write", write("k4", 566));
     history.cas(14, "k4", 565, 566, differs(566));
-    let judgement = judge("register", &history.events, &Options::default()).expect("judged");
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = check("register", &history.events, &Options::default()).expect("checked");
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }

@@ -6,30 +6,30 @@
 
 use std::path::{Path, PathBuf};
 
-use tribunal_checker::{Judgement, Options, judge};
+use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::Outcome;
 use tribunal_history::import::read_any;
 
-fn judged(path: &Path, specification: Option<&str>) -> Judgement {
+fn checked(path: &Path, specification: Option<&str>) -> HistoryVerdict {
     let imported = read_any(path).unwrap_or_else(|error| panic!("{error}"));
     let specification = specification
         .or(imported.specification)
         .unwrap_or_else(|| panic!("{}: no specification is recognised", path.display()));
-    judge(specification, &imported.events, &Options::default())
+    check(specification, &imported.events, &Options::default())
         .unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Checks that the outcome is as expected, and that every finding was proved twice.
-fn check(path: &Path, specification: Option<&str>, expected: Outcome) {
-    let judgement = judged(path, specification);
-    assert_eq!(judgement.outcome, expected, "{}: {}", path.display(), judgement.detail);
-    for finding in &judgement.findings {
+fn assert_outcome(path: &Path, specification: Option<&str>, expected: Outcome) {
+    let result = checked(path, specification);
+    assert_eq!(result.outcome, expected, "{}: {}", path.display(), result.detail);
+    for finding in &result.findings {
         assert!(finding.minimised.proved_again, "{}: {finding:#?}", path.display());
     }
 }
 
 #[test]
-fn porcupines_histories_are_judged_as_porcupine_does() {
+fn porcupines_histories_are_checked_as_porcupine_does() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/porcupine");
     let verdicts = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("the list of verdicts");
     let mut counts = [0, 0];
@@ -45,8 +45,8 @@ fn porcupines_histories_are_judged_as_porcupine_does() {
         };
         counts[usize::from(expected == Outcome::Pass)] += 1;
         let path = folder.join(file);
-        check(&path, None, expected);
-        let counted = judged(&path, None).operations.to_string();
+        assert_outcome(&path, None, expected);
+        let counted = checked(&path, None).operations.to_string();
         assert_eq!(counted, *operations, "{file}");
     }
     assert!(
@@ -56,7 +56,7 @@ fn porcupines_histories_are_judged_as_porcupine_does() {
 }
 
 #[test]
-fn knossos_histories_are_judged_as_knossos_does() {
+fn knossos_histories_are_checked_as_knossos_does() {
     let Some(folder) = std::env::var_os("TRIBUNAL_HISTORIES") else {
         let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
         assert!(
@@ -74,7 +74,7 @@ fn knossos_histories_are_judged_as_knossos_does() {
         files.retain(|file| file.extension().is_some_and(|extension| extension == "edn"));
         assert!(!files.is_empty(), "no histories in {}", folder.join(kind).display());
         for file in files {
-            check(&file, Some("cas-register"), expected);
+            assert_outcome(&file, Some("cas-register"), expected);
         }
     }
 }

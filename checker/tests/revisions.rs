@@ -1,7 +1,7 @@
 //! etcd's contract: verdicts by revisions, and the names of violations.
 
 use crate::support::History;
-use tribunal_checker::{Judgement, Options, judge};
+use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Revision, Value};
 
 /// Sets the revision in the header of the last answer.
@@ -13,21 +13,18 @@ fn at(history: &mut History, revision: i64) -> &mut History {
     history
 }
 
-fn judged(history: &History) -> Judgement {
+fn checked(history: &History) -> HistoryVerdict {
     let options = Options {
         owns_store: true,
         ..Options::default()
     };
-    judge("etcd-kv", &history.events, &options).expect("a history of etcd")
+    check("etcd-kv", &history.events, &options).expect("a history of etcd")
 }
 
 /// Returns the outcome, with the class of the first finding.
 fn outcome(history: &History) -> (Outcome, Option<AnomalyClass>) {
-    let judgement = judged(history);
-    (
-        judgement.outcome,
-        judgement.findings.first().map(|finding| finding.class),
-    )
+    let verdict = checked(history);
+    (verdict.outcome, verdict.findings.first().map(|finding| finding.class))
 }
 
 #[test]
@@ -36,10 +33,10 @@ fn a_register_with_revisions_is_explained() {
     at(history.write(0, "x", 1), 2);
     at(history.write(1, "y", 2), 3);
     at(history.read(0, "x", 1), 3);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
-    assert_eq!(judgement.certificates_verified, 1);
-    assert_eq!(judgement.engine, "revisions");
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
+    assert_eq!(verdict.certificates_verified, 1);
+    assert_eq!(verdict.engine, "revisions");
 }
 
 #[test]
@@ -48,20 +45,20 @@ fn a_revision_that_goes_back_is_named_where_the_values_are_right() {
     at(history.write(0, "x", 1), 2);
     at(history.write(1, "y", 2), 3);
     at(history.read(0, "x", 1), 2);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Fail);
-    assert_eq!(judgement.findings[0].class, AnomalyClass::RevisionContract);
-    assert!(judgement.findings[0].minimised.proved_again);
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Fail);
+    assert_eq!(verdict.findings[0].class, AnomalyClass::RevisionContract);
+    assert!(verdict.findings[0].minimised.proved_again);
     assert!(
-        judgement
+        verdict
             .detail
             .starts_with("the values are linearizable, but the revisions are inconsistent"),
         "{}",
-        judgement.detail
+        verdict.detail
     );
-    let sentence = &judgement.findings[0].sentence;
+    let sentence = &verdict.findings[0].sentence;
     assert!(sentence.contains("The revision went backward"), "{sentence}");
-    assert_eq!(judgement.findings[0].operations.len(), 2);
+    assert_eq!(verdict.findings[0].operations.len(), 2);
 }
 
 #[test]
@@ -110,7 +107,7 @@ fn a_revision_that_nobody_made_is_a_violation_only_of_a_store_of_our_own() {
     at(history.write(0, "x", 1), 2);
     at(history.write(0, "x", 2), 4);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
-    let shared = judge("etcd-kv", &history.events, &Options::default()).expect("judged");
+    let shared = check("etcd-kv", &history.events, &Options::default()).expect("checked");
     assert_eq!(shared.outcome, Outcome::Unknown, "{}", shared.detail);
 }
 
@@ -173,8 +170,8 @@ fn a_lease_may_expire_and_takes_all_its_keys_in_one_revision() {
     lease(&mut history, ["x", "y"]);
     at(history.read(0, "x", Value::Null), 4);
     at(history.read(0, "y", Value::Null), 4);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
     let mut history = History::default();
     lease(&mut history, ["x", "y"]);
     at(history.read(0, "x", Value::Null), 4);
@@ -195,6 +192,6 @@ fn a_transaction_is_one_revision() {
     at(&mut history, 2);
     at(history.read(1, "y", 2), 2);
     at(history.write(1, "x", 3), 3);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }

@@ -3,7 +3,7 @@
 use crate::support::History;
 use tribunal_checker::generate::{self, Shape, Wrong};
 use tribunal_checker::sensitivity::{Mutation, Sensitivity, sensitivity};
-use tribunal_checker::{JudgeError, Options};
+use tribunal_checker::{CheckError, Options};
 use tribunal_history::{Event, Phase, PhaseEvent, Revision, Seq, Value};
 
 fn history(wrong: Wrong, operations: usize) -> Vec<Event> {
@@ -17,7 +17,7 @@ fn history(wrong: Wrong, operations: usize) -> Vec<Event> {
     let mut events = Vec::new();
     let made = generate::stream(&shape, 3, |event| {
         events.push(event.clone());
-        Ok::<_, JudgeError>(())
+        Ok::<_, CheckError>(())
     });
     made.expect("a sink that takes everything");
     events

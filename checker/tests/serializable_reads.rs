@@ -1,30 +1,30 @@
 //! etcd's serializable reads: the states that they may show, in hand-written histories.
 
 use crate::support::History;
-use tribunal_checker::{Consistency, JudgeError, Judgement, Options, judge};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Revision, Value};
 
 use Consistency::{Linearizable, SerializableReads};
 
-fn judged(history: &History, model: impl Into<Option<Consistency>>) -> Judgement {
+fn checked(history: &History, model: impl Into<Option<Consistency>>) -> HistoryVerdict {
     let options = Options {
         owns_store: true,
         consistency: model.into(),
         ..Options::default()
     };
-    judge("etcd-kv", &history.events, &options).expect("a history of etcd")
+    check("etcd-kv", &history.events, &options).expect("a history of etcd")
 }
 
 /// Returns the outcomes under this model and under linearizability.
 fn outcomes(history: &History) -> (Outcome, Outcome) {
-    let (weak, strong) = (judged(history, SerializableReads), judged(history, Linearizable));
+    let (weak, strong) = (checked(history, SerializableReads), checked(history, Linearizable));
     assert_eq!(
         (weak.consistency, strong.consistency),
         (SerializableReads, Linearizable)
     );
-    for judgement in [&weak, &strong] {
-        for finding in &judgement.findings {
-            assert_eq!(finding.property, judgement.consistency.name());
+    for verdict in [&weak, &strong] {
+        for finding in &verdict.findings {
+            assert_eq!(finding.property, verdict.consistency.name());
         }
     }
     (weak.outcome, strong.outcome)
@@ -71,7 +71,7 @@ fn a_stale_state_is_one_that_there_was() {
     let mut history = four_writes();
     range(&mut history, &[("x", 1), ("y", 2)], 3);
     assert_eq!(outcomes(&history), (Outcome::Pass, Outcome::Fail));
-    let refuted = judged(&history, Linearizable);
+    let refuted = checked(&history, Linearizable);
     assert_eq!(refuted.findings[0].property, "linearizable");
     let inputs = refuted.findings[0].operations.iter().map(|operation| &operation.input);
     assert_eq!(
@@ -80,8 +80,8 @@ fn a_stale_state_is_one_that_there_was() {
         "shown as it was requested"
     );
     // Without a requested model, the reads determine it.
-    assert_eq!(judged(&history, None).consistency, SerializableReads);
-    assert_eq!(judged(&four_writes(), None).consistency, Linearizable);
+    assert_eq!(checked(&history, None).consistency, SerializableReads);
+    assert_eq!(checked(&four_writes(), None).consistency, Linearizable);
     // The state before all writes.
     range(&mut history, &[], 1);
     assert_eq!(outcomes(&history).0, Outcome::Pass);
@@ -126,7 +126,7 @@ fn the_future_cannot_be_read() {
     range(&mut history, &[("x", 5), ("y", 4)], 6);
     at(history.write(0, "x", 5), 6);
     assert_eq!(outcomes(&history), (Outcome::Fail, Outcome::Fail));
-    let finding = &judged(&history, SerializableReads).findings[0];
+    let finding = &checked(&history, SerializableReads).findings[0];
     assert_eq!(finding.class, AnomalyClass::RevisionContract);
     assert!(finding.minimised.proved_again, "{}", finding.sentence);
 
@@ -181,16 +181,16 @@ fn only_an_etcd_has_such_reads() {
         consistency: Some(SerializableReads),
         ..Options::default()
     };
-    let refused = judge("register", &[], &options);
+    let refused = check("register", &[], &options);
     assert!(
-        matches!(refused, Err(JudgeError::NoSuchConsistency { .. })),
+        matches!(refused, Err(CheckError::NoSuchConsistency { .. })),
         "{refused:?}"
     );
     let sequential = Options {
         consistency: Some(Consistency::Sequential),
         ..Options::default()
     };
-    let refused = judge("etcd-kv", &[], &sequential).expect_err("not by revisions");
+    let refused = check("etcd-kv", &[], &sequential).expect_err("not by revisions");
     assert!(
         refused.to_string().ends_with("linearizable, serializable-reads"),
         "{refused}"

@@ -1,5 +1,5 @@
 //! Every specification: the engine is compared with trying every order on small random histories, and examples are
-//! judged.
+//! checked.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use tribunal_checker::spec::{
     CasRegister, Counter, FifoQueue, Kv, Many, MultiRegister, Mutex, Register, Set, Spec, UniqueIds, UnorderedQueue,
     cas_register, counter, fifo_queue, kv, multi_register, mutex, register, set, unique_ids, unordered_queue,
 };
-use tribunal_checker::{Options, judge, specifications};
+use tribunal_checker::{Options, check, specifications};
 use tribunal_history::{Outcome, Value};
 
 /// Generates up to seven operations of up to four clients on one store. Some results are those of another store, and
@@ -283,7 +283,7 @@ fn unique_ids() {
 /// The function, the value or null, and the output.
 type Sequential = (&'static str, Value, Value);
 
-/// Judges a history of sequential operations.
+/// Checks a history of sequential operations.
 fn outcome(specification: &str, operations: &[Sequential]) -> Outcome {
     let mut history = History::default();
     for (function, value, output) in operations {
@@ -294,17 +294,16 @@ fn outcome(specification: &str, operations: &[Sequential]) -> Outcome {
         };
         history.invoke(0, function, input).ok(0, output.clone());
     }
-    let judgement =
-        judge(specification, &history.events, &Options::default()).expect("operations of the specification");
-    for finding in &judgement.findings {
+    let verdict = check(specification, &history.events, &Options::default()).expect("operations of the specification");
+    for finding in &verdict.findings {
         assert!(finding.minimised.proved_again, "{finding:#?}");
         assert!(!finding.blocked.is_empty(), "{finding:#?}");
     }
-    judgement.outcome
+    verdict.outcome
 }
 
 #[test]
-fn recorded_operations_are_judged_by_name() {
+fn recorded_operations_are_checked_by_name() {
     let nil = || Value::Null;
     let list = |elements: &[i64]| Value::List(elements.iter().map(|&element| element.into()).collect());
     let put = Value::map([("key", "k".into()), ("value", "x".into())]);
@@ -316,7 +315,7 @@ fn recorded_operations_are_judged_by_name() {
             |key: &str, value: i64| Value::List(vec![function.into(), key.into(), (value > 0).then_some(value).into()]);
         Value::List(vec![part("x", x), part("y", y)])
     };
-    let judged: [(&str, Vec<Sequential>, Outcome); 21] = [
+    let checked: [(&str, Vec<Sequential>, Outcome); 21] = [
         (
             "multi-register",
             vec![
@@ -464,7 +463,7 @@ fn recorded_operations_are_judged_by_name() {
             Outcome::Fail,
         ),
     ];
-    for (specification, operations, expected) in judged {
+    for (specification, operations, expected) in checked {
         assert_eq!(
             outcome(specification, &operations),
             expected,
@@ -480,7 +479,7 @@ fn what_is_no_operation_is_refused_by_every_specification() {
         history
             .invoke(0, "dance", Value::map([("key", "k".into())]))
             .ok(0, Value::Null);
-        let error = judge(specification.name, &history.events, &Options::default()).expect_err("no such function");
+        let error = check(specification.name, &history.events, &Options::default()).expect_err("no such function");
         let start = format!("event 0: \"dance\" of specification {}: expected ", specification.name);
         assert!(error.to_string().starts_with(&start), "{error}");
     }

@@ -1,7 +1,7 @@
 //! Findings about append-only strings: missing tokens, and tokens that no operation can have appended.
 
 use crate::support::History;
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::{AnomalyClass, Finding, Value};
 
 /// Builds a history from steps: the function, the client, and the string that is put, appended or read.
@@ -26,9 +26,9 @@ fn history(steps: &[(&str, u32, &str)]) -> History {
 
 /// Returns the only finding.
 fn finding(steps: &[(&str, u32, &str)]) -> Finding {
-    let judgement = judge("kv", &history(steps).events, &Options::default()).expect("strings under keys");
-    let [finding] = judgement.findings.as_slice() else {
-        panic!("one finding, not {:#?}", judgement.findings);
+    let verdict = check("kv", &history(steps).events, &Options::default()).expect("strings under keys");
+    let [finding] = verdict.findings.as_slice() else {
+        panic!("one finding, not {:#?}", verdict.findings);
     };
     assert!(finding.minimised.proved_again, "{finding:#?}");
     finding.clone()

@@ -1,15 +1,15 @@
 //! Values keep their type and their content, from the file to the sentence of a finding.
 
-use tribunal_checker::{Judgement, Options, judge};
+use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::import::edn::Reader;
 use tribunal_history::import::{jepsen, reading};
 use tribunal_history::{AnomalyClass, Outcome};
 
-/// Judges rows in Jepsen's format.
-fn judged(specification: &str, rows: &str) -> Judgement {
+/// Checks rows in Jepsen's format.
+fn checked(specification: &str, rows: &str) -> HistoryVerdict {
     let rows = jepsen::rows(Reader::new(rows.as_bytes())).expect("rows");
     let events = reading::read(rows).expect("a history").events;
-    judge(specification, &events, &Options::default()).unwrap_or_else(|error| panic!("{specification}: {error}"))
+    check(specification, &events, &Options::default()).unwrap_or_else(|error| panic!("{specification}: {error}"))
 }
 
 /// Builds rows of sequential operations: the function, the input, and the output.
@@ -37,11 +37,11 @@ fn a_register_gives_back_what_was_written_and_no_look_alike() {
         ("{:b 1, :a 2}", "{:a 2, :b 1}", Outcome::Pass),
         ("{4 1}", "{\"4\" 1}", Outcome::Fail),
     ] {
-        let judgement = judged(
+        let verdict = checked(
             "cas-register",
             &rows(&[("write", written, written), ("read", "nil", read)]),
         );
-        assert_eq!(judgement.outcome, expected, "{written}, {read}: {}", judgement.detail);
+        assert_eq!(verdict.outcome, expected, "{written}, {read}: {}", verdict.detail);
     }
 }
 
@@ -68,12 +68,12 @@ fn keys_that_look_alike_are_several_objects() {
     for [_, request, read] in &pairs {
         operations.push(("read", request.as_str(), read.as_str()));
     }
-    let judgement = judged("cas-register", &rows(&operations));
+    let verdict = checked("cas-register", &rows(&operations));
     assert_eq!(
-        (judgement.outcome, judgement.partitions),
+        (verdict.outcome, verdict.partitions),
         (Outcome::Pass, keys.len()),
         "{}",
-        judgement.detail
+        verdict.detail
     );
 }
 
@@ -93,8 +93,8 @@ fn a_finding_says_of_which_type_a_value_is() {
             "but only the keyword :a was written, never the string \":a\"",
         ),
     ] {
-        let judgement = judged(specification, &rows(&operations));
-        let finding = &judgement.findings[0];
+        let verdict = checked(specification, &rows(&operations));
+        let finding = &verdict.findings[0];
         assert_eq!(finding.class, class, "{}", finding.sentence);
         assert!(finding.sentence.contains(said), "{}", finding.sentence);
     }

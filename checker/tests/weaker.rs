@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 
 use crate::support::{History, differs, swapped};
 use tribunal_checker::generate::Draw;
-use tribunal_checker::{Consistency, Judgement, Options, judge};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Outcome, Value};
 
 use Consistency::{MonotonicReads, MonotonicWrites, ReadYourWrites, Sequential, WritesFollowReads};
 
 const SESSIONS: [Consistency; 4] = [MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads];
 
-fn judged(history: &History, model: Consistency) -> Judgement {
+fn checked(history: &History, model: Consistency) -> HistoryVerdict {
     let options = Options {
         consistency: Some(model),
         ..Options::default()
     };
-    judge("register", &history.events, &options).expect("well formed")
+    check("register", &history.events, &options).expect("well formed")
 }
 
 /// Returns the violated guarantees.
 fn broken(history: &History) -> Vec<Consistency> {
     SESSIONS
         .into_iter()
-        .filter(|model| judged(history, *model).outcome == Outcome::Fail)
+        .filter(|model| checked(history, *model).outcome == Outcome::Fail)
         .collect()
 }
 
@@ -35,9 +35,9 @@ fn a_stale_read_is_sequentially_consistent_and_not_linearizable() {
         .write(0, "x", 2)
         .read(1, "x", 1)
         .read(1, "x", 2);
-    assert_eq!(judged(&history, Consistency::Linearizable).outcome, Outcome::Fail);
-    let judgement = judged(&history, Sequential);
-    assert_eq!((judgement.outcome, judgement.certificates_verified), (Outcome::Pass, 1));
+    assert_eq!(checked(&history, Consistency::Linearizable).outcome, Outcome::Fail);
+    let verdict = checked(&history, Sequential);
+    assert_eq!((verdict.outcome, verdict.certificates_verified), (Outcome::Pass, 1));
     assert_eq!(broken(&history), []);
 }
 
@@ -50,9 +50,9 @@ fn two_clients_that_miss_each_others_write_are_not_sequentially_consistent() {
         .read(0, "y", Value::Null)
         .write(1, "y", 2)
         .read(1, "x", Value::Null);
-    let judgement = judged(&history, Sequential);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    let finding = &judgement.findings[0];
+    let verdict = checked(&history, Sequential);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
+    let finding = &verdict.findings[0];
     assert_eq!((finding.property.as_str(), finding.operations.len()), ("sequential", 4));
     assert_eq!(finding.operations[0].function, "write");
     assert_eq!(broken(&history), []);
@@ -69,7 +69,7 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
         .read(3, "x", 1)
         .read(3, "x", 2);
     assert_eq!(broken(&reads), [MonotonicReads]);
-    let finding = &judged(&reads, MonotonicReads).findings[0];
+    let finding = &checked(&reads, MonotonicReads).findings[0];
     assert_eq!(finding.class, AnomalyClass::SessionGuarantee);
     assert!(
         finding
@@ -114,17 +114,17 @@ fn repeated_values_are_decided_by_a_search() {
     let mut twice = History::default();
     twice.write(0, "x", 1).write(1, "x", 1).write(1, "x", 2).read(0, "x", 1);
     for model in [Sequential, MonotonicReads] {
-        assert_eq!(judged(&twice, model).outcome, Outcome::Pass);
+        assert_eq!(checked(&twice, model).outcome, Outcome::Pass);
     }
     twice.read(0, "x", Value::Null);
-    assert_eq!(judged(&twice, Sequential).outcome, Outcome::Fail);
-    let open = judged(&twice, MonotonicReads);
+    assert_eq!(checked(&twice, Sequential).outcome, Outcome::Fail);
+    let open = checked(&twice, MonotonicReads);
     assert_eq!(open.outcome, Outcome::Unknown);
     assert!(open.detail.contains("a value was written twice"), "{}", open.detail);
     let mut phantom = History::default();
     phantom.read(0, "x", 7);
     assert_eq!(
-        judged(&phantom, Sequential).findings[0].class,
+        checked(&phantom, Sequential).findings[0].class,
         AnomalyClass::PhantomValue
     );
     let mut failed = History::default();
@@ -133,12 +133,12 @@ fn repeated_values_are_decided_by_a_search() {
         .fail(0)
         .read(1, "x", 7);
     assert_eq!(
-        judged(&failed, Sequential).findings[0].class,
+        checked(&failed, Sequential).findings[0].class,
         AnomalyClass::FailedTookEffect
     );
     let mut silent = History::default();
     silent.write(0, "x", 1);
-    assert_eq!(judged(&silent, Sequential).outcome, Outcome::Vacuous);
+    assert_eq!(checked(&silent, Sequential).outcome, Outcome::Vacuous);
 }
 
 /// The effect of one operation on one key.
@@ -317,17 +317,17 @@ fn the_verdict_is_that_of_trying_every_order() {
                 Sequential => has_order(&ops, &mut Vec::new(), [0; 2]),
                 _ => has_versions(&ops, model),
             };
-            let judgement = judged(&history, model);
+            let verdict = checked(&history, model);
             assert!(
-                !matches!(judgement.outcome, Outcome::Unknown | Outcome::Error),
+                !matches!(verdict.outcome, Outcome::Unknown | Outcome::Error),
                 "{}",
-                judgement.detail
+                verdict.detail
             );
             assert_eq!(
-                judgement.outcome != Outcome::Fail,
+                verdict.outcome != Outcome::Fail,
                 expected,
                 "{seed} {model}: {}: {ops:#?}",
-                judgement.detail
+                verdict.detail
             );
             *counts.entry((model, expected)).or_default() += 1;
         }

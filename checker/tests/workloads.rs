@@ -1,12 +1,12 @@
 //! Specifications for Jepsen's common workloads: objects under keys, and invariants of a whole workload.
 
-use tribunal_checker::{Judgement, Options, judge};
+use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Outcome, Value};
 
 use crate::support::History;
 
-fn judged(specification: &str, history: &History) -> Judgement {
-    judge(specification, &history.events, &Options::default())
+fn checked(specification: &str, history: &History) -> HistoryVerdict {
+    check(specification, &history.events, &Options::default())
         .unwrap_or_else(|error| panic!("{specification}: {error}"))
 }
 
@@ -32,7 +32,7 @@ fn each_key_has_an_object_of_its_own() {
         ("fifo-queue", [("enqueue", value(1)), ("dequeue", Value::Null)]),
         ("unique-ids", [("generate", 7.into()), ("generate", 7.into())]),
     ] {
-        let judged_with = |second: &str| {
+        let checked_with = |second: &str| {
             let mut history = History::default();
             for (process, (name, (function, step))) in (0..).zip(["a", second].into_iter().zip(&steps)) {
                 let (input, output) = match step.get("value") {
@@ -41,11 +41,11 @@ fn each_key_has_an_object_of_its_own() {
                 };
                 history.invoke(process, function, input).ok(process, output);
             }
-            judged(specification, &history)
+            checked(specification, &history)
         };
-        let apart = judged_with("b");
+        let apart = checked_with("b");
         assert_eq!(apart.outcome, Outcome::Pass, "{specification}: {}", apart.detail);
-        let together = judged_with("a");
+        let together = checked_with("a");
         assert_eq!(together.outcome, Outcome::Fail, "{specification}: {}", together.detail);
         let key = together.findings[0].key.clone().unwrap_or_default();
         assert!(key.starts_with('a'), "{specification}: {key}");
@@ -63,11 +63,11 @@ fn money_is_neither_made_nor_lost() {
     history.invoke(0, "read", Value::Null).ok(0, balances(10, 10));
     history.invoke(0, "transfer", transfer()).ok(0, Value::Null);
     history.invoke(0, "read", Value::Null).ok(0, balances(5, 15));
-    assert_eq!(judged("bank", &history).outcome, Outcome::Pass);
+    assert_eq!(checked("bank", &history).outcome, Outcome::Pass);
     history.invoke(1, "read", Value::Null).ok(1, balances(5, 10));
-    let judgement = judged("bank", &history);
-    assert_eq!(judgement.outcome, Outcome::Fail);
-    let sentence = &judgement.findings[0].sentence;
+    let verdict = checked("bank", &history);
+    assert_eq!(verdict.outcome, Outcome::Fail);
+    let sentence = &verdict.findings[0].sentence;
     assert!(
         sentence.contains("add up to 15") && sentence.contains("add up to 20"),
         "{sentence}"
@@ -91,9 +91,9 @@ fn an_account_has_a_balance_that_is_not_negative() {
         let first = Value::map([("1", 0.into()), ("2", 20.into())]);
         history.invoke(0, "read", Value::Null).ok(0, first);
         history.invoke(0, "read", Value::Null).ok(0, second);
-        let judgement = judged("bank", &history);
-        assert_eq!(judgement.outcome, Outcome::Fail, "{said}");
-        let sentence = &judgement.findings[0].sentence;
+        let verdict = checked("bank", &history);
+        assert_eq!(verdict.outcome, Outcome::Fail, "{said}");
+        let sentence = &verdict.findings[0].sentence;
         assert!(sentence.contains(said), "{sentence}");
     }
 }
@@ -119,7 +119,7 @@ fn what_an_indeterminate_request_took_depends_on_what_it_was_and_when() {
             history.invoke(1, taker, Value::Null).info(1);
         }
         history.invoke(2, "drain", Value::Null).ok(2, list(&[]));
-        assert_eq!(judged("total-queue", &history).outcome, expected, "{taker} {is_early}");
+        assert_eq!(checked("total-queue", &history).outcome, expected, "{taker} {is_early}");
     }
 }
 
@@ -135,15 +135,15 @@ fn a_queue_that_was_drained_has_lost_nothing() {
         ..History::default()
     };
     whole.invoke(2, "drain", Value::Null).ok(2, list(&[3, 1]));
-    assert_eq!(judged("total-queue", &whole).outcome, Outcome::Pass);
+    assert_eq!(checked("total-queue", &whole).outcome, Outcome::Pass);
     let mut lossy = History {
         events: history.events.clone(),
         ..History::default()
     };
     lossy.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
-    let judgement = judged("total-queue", &lossy);
+    let verdict = checked("total-queue", &lossy);
     assert_eq!(
-        (judgement.outcome, judgement.findings[0].class),
+        (verdict.outcome, verdict.findings[0].class),
         (Outcome::Fail, AnomalyClass::LostWrite)
     );
     // An indeterminate dequeue and a drain may have removed the values.
@@ -153,7 +153,7 @@ fn a_queue_that_was_drained_has_lost_nothing() {
     };
     indeterminate.invoke(3, "dequeue", Value::Null).info(3);
     indeterminate.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
-    assert_eq!(judged("total-queue", &indeterminate).outcome, Outcome::Pass);
+    assert_eq!(checked("total-queue", &indeterminate).outcome, Outcome::Pass);
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn inserts_are_not_seen_without_those_before_them() {
         (&[1, 2, 3], Outcome::Fail, Outcome::Fail),
     ] {
         let history = seen(values);
-        assert_eq!(judged("causal-reverse", &history).outcome, reverse, "{values:?}");
-        assert_eq!(judged("set", &history).outcome, set, "{values:?}");
+        assert_eq!(checked("causal-reverse", &history).outcome, reverse, "{values:?}");
+        assert_eq!(checked("set", &history).outcome, set, "{values:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Consistency;
 
-/// Any model that a history can be checked against; see [`judge_under`](crate::judge::judge_under).
+/// Any model that a history can be checked against; see [`check_under`](crate::check::check_under).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ConsistencyModel {

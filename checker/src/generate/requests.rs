@@ -60,20 +60,20 @@ impl Planted {
 }
 
 /// The result of a request: its output and revision, or the error.
-type Done = Result<(Value, Option<u64>), &'static str>;
+type RequestResult = Result<(Value, Option<u64>), &'static str>;
 
 /// A request that was sent.
 #[derive(Clone)]
-struct Open {
+struct PendingRequest {
     process: ProcessId,
     node: u16,
     function: &'static str,
     input: Value,
     is_lost: bool,
-    done: Option<Done>,
+    done: Option<RequestResult>,
 }
 
-struct World {
+struct SimulatedStore {
     draw: Draw,
     keys: u64,
     /// Maximum nesting of transactions.
@@ -84,7 +84,7 @@ struct World {
     values: u64,
     wrong: Option<Planted>,
     /// Requests that may take effect although their clients have given up.
-    late: Vec<Open>,
+    late: Vec<PendingRequest>,
 }
 
 /// Generates a history. The second value is true if the violation was planted.
@@ -102,7 +102,7 @@ pub fn requests_with_model(shape: &Requests) -> (Vec<Event>, EtcdKv, Vec<u64>) {
 
 fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>) {
     let mut revisions = Vec::new();
-    let mut world = World {
+    let mut world = SimulatedStore {
         depth,
         draw: Draw::new(shape.seed),
         keys: shape.keys,
@@ -113,7 +113,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
         late: Vec::new(),
     };
     let mut events: Vec<Event> = Vec::new();
-    let mut open: Vec<Option<Open>> = vec![None; shape.clients];
+    let mut open: Vec<Option<PendingRequest>> = vec![None; shape.clients];
     let (mut begun, mut is_planted) = (0, false);
     while begun < shape.requests || open.iter().any(Option::is_some) {
         let seq = Seq(events.len() as u64);
@@ -136,7 +136,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
             None if begun == shape.requests => {}
             None => {
                 let (function, input) = world.request();
-                let request = Open {
+                let request = PendingRequest {
                     process: ProcessId(begun as u32),
                     node: 1 + world.draw.below(3) as u16,
                     function,
@@ -180,9 +180,9 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
     (events, is_planted && world.wrong.is_none(), world.state, revisions)
 }
 
-impl World {
+impl SimulatedStore {
     /// Lets a request take effect, and plants the violation that is due if it fits here.
-    fn serve(&mut self, open: &mut Open) {
+    fn serve(&mut self, open: &mut PendingRequest) {
         let before = self.state.clone();
         let mut done = self.answer(open.function, &open.input);
         let has_changed = self.state.revision() > before.revision();
@@ -234,7 +234,7 @@ impl World {
     }
 
     /// Answers a request as etcd does.
-    fn answer(&mut self, function: &str, input: &Value) -> Done {
+    fn answer(&mut self, function: &str, input: &Value) -> RequestResult {
         match read(function, input).expect("it is made as it is read") {
             Call::Defragment => Ok((Value::Null, None)),
             Call::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
@@ -387,7 +387,7 @@ fn map(fields: Vec<(&'static str, Value)>) -> Value {
     Value::Map(fields.into_iter().collect())
 }
 
-fn done(function: &str, input: &Value, txn: &Txn, state: &mut EtcdKv, compacted: Option<u64>) -> Done {
+fn done(function: &str, input: &Value, txn: &Txn, state: &mut EtcdKv, compacted: Option<u64>) -> RequestResult {
     if let Some(refusal) = state.refusal(txn, compacted.unwrap_or(0)) {
         return Err(refusal.text());
     }

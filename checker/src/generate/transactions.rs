@@ -17,7 +17,7 @@ const ELEMENTS_MAX: usize = 100;
 const STEPS_MAX: u64 = 4;
 
 /// The transaction of a client.
-enum Busy {
+enum RunningTransaction {
     /// It was invoked, and has not taken effect yet.
     Open(Vec<(i64, Option<i64>)>),
     /// It took effect, and this is its output.
@@ -36,7 +36,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut processes: Vec<u32> = (0..shape.clients as u32).collect();
     let mut next_process = shape.clients as u32;
-    let mut clients: Vec<Option<Busy>> = processes.iter().map(|_| None).collect();
+    let mut clients: Vec<Option<RunningTransaction>> = processes.iter().map(|_| None).collect();
     let mut begun = 0;
     let mut open = 0;
     let mut wrong = shape.wrong;
@@ -58,11 +58,11 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                 let input = steps.iter().map(|(key, appended)| step(*key, *appended, None));
                 let request = ("txn", Value::List(input.collect()));
                 events.push(invocation(seq, time_ns, process, 1 + (client % 3) as u16, request));
-                clients[client] = Some(Busy::Open(steps));
+                clients[client] = Some(RunningTransaction::Open(steps));
                 begun += 1;
                 open += 1;
             }
-            Some(Busy::Open(steps)) if draw.percent(shape.info) => {
+            Some(RunningTransaction::Open(steps)) if draw.percent(shape.info) => {
                 if draw.percent(50) {
                     happen(&steps, &mut lists, 0);
                 }
@@ -71,7 +71,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                 next_process += 1;
                 open -= 1;
             }
-            Some(Busy::Open(steps)) => {
+            Some(RunningTransaction::Open(steps)) => {
                 let is_late = begun * 3 > shape.operations * 2;
                 let reads = steps
                     .iter()
@@ -91,7 +91,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                     }
                     _ => {}
                 }
-                clients[client] = Some(Busy::Done(happen(&steps, &mut lists, behind)));
+                clients[client] = Some(RunningTransaction::Done(happen(&steps, &mut lists, behind)));
                 for key in &mut current {
                     if lists.get(key).is_some_and(|list| list.len() >= ELEMENTS_MAX) {
                         *key = fresh;
@@ -99,7 +99,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                     }
                 }
             }
-            Some(Busy::Done(output)) => {
+            Some(RunningTransaction::Done(output)) => {
                 events.push(Event::Ok(completion(seq, time_ns, process, Some(output))));
                 open -= 1;
             }
@@ -142,7 +142,7 @@ mod tests {
     use tribunal_history::Outcome;
 
     use super::*;
-    use crate::{Options, judge};
+    use crate::{Options, check};
 
     #[test]
     fn they_are_as_they_are_called() {
@@ -159,9 +159,9 @@ mod tests {
                 wrong,
                 seed: 3,
             });
-            let judgement = judge("list-append", &events, &Options::default()).expect("well formed");
-            assert_eq!(judgement.outcome, expected, "{wrong:?}: {}", judgement.detail);
-            assert_eq!(judgement.operations, 2_000);
+            let verdict = check("list-append", &events, &Options::default()).expect("well formed");
+            assert_eq!(verdict.outcome, expected, "{wrong:?}: {}", verdict.detail);
+            assert_eq!(verdict.operations, 2_000);
         }
     }
 }

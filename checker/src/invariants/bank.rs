@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
-use super::{Found, Invariant};
+use super::{Invariant, InvariantResults};
 use crate::explain::{capital, client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
@@ -31,7 +31,7 @@ impl Invariant for Bank {
     const NAME: &'static str = "bank";
     const SUMMARY: &'static str = "accounts with a constant total: transfer, read all";
 
-    fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
+    fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation> {
         let mut reads: Vec<(&'a Operation, Accounts)> = Vec::new();
         for operation in operations {
             match operation.function.as_str() {
@@ -60,7 +60,7 @@ impl Invariant for Bank {
 }
 
 /// Checks accounts that start empty.
-fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
+fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
     found.holds.push("every read shows the same total, 0".to_owned());
     for (read, accounts) in reads.iter().filter(|(_, accounts)| accounts.total != 0) {
         let sentence = format!(
@@ -75,7 +75,7 @@ fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
 }
 
 /// Checks accounts that start with money, by Jepsen's rules.
-fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut Found<'a>) {
+fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
     let mut by_total: BTreeMap<i128, Vec<&(&'a Operation, Accounts)>> = BTreeMap::new();
     for entry @ (read, accounts) in reads {
         if accounts.count > 0 {

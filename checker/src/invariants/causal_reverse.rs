@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
-use super::{Found, Invariant};
+use super::{Invariant, InvariantResults};
 use crate::explain::{capital, client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
@@ -25,7 +25,7 @@ impl Invariant for CausalReverse {
     const NAME: &'static str = "causal-reverse";
     const SUMMARY: &'static str = "inserts that become visible in real-time order: write, read all";
 
-    fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
+    fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation> {
         let mut writes: BTreeMap<&Value, &'a Operation> = BTreeMap::new();
         for operation in operations {
             let fields = Fields::named(Self::NAME, operation);
@@ -68,7 +68,7 @@ fn look<'a>(
     seen: &[Value],
     writes: &BTreeMap<&Value, &'a Operation>,
     acknowledged: &[&'a Operation],
-    found: &mut Found<'a>,
+    found: &mut InvariantResults<'a>,
 ) {
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {

@@ -4,7 +4,7 @@
 //! accounts and the total stays, or every value put into a queue comes out of it. Each check is one pass over the
 //! history, without a search, and each violation is shown by a few operations that contradict each other.
 //!
-//! Each file is one invariant. It is registered in [`specifications`](crate::specifications) with [`judge`].
+//! Each file is one invariant. It is registered in [`specifications`](crate::specifications) with [`check`].
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled};
 use crate::spec::ParseOperation;
 use crate::spec::fields::label;
-use crate::verdict::{JudgeError, Judgement, NOTHING_OBSERVED, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, only};
 
 pub(crate) mod bank;
 mod causal_reverse;
@@ -35,12 +35,12 @@ pub(crate) trait Invariant {
     const SUMMARY: &'static str;
 
     /// Checks the operations on one object, which are in order of their invocations.
-    fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation>;
+    fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation>;
 }
 
 /// The results for all objects.
 #[derive(Debug, Default)]
-pub(crate) struct Found<'a> {
+pub(crate) struct InvariantResults<'a> {
     /// Operations whose result could have been wrong.
     pub reads: usize,
     /// The properties that hold, for people.
@@ -53,7 +53,7 @@ pub(crate) struct Found<'a> {
     violations: Vec<Anomaly>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> InvariantResults<'a> {
     /// Records that these operations contradict each other.
     pub fn violated(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
         let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
@@ -62,8 +62,8 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Judges a history by an invariant, each key by itself.
-pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+/// Checks a history by an invariant, each key by itself.
+pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let model = Consistency::Invariant;
     only(&[model], I::NAME, options)?;
     let operations = pair(events)?;
@@ -73,40 +73,40 @@ pub(crate) fn judge<I: Invariant>(events: &[Event], options: &Options) -> Result
         let draw = |id| labelled(&operations[id], label(&operations[id]));
         anomaly.clone().finding(model.name(), events, from, draw)
     });
-    let mut judgement = Judgement {
+    let mut verdict = HistoryVerdict {
         partitions: by_key.len(),
         reads: found.reads,
         engine: "invariant".to_owned(),
         findings: findings.collect(),
-        ..Judgement::counted(I::NAME, model, &operations)
+        ..HistoryVerdict::counted(I::NAME, model, &operations)
     };
-    judgement.detail = judgement.counts();
+    verdict.detail = verdict.counts();
     match found.violations.len() {
-        0 if let Some(why) = found.untested => judgement.conclude(Outcome::Vacuous, why),
-        0 if found.reads == 0 => judgement.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
+        0 if let Some(why) = found.untested => verdict.conclude(Outcome::Vacuous, why),
+        0 if found.reads == 0 => verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
         0 if found.holds.is_empty() => {}
-        0 => judgement.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
-        count => judgement.conclude(Outcome::Fail, &plural(count, "violation")),
+        0 => verdict.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
+        count => verdict.conclude(Outcome::Fail, &plural(count, "violation")),
     }
-    Ok(judgement)
+    Ok(verdict)
 }
 
 /// Returns true if the operations violate an invariant.
-pub(crate) fn is_violated<I: Invariant>(operations: &[Operation]) -> Result<bool, JudgeError> {
+pub(crate) fn is_violated<I: Invariant>(operations: &[Operation]) -> Result<bool, CheckError> {
     Ok(!check_each_key::<I>(operations)?.0.violations.is_empty())
 }
 
 type ByKey<'a> = BTreeMap<Option<&'a str>, Vec<&'a Operation>>;
 
-fn check_each_key<I: Invariant>(operations: &[Operation]) -> Result<(Found<'_>, ByKey<'_>), ParseOperation> {
+fn check_each_key<I: Invariant>(operations: &[Operation]) -> Result<(InvariantResults<'_>, ByKey<'_>), ParseOperation> {
     let mut by_key: ByKey<'_> = BTreeMap::new();
     for operation in operations {
         let key = operation.input.get("key").and_then(Value::as_text);
         by_key.entry(key).or_default().push(operation);
     }
-    let mut found = Found {
+    let mut found = InvariantResults {
         operations,
-        ..Found::default()
+        ..InvariantResults::default()
     };
     for (key, operations) in &by_key {
         found.key = *key;

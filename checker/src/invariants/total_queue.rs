@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
-use super::{Found, Invariant};
+use super::{Invariant, InvariantResults};
 use crate::explain::{client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
@@ -26,7 +26,7 @@ pub(crate) struct TotalQueue;
 
 /// The operations on one value.
 #[derive(Default)]
-struct Passages<'a> {
+struct ValueOperations<'a> {
     /// The enqueues of the value.
     ins: Vec<&'a Operation>,
     /// The operations that returned it.
@@ -37,8 +37,8 @@ impl Invariant for TotalQueue {
     const NAME: &'static str = "total-queue";
     const SUMMARY: &'static str = "a queue that loses nothing, in any order: enqueue, dequeue, drain";
 
-    fn check<'a>(operations: &[&'a Operation], found: &mut Found<'a>) -> Result<(), ParseOperation> {
-        let mut values: BTreeMap<&'a Value, Passages<'a>> = BTreeMap::new();
+    fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation> {
+        let mut values: BTreeMap<&'a Value, ValueOperations<'a>> = BTreeMap::new();
         // The drains that ended ok, and the indeterminate operations that may have removed values.
         let mut drains: Vec<&'a Operation> = Vec::new();
         let mut dequeues: Vec<Seq> = Vec::new();
@@ -82,7 +82,7 @@ impl Invariant for TotalQueue {
         let is_drained = first.is_some_and(|first| drains.iter().any(|drain| ended(drain) > first.invoked));
         let is_unused = first.is_none() && values.values().all(|known| known.outs.is_empty());
         for (value, known) in values {
-            let Passages { ins, outs } = &known;
+            let ValueOperations { ins, outs } = &known;
             if let Some(out) = outs
                 .first()
                 .filter(|_| ins.iter().all(|one| one.ending == Ending::Fail))

@@ -55,7 +55,7 @@ pub struct Stuck {
 pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
     let mut walk = Walk {
         entries,
-        summaries: entries.iter().map(|entry| Summary::of(entry)).collect(),
+        summaries: entries.iter().map(|entry| EntrySummary::of(entry)).collect(),
         state: initial(entries),
         open: Vec::new(),
         indeterminate: Vec::new(),
@@ -85,7 +85,7 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
 struct Walk<'a, S: Spec> {
     entries: &'a [&'a Entry<S>],
     /// By entry.
-    summaries: Vec<Summary>,
+    summaries: Vec<EntrySummary>,
     state: S,
     /// Required operations that may come next, in order of ends.
     open: Vec<u32>,
@@ -95,7 +95,7 @@ struct Walk<'a, S: Spec> {
     let_in: usize,
     order: Vec<u32>,
     /// The last choices, with what it takes to undo them.
-    back: VecDeque<Linearized<S>>,
+    back: VecDeque<ChoicePoint<S>>,
     /// Operations that could not be linearized since the walk last made progress, and the values that they observe.
     stuck_at: Vec<(u32, Option<Value>)>,
     /// True while an alternative is tried only if it leads to where the walk was stuck.
@@ -112,7 +112,7 @@ struct Walk<'a, S: Spec> {
 
 /// The properties of an entry that are needed often. Entries may lie far apart, with those of all other keys between
 /// them: reading them one by one as needed waits for memory each time, and reading all of them first does not.
-struct Summary {
+struct EntrySummary {
     call: u64,
     end: Option<u64>,
     /// True if the operation leaves every state as it is.
@@ -122,7 +122,7 @@ struct Summary {
     only_reads: bool,
 }
 
-impl Summary {
+impl EntrySummary {
     fn of<S: Spec>(entry: &Entry<S>) -> Self {
         // The result is not needed yet, but will be, and it lies in another cache line.
         black_box(entry.ret.is_some());
@@ -136,17 +136,17 @@ impl Summary {
 }
 
 /// A choice among several operations, with the state before it.
-struct Linearized<S> {
+struct ChoicePoint<S> {
     state: S,
     let_in: usize,
     /// The number of operations linearized before it.
     before: usize,
     /// The alternatives that were tried, including the last one.
-    tried: Tried,
+    tried: TriedAlternatives,
 }
 
 /// The open operation to linearize next, by its index in that list.
-enum Next<S> {
+enum NextOperation<S> {
     /// A read, which is no choice: wherever else it may stand, it can stand where it fits first.
     Read { index: usize },
     /// An operation with alternatives, and the state after it.
@@ -155,7 +155,7 @@ enum Next<S> {
 
 /// The alternatives that were tried at one position.
 #[derive(Clone, Copy, Default, PartialEq)]
-struct Tried {
+struct TriedAlternatives {
     /// Open operations, as a bit set of their indexes.
     open: u128,
     /// Indeterminate operations: all from this index on.
@@ -165,11 +165,11 @@ struct Tried {
 impl<S: Spec> Walk<'_, S> {
     fn go(&mut self) -> bool {
         let (mut furthest, mut steps_there) = (0, 0);
-        let mut tried = Tried::default();
+        let mut tried = TriedAlternatives::default();
         while !self.open.is_empty() {
-            let is_alone = self.open.len() == 1 && tried == Tried::default();
+            let is_alone = self.open.len() == 1 && tried == TriedAlternatives::default();
             if is_alone && self.go_on_alone() || self.go_on(tried) {
-                tried = Tried::default();
+                tried = TriedAlternatives::default();
                 if self.order.len() > furthest {
                     (furthest, steps_there) = (self.order.len(), self.steps);
                     self.stuck_at.clear();
@@ -183,7 +183,7 @@ impl<S: Spec> Walk<'_, S> {
             tried = match self.go_back() {
                 Some(before) => before,
                 // Try once more from here, with all alternatives.
-                None if std::mem::take(&mut self.is_picky) => Tried::default(),
+                None if std::mem::take(&mut self.is_picky) => TriedAlternatives::default(),
                 None => return false,
             };
         }
@@ -251,7 +251,7 @@ impl<S: Spec> Walk<'_, S> {
             return false;
         }
         if !self.indeterminate.is_empty() && !is_read {
-            let tried = Tried {
+            let tried = TriedAlternatives {
                 open: 1,
                 indeterminate: None,
             };
@@ -270,16 +270,16 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Linearizes one more operation that was not tried yet; returns false if there is none.
-    fn go_on(&mut self, mut tried: Tried) -> bool {
+    fn go_on(&mut self, mut tried: TriedAlternatives) -> bool {
         if tried.indeterminate.is_none() {
             match self.next_open(tried.open) {
-                Some(Next::Read { index }) => {
+                Some(NextOperation::Read { index }) => {
                     let entry = self.open.remove(index);
                     self.order.push(entry);
                     self.let_in();
                     return true;
                 }
-                Some(Next::Choice { index, state }) => {
+                Some(NextOperation::Choice { index, state }) => {
                     tried.open |= 1 << index;
                     let entry = self.open.remove(index);
                     self.linearize(entry, tried, state);
@@ -309,7 +309,7 @@ impl<S: Spec> Walk<'_, S> {
 
     /// Chooses the next open operation: one that changes nothing, or one that leads to where the walk was stuck, or the
     /// one that ends first.
-    fn next_open(&mut self, tried: u128) -> Option<Next<S>> {
+    fn next_open(&mut self, tried: u128) -> Option<NextOperation<S>> {
         let is_stuck = !self.stuck_at.is_empty();
         let mut found = None;
         let mut leads_on = false;
@@ -322,7 +322,7 @@ impl<S: Spec> Walk<'_, S> {
             let summary = &self.summaries[self.open[index] as usize];
             if summary.only_reads {
                 match entry.step(&mut self.state) {
-                    true => return Some(Next::Read { index }),
+                    true => return Some(NextOperation::Read { index }),
                     false => continue,
                 }
             }
@@ -332,15 +332,15 @@ impl<S: Spec> Walk<'_, S> {
             }
             if state == self.state {
                 return Some(match summary.is_read {
-                    true => Next::Read { index },
-                    false => Next::Choice { index, state },
+                    true => NextOperation::Read { index },
+                    false => NextOperation::Choice { index, state },
                 });
             }
             if is_stuck && !leads_on && self.leads_on(&state) {
                 leads_on = true;
-                found = Some(Next::Choice { index, state });
+                found = Some(NextOperation::Choice { index, state });
             } else if found.is_none() && (tried == 0 || self.may_lead_on(index, &state)) {
-                found = Some(Next::Choice { index, state });
+                found = Some(NextOperation::Choice { index, state });
             }
         }
         found
@@ -381,7 +381,7 @@ impl<S: Spec> Walk<'_, S> {
         })
     }
 
-    fn linearize(&mut self, entry: u32, tried: Tried, next: S) {
+    fn linearize(&mut self, entry: u32, tried: TriedAlternatives, next: S) {
         let before = std::mem::replace(&mut self.state, next);
         self.remember(before, tried);
         self.order.push(entry);
@@ -389,11 +389,11 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Remembers the current choice, and the state before it.
-    fn remember(&mut self, state: S, tried: Tried) {
+    fn remember(&mut self, state: S, tried: TriedAlternatives) {
         if self.back.len() == BACK_MAX {
             self.back.pop_front();
         }
-        self.back.push_back(Linearized {
+        self.back.push_back(ChoicePoint {
             state,
             let_in: self.let_in,
             before: self.order.len(),
@@ -402,7 +402,7 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Undoes the last choice and everything after it. Returns the alternatives tried there.
-    fn go_back(&mut self) -> Option<Tried> {
+    fn go_back(&mut self) -> Option<TriedAlternatives> {
         let choice = self.back.pop_back()?;
         let was_there = |entry: &u32| (*entry as usize) < choice.let_in;
         if choice.let_in < self.let_in {

@@ -74,7 +74,7 @@ struct ByKey<'a, S: Spec> {
     /// The index of the object under each key.
     indexes: QuickMap<Option<&'a str>, usize>,
     /// The same for short keys, each in a slot. It serves nearly every operation, without comparing strings.
-    known: Vec<Option<(Name, usize)>>,
+    known: Vec<Option<(PackedKey, usize)>>,
 }
 
 struct Object<'a, S: Spec> {
@@ -91,13 +91,13 @@ const SLOTS_MAX: usize = 1 << 10;
 
 /// A short key as numbers: its beginning, its end and its length, which together determine it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Name {
+struct PackedKey {
     first: u64,
     last: u64,
     length: usize,
 }
 
-impl Name {
+impl PackedKey {
     /// Returns `None` for a key of more than sixteen bytes.
     #[inline]
     fn of(key: &str) -> Option<Self> {
@@ -132,7 +132,7 @@ impl<'a, S: Spec> ByKey<'a, S> {
     }
 
     fn of(&mut self, key: Option<&'a str>) -> &mut Object<'a, S> {
-        let name = key.and_then(Name::of);
+        let name = key.and_then(PackedKey::of);
         let slot = name.map_or(0, |name| name.slot(self.known.len()));
         let index = match self.known[slot] {
             Some((other, index)) if Some(other) == name => index,

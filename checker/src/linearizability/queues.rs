@@ -27,14 +27,14 @@ use crate::spec::{Passage, Spec};
 
 /// Decides these entries, which are in order of invocation; returns `None` if the preconditions do not hold.
 pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
-    let mut values: BTreeMap<Value, Passed> = BTreeMap::new();
+    let mut values: BTreeMap<Value, EnqueueDequeuePair> = BTreeMap::new();
     let mut unseen: Vec<usize> = Vec::new();
     let mut outs: Vec<(Value, usize)> = Vec::new();
     let mut empty: Vec<usize> = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         match S::passage(&entry.op, entry.ret.as_ref())? {
             Passage::In(value) => {
-                let passed = Passed {
+                let passed = EnqueueDequeuePair {
                     way_in: index,
                     way_out: None,
                 };
@@ -57,8 +57,8 @@ pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
             _ => return Some(Answer::NotLinearizable),
         }
     }
-    let is_there = |passed: &Passed| passed.way_out.is_some() || entries[passed.way_in].is_required();
-    let passed: Vec<Passed> = values.into_values().filter(is_there).collect();
+    let is_there = |passed: &EnqueueDequeuePair| passed.way_out.is_some() || entries[passed.way_in].is_required();
+    let passed: Vec<EnqueueDequeuePair> = values.into_values().filter(is_there).collect();
     if empty.is_empty() {
         let Some(passed) = in_order(entries, passed, unseen) else {
             return Some(Answer::NotLinearizable);
@@ -88,7 +88,7 @@ pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
 /// guess at which value each unanswered dequeue took.
 fn with_empty<S: Spec>(
     entries: &[&Entry<S>],
-    mut passed: Vec<Passed>,
+    mut passed: Vec<EnqueueDequeuePair>,
     unseen: Vec<usize>,
     empty: &[usize],
 ) -> Option<Vec<u32>> {
@@ -103,9 +103,9 @@ fn with_empty<S: Spec>(
         }
     }
     let mut passed = in_order(entries, passed, unseen.collect())?;
-    let out_end = |passed: &Passed| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
-    let in_end = |passed: &Passed| end(entries[passed.way_in]).min(out_end(passed));
-    let out_call = |passed: &Passed| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
+    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
+    let in_end = |passed: &EnqueueDequeuePair| end(entries[passed.way_in]).min(out_end(passed));
+    let out_call = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
 
     // The spans in which the queue certainly holds something: from the first event on, up to the second.
     let mut filled: Vec<(u64, u64)> = passed.iter().map(|passed| (in_end(passed), out_call(passed))).collect();
@@ -146,7 +146,7 @@ fn with_empty<S: Spec>(
 
 /// The indexes of the operations that put a value in and took it out, if one did.
 #[derive(Clone, Copy, Debug)]
-struct Passed {
+struct EnqueueDequeuePair {
     way_in: usize,
     way_out: Option<usize>,
 }
@@ -156,12 +156,16 @@ fn end<S: Spec>(entry: &Entry<S>) -> u64 {
 }
 
 /// Returns the values in an order in which they can have passed; `None` if there is none.
-fn in_order<S: Spec>(entries: &[&Entry<S>], mut passed: Vec<Passed>, unseen: Vec<usize>) -> Option<Vec<Passed>> {
+fn in_order<S: Spec>(
+    entries: &[&Entry<S>],
+    mut passed: Vec<EnqueueDequeuePair>,
+    unseen: Vec<usize>,
+) -> Option<Vec<EnqueueDequeuePair>> {
     sort_by_number(&mut passed, |passed| entries[passed.way_in].call);
-    let out_end = |passed: &Passed| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
+    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
     // A value that came out had gone in by then.
-    let in_end = |passed: &Passed| end(entries[passed.way_in]).min(out_end(passed));
-    let out_call = |passed: &Passed| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
+    let in_end = |passed: &EnqueueDequeuePair| end(entries[passed.way_in]).min(out_end(passed));
+    let out_call = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
     let mut by_in_end: BTreeSet<(u64, usize)> = passed.iter().map(in_end).zip(0..).collect();
     let mut by_out_end: BTreeSet<(u64, usize)> = passed.iter().map(out_end).zip(0..).collect();
     // The values that can go in next, by the beginning of their dequeue.
@@ -193,7 +197,7 @@ fn in_order<S: Spec>(entries: &[&Entry<S>], mut passed: Vec<Passed>, unseen: Vec
 }
 
 /// Returns the operations in the order of their values, with each enqueue as early as possible.
-fn merged<S: Spec>(entries: &[&Entry<S>], passed: &[Passed]) -> Option<Vec<u32>> {
+fn merged<S: Spec>(entries: &[&Entry<S>], passed: &[EnqueueDequeuePair]) -> Option<Vec<u32>> {
     let ins: Vec<usize> = passed.iter().map(|passed| passed.way_in).collect();
     let outs: Vec<usize> = passed.iter().filter_map(|passed| passed.way_out).collect();
     // The first end from each index on.

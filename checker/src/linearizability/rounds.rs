@@ -146,8 +146,8 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
             Some(_) => (index, Err(None)),
         },
     );
-    let mut all: Vec<Undecided> = Vec::new();
-    let mut decided = Decided {
+    let mut all: Vec<UndecidedPartition> = Vec::new();
+    let mut decided = DecidedPartitions {
         decisions: partitions.iter().map(|_| None).collect(),
         engines: BTreeSet::new(),
         illegal: false,
@@ -156,7 +156,7 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
     for (index, easy) in easy {
         match easy {
             Ok((decision, engine)) => decided.note(index, decision, engine),
-            Err(blocked) => all.push(Undecided {
+            Err(blocked) => all.push(UndecidedPartition {
                 index,
                 entries: match is_over {
                     true => Vec::new(),
@@ -171,7 +171,7 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
 }
 
 /// A partition that must be searched.
-struct Undecided {
+struct UndecidedPartition {
     index: usize,
     entries: Vec<erased::Entry>,
     /// The entry that the greedy linearization could not get past, if it was tried.
@@ -179,7 +179,7 @@ struct Undecided {
 }
 
 /// The decisions so far.
-struct Decided {
+struct DecidedPartitions {
     /// By partition.
     decisions: Vec<Option<Decision>>,
     engines: BTreeSet<Engine>,
@@ -187,7 +187,7 @@ struct Decided {
     illegal: bool,
 }
 
-impl Decided {
+impl DecidedPartitions {
     fn note(&mut self, index: usize, decision: Decision, engine: Engine) {
         self.illegal |= decision == Decision::NotLinearizable;
         self.engines.insert(engine);
@@ -196,18 +196,18 @@ impl Decided {
 }
 
 /// Searches the undecided partitions in rounds.
-fn search(all: &[Undecided], mut decided: Decided, budget: &mut Budget) -> Decisions {
+fn search(all: &[UndecidedPartition], mut decided: DecidedPartitions, budget: &mut Budget) -> Decisions {
     let mut limit = budget.reached(0);
     let partitions: Vec<erased::Partition<'_>> = all.iter().map(|one| Partition::new(None, &one.entries)).collect();
-    let mut searched: Vec<Searched<'_>> = all
+    let mut searched: Vec<PartitionSearch<'_>> = all
         .iter()
         .zip(&partitions)
-        .map(|(one, partition)| Searched::new(one, partition))
+        .map(|(one, partition)| PartitionSearch::new(one, partition))
         .collect();
     let mut is_first_round = true;
     let mut steps = FIRST_ROUND_STEPS;
     while !searched.is_empty() && (is_first_round || !decided.illegal) && limit.is_none() {
-        let held = searched.iter().map(Searched::memory_bytes);
+        let held = searched.iter().map(PartitionSearch::memory_bytes);
         let round = Round {
             steps,
             held: AtomicU64::new(held.fold(0, u64::saturating_add)),
@@ -250,7 +250,7 @@ fn search(all: &[Undecided], mut decided: Decided, budget: &mut Budget) -> Decis
 }
 
 /// A partition that is being searched.
-struct Searched<'a> {
+struct PartitionSearch<'a> {
     index: usize,
     partition: &'a erased::Partition<'a>,
     /// Created when its turn comes.
@@ -264,8 +264,8 @@ struct Searched<'a> {
 /// Steps between two checks of the clock and the memory.
 const STEPS_BETWEEN_LOOKS: u64 = 1 << 15;
 
-impl<'a> Searched<'a> {
-    fn new(one: &Undecided, partition: &'a erased::Partition<'a>) -> Self {
+impl<'a> PartitionSearch<'a> {
+    fn new(one: &UndecidedPartition, partition: &'a erased::Partition<'a>) -> Self {
         Self {
             index: one.index,
             partition,
@@ -337,19 +337,19 @@ enum Progress<'a> {
     /// It has decided, or exceeds the memory limit.
     Finished(Decision),
     /// It continues in the next round, unless a limit was reached.
-    Paused(Searched<'a>, Option<Limit>),
+    Paused(PartitionSearch<'a>, Option<Limit>),
 }
 
 /// Maximum memory that a search takes for a step or an operation, in bytes, roughly.
 const BYTES_EACH: u64 = 512;
 
 impl Round {
-    fn steps(&self, one: &Searched<'_>) -> u64 {
+    fn steps(&self, one: &PartitionSearch<'_>) -> u64 {
         self.steps.max(first_round_steps(one.partition.entries.len()))
     }
 
     /// Returns true if no limit of steps or memory can be reached in this round, and it is worth more than one thread.
-    fn has_room(&self, searched: &[Searched<'_>], budget: &Budget) -> bool {
+    fn has_room(&self, searched: &[PartitionSearch<'_>], budget: &Budget) -> bool {
         let operations: usize = searched.iter().map(|one| one.partition.entries.len()).sum();
         // The search of a part of the history may take as many.
         let steps = searched
@@ -361,7 +361,7 @@ impl Round {
         operations >= SHARED_FROM && budget.steps_left() > steps && budget.reached(held).is_none()
     }
 
-    fn go_on<'a>(&self, mut one: Searched<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
+    fn go_on<'a>(&self, mut one: PartitionSearch<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
         let own = one.memory_bytes();
         let others = self.held.fetch_sub(own, Ordering::Relaxed).saturating_sub(own);
         let reached = match budget.reached(others.saturating_add(own)) {

@@ -70,14 +70,14 @@ impl Cluster {
 }
 
 /// Assigns a number to each value.
-struct Numbers {
+struct ValueNumbering {
     clusters: Vec<Cluster>,
     /// The numbers of small integers, kept separately since most histories count their values.
     small: Vec<u32>,
     others: HashMap<Value, u32>,
 }
 
-impl Numbers {
+impl ValueNumbering {
     fn new(initial: Value, operations: usize) -> Self {
         let mut numbers = Self {
             clusters: Vec::with_capacity(operations / 2),
@@ -120,7 +120,7 @@ struct Clusters<'a, S: Spec> {
 impl<'a, S: Spec> Clusters<'a, S> {
     /// Returns `None` if the precondition does not hold.
     fn new(entries: &'a [&'a Entry<S>]) -> Option<Self> {
-        let mut numbers = Numbers::new(initial::<S>(entries).value(), entries.len());
+        let mut numbers = ValueNumbering::new(initial::<S>(entries).value(), entries.len());
         // The number of the value that each operation reads.
         let mut reads_of: Vec<u32> = vec![NONE; entries.len()];
         for (index, entry) in entries.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Judges locks: two holders of one lock never both change the data that it guards.
+//! Checks locks: two holders of one lock never both change the data that it guards.
 //!
 //! A paused client may go on after its lock has ended and another client holds it: a lock alone protects nothing.
 //! So each change is a transaction that compares the lock's key: the store refuses it if the client no longer holds the
@@ -33,7 +33,7 @@ use crate::requests::{Format, History};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::erased::reader;
 use crate::spec::{Fields, ParseOperation, Register};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 use holders::Holders;
 
 /// The name of the specification and of its property.
@@ -63,7 +63,7 @@ struct Change<'a> {
 }
 
 /// The results of checking a history.
-struct Checked {
+struct LockResults {
     /// The first violation of each kind.
     anomalies: Vec<Anomaly>,
     /// Number of grants, and of those that followed another grant of the same lock.
@@ -76,21 +76,21 @@ struct Checked {
     overwritten: usize,
 }
 
-/// Judges a history of the workload `lock`.
+/// Checks a history of the workload `lock`.
 ///
 /// # Errors
 /// Fails if the events contradict each other, an operation is unknown, or another model is requested.
-pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let Checked {
+    let LockResults {
         anomalies,
         granted,
         handed_over,
         made,
         rejected,
         overwritten,
-    } = check(events, &operations, &clock_faults(events))?;
+    } = find_violations(events, &operations, &clock_faults(events))?;
     let draw = |id| labelled(&operations[id], describe(&operations[id]));
     let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
     let mut findings: Vec<_> = anomalies.into_iter().map(finding).collect();
@@ -99,7 +99,7 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         .then(|| check_values(events, &operations, options))
         .transpose()?
         .flatten();
-    findings.extend(by_values.iter().flat_map(|judgement| judgement.findings.clone()));
+    findings.extend(by_values.iter().flat_map(|verdict| verdict.findings.clone()));
     let plain = if_any(overwritten, |lost| {
         format!(
             "; {lost} overwrote another, which is expected on any store",
@@ -119,14 +119,17 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
             rejected = grouped(rejected)
         ),
     };
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut judgement = counted.found("order of changes", made + handed_over, findings, passed);
-    if let Some(open) = by_values.filter(|judgement| [Outcome::Unknown, Outcome::Error].contains(&judgement.outcome)) {
-        (judgement.outcome, judgement.detail) = (open.outcome, open.detail);
+    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut verdict = counted.found("order of changes", made + handed_over, findings, passed);
+    if let Some(open) = by_values.filter(|verdict| [Outcome::Unknown, Outcome::Error].contains(&verdict.outcome)) {
+        (verdict.outcome, verdict.detail) = (open.outcome, open.detail);
     }
-    judgement.findings.truncate(options.findings_max);
-    Ok(judgement)
+    verdict.findings.truncate(options.findings_max);
+    Ok(verdict)
 }
+
+#[doc(hidden)]
+pub use check as judge;
 
 /// Returns the periods in which a member's clock was wrong, so that leases could expire at any time.
 fn clock_faults(events: &[Event]) -> Periods {
@@ -135,7 +138,11 @@ fn clock_faults(events: &[Event]) -> Periods {
     }))
 }
 
-fn check(events: &[Event], operations: &[Operation], clock_faults: &Periods) -> Result<Checked, JudgeError> {
+fn find_violations(
+    events: &[Event],
+    operations: &[Operation],
+    clock_faults: &Periods,
+) -> Result<LockResults, CheckError> {
     let changes = changes(operations)?;
     let holders = Holders::new(operations, &changes, clock_faults);
     // The changes that took effect: by whether they are guarded, by key, and by the value that they were built on.
@@ -171,7 +178,7 @@ fn check(events: &[Event], operations: &[Operation], clock_faults: &Periods) -> 
     };
     let is_rejected =
         |(index, change): &(&usize, &Change)| !change.took_effect && operations[**index].ending == Ending::Ok;
-    Ok(Checked {
+    Ok(LockResults {
         anomalies: of_requests
             .into_iter()
             .chain(kinds.into_iter().filter_map(first))
@@ -189,7 +196,7 @@ fn check_values(
     events: &[Event],
     operations: &[Operation],
     options: &Options,
-) -> Result<Option<Judgement>, JudgeError> {
+) -> Result<Option<HistoryVerdict>, CheckError> {
     let lacks_revision = |one: &Operation| one.ending == Ending::Ok && one.revision.is_none() && request(one).is_some();
     if !operations.iter().any(lacks_revision) {
         return Ok(None);
@@ -330,7 +337,7 @@ fn plain(value: &Value) -> String {
 }
 
 /// Measures sensitivity. A window keeps only the reads of values that were written in it.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let clock_faults = clock_faults(events);
     let is_violated = |window: &[Operation]| {
@@ -338,7 +345,7 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
         let is_explained =
             |one: &&Operation| one.function != "look" || one.output.is_null() || written.contains(&one.output);
         let window: Vec<Operation> = window.iter().filter(is_explained).cloned().collect();
-        Ok(!check(&[], &window, &clock_faults)?.anomalies.is_empty())
+        Ok(!find_violations(&[], &window, &clock_faults)?.anomalies.is_empty())
     };
     let errors: [windows::Injection; 2] = [
         (Mutation::StaleRead, |window| hide_change(window, 1)),
@@ -371,8 +378,8 @@ fn hide_change(window: &mut [Operation], reads: usize) -> Option<()> {
 mod tests {
     use super::*;
 
-    /// Judges changes, each with its key, the value it builds on, whether it compares the lock's key, and its success.
-    fn judged(changes: &[(&str, i64, bool, bool)]) -> Judgement {
+    /// Checks changes, each with its key, the value it builds on, whether it compares the lock's key, and its success.
+    fn checked(changes: &[(&str, i64, bool, bool)]) -> HistoryVerdict {
         let mut events: Vec<Event> = Vec::new();
         for (index, (key, expect, compares, changed)) in changes.iter().enumerate() {
             let lock = if *compares { r#","lock":"lock-0/5""# } else { "" };
@@ -386,16 +393,16 @@ mod tests {
             );
             events.extend([invoked, completed].map(|line| serde_json::from_str::<Event>(&line).expect("an event")));
         }
-        judge(&events, &Options::default()).expect("a history of locks")
+        check(&events, &Options::default()).expect("a history of locks")
     }
 
     #[test]
     fn each_change_builds_on_the_one_before() {
-        let held = judged(&[("a", 1, true, true), ("a", 100, true, true), ("b", 1, true, true)]);
+        let held = checked(&[("a", 1, true, true), ("a", 100, true, true), ("b", 1, true, true)]);
         assert_eq!(held.outcome, Outcome::Pass);
-        let refused = judged(&[("a", 1, true, true), ("a", 1, true, false)]);
+        let refused = checked(&[("a", 1, true, true), ("a", 1, true, false)]);
         assert_eq!(refused.outcome, Outcome::Pass, "the store refused the second holder");
-        let both = judged(&[("a", 1, true, true), ("a", 1, true, true)]);
+        let both = checked(&[("a", 1, true, true), ("a", 1, true, true)]);
         assert_eq!(
             (both.outcome, both.findings[0].class),
             (Outcome::Fail, AnomalyClass::LostUpdate)
@@ -405,14 +412,14 @@ mod tests {
 
     #[test]
     fn a_lock_that_is_never_granted_was_not_tested() {
-        let never = judged(&[]);
+        let never = checked(&[]);
         assert_eq!(never.outcome, Outcome::Vacuous);
         assert!(never.detail.starts_with("no lock was ever granted"), "{}", never.detail);
     }
 
     #[test]
     fn updates_are_lost_where_the_lock_is_not_compared_and_that_is_said() {
-        let lost = judged(&[("a", 1, false, true), ("a", 1, false, true), ("b", 1, true, true)]);
+        let lost = checked(&[("a", 1, false, true), ("a", 1, false, true), ("b", 1, true, true)]);
         assert_eq!(lost.outcome, Outcome::Pass);
         assert!(
             lost.detail

@@ -14,14 +14,14 @@ use crate::spec::erased::Entry;
 
 /// A starting point: the state, and the operations that follow.
 #[derive(Clone, Debug)]
-pub struct Late {
+pub struct LateStart {
     pub start: Erased,
     pub entries: Vec<Entry>,
 }
 
 /// Returns the last starting points that leave at least `least` entries that certainly changed something: one with any
 /// state, then one with the initial state, as far as there are any. The entries are in order of their calls.
-pub fn beginnings(entries: &[Entry], least: usize) -> Vec<Late> {
+pub fn beginnings(entries: &[Entry], least: usize) -> Vec<LateStart> {
     let fresh: Erased = initial(entries);
     let calls = entries
         .iter()
@@ -60,7 +60,7 @@ pub fn beginnings(entries: &[Entry], least: usize) -> Vec<Late> {
     let late = latest.into_iter().flatten().map(|(moment, left, start)| {
         let entries = entries.iter();
         let entries = entries.filter(|entry| entry.call > moment || left.contains(&entry.call));
-        Late {
+        LateStart {
             start,
             entries: entries.cloned().collect(),
         }

@@ -18,7 +18,7 @@ use crate::explain::draw;
 use crate::linearizability::initial;
 use crate::linearizability::rounds::Decision;
 use crate::minimise::minimise_erased;
-use crate::objects::{Judged, explained};
+use crate::objects::{ObjectDecisions, explained};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Erased, Spec};
 use crate::verdict::{Judgement, Options};
@@ -63,7 +63,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         samples.extend(sampled.take(SAMPLES_MAX));
         decided
     };
-    let judged = Judged::new(&entries, |_, _| true, decide_and_sample, budget.clone());
+    let judged = ObjectDecisions::new(&entries, |_, _| true, decide_and_sample, budget.clone());
 
     // By key: the state that an excerpt starts from.
     let starts = RefCell::new(BTreeMap::new());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::linearizability::wgl::failures::is_within;
 
 /// The number of indeterminate operations that are linearized, by class, sorted, without zeros.
-pub type Used = Arc<[(u32, u32)]>;
+pub type UsedIndeterminate = Arc<[(u32, u32)]>;
 
 /// The rest of a configuration: the linearized open operations, and a fingerprint of the state.
 pub type Key = (u128, u128);
@@ -17,12 +17,12 @@ pub type Key = (u128, u128);
 /// The minimal sets of indeterminate operations met so far, by the rest of the configuration.
 #[derive(Debug, Default)]
 pub struct Antichains {
-    met: HashMap<Key, Vec<Used>>,
+    met: HashMap<Key, Vec<UsedIndeterminate>>,
 }
 
 impl Antichains {
     /// Returns whether the configuration is new and not dominated, and records it in that case.
-    pub fn admit(&mut self, key: Key, used: &Used) -> bool {
+    pub fn admit(&mut self, key: Key, used: &UsedIndeterminate) -> bool {
         let met = self.met.entry(key).or_default();
         if met.iter().any(|other| is_within(other, used)) {
             return false;
@@ -33,7 +33,7 @@ impl Antichains {
     }
 
     /// Returns whether no configuration that was admitted later dominates this one.
-    pub fn holds(&self, key: Key, used: &Used) -> bool {
+    pub fn holds(&self, key: Key, used: &UsedIndeterminate) -> bool {
         self.met.get(&key).is_some_and(|met| met.contains(used))
     }
 }
@@ -44,7 +44,7 @@ pub fn count(used: &[(u32, u32)], class: u32) -> u32 {
 }
 
 /// Adds one operation of a class.
-pub fn one_more(used: &Used, class: u32) -> Used {
+pub fn one_more(used: &UsedIndeterminate, class: u32) -> UsedIndeterminate {
     let mut more = used.to_vec();
     match more.binary_search_by_key(&class, |(class, _)| *class) {
         Ok(index) => more[index].1 += 1,

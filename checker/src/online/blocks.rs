@@ -24,7 +24,7 @@ struct Block {
 
 /// The blocks that no operation can join without a conflict, as of some moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Dead {
+pub struct ClosedBlocks {
     /// The maximum last call of all blocks with a first end before the moment, and the index of that block.
     furthest: (u64, usize),
     /// The maximum last call of the other blocks.
@@ -74,8 +74,8 @@ impl Blocks {
 
     /// Returns the blocks that are dead if every operation that ends later was called at `watermark` or later: another
     /// block has its first end before that, and its last call after the first end of this one.
-    pub fn dead(&self, watermark: u64) -> Dead {
-        let mut dead = Dead {
+    pub fn dead(&self, watermark: u64) -> ClosedBlocks {
+        let mut dead = ClosedBlocks {
             furthest: (0, usize::MAX),
             second: 0,
         };
@@ -92,11 +92,11 @@ impl Blocks {
     }
 
     /// Returns whether the block with this number is dead.
-    pub fn is_dead(&self, number: u64, dead: &Dead) -> bool {
+    pub fn is_dead(&self, number: u64, dead: &ClosedBlocks) -> bool {
         self.is_dead_at(self.index_of(number), dead)
     }
 
-    fn is_dead_at(&self, index: usize, dead: &Dead) -> bool {
+    fn is_dead_at(&self, index: usize, dead: &ClosedBlocks) -> bool {
         let others = if index == dead.furthest.1 {
             dead.second
         } else {
@@ -106,7 +106,7 @@ impl Blocks {
     }
 
     /// Drops the oldest dead blocks. Those after a live one are few: they were open at its first end.
-    pub fn forget(&mut self, dead: &Dead) {
+    pub fn forget(&mut self, dead: &ClosedBlocks) {
         let count = (0..self.blocks.len())
             .take_while(|index| self.is_dead_at(*index, dead))
             .count();

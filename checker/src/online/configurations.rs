@@ -16,9 +16,9 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::Reason;
-use super::antichain::{Antichains, Key, Used, count, one_more};
+use super::antichain::{Antichains, Key, UsedIndeterminate, count, one_more};
 use super::delayed::Object;
-use super::key::Stop;
+use super::key::StopReason;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{Entry, Op};
 use crate::spec::{Class, Erased, Spec};
@@ -65,7 +65,7 @@ struct Configuration {
     state: Erased,
     /// The bits of the open operations that are linearized.
     linearized: u128,
-    used: Used,
+    used: UsedIndeterminate,
     /// The higher, the less likely.
     cost: u32,
 }
@@ -137,16 +137,16 @@ impl Closure {
 
 impl Configurations {
     /// Handles the end of the operation that was called at `call`: every configuration must have it linearized.
-    pub fn ended(&mut self, call: u64) -> Result<(), Stop> {
+    pub fn ended(&mut self, call: u64) -> Result<(), StopReason> {
         let ended = self
             .open
             .iter()
             .find(|open| open.entry.call == call)
-            .ok_or(Stop::GivenUp)?;
+            .ok_or(StopReason::GivenUp)?;
         let Open { bit, reads, bound, .. } = *ended;
         if let Some(revision) = ended.revision {
             if revision < bound || revision == bound && !reads && bound > 0 {
-                return Err(Stop::Violated(Reason::Older));
+                return Err(StopReason::Violated(Reason::Older));
             }
             self.newest = self.newest.max(revision);
         }
@@ -159,7 +159,7 @@ impl Configurations {
     }
 
     /// Linearizes the open operation with this bit in all configurations.
-    fn linearize(&mut self, bit: u128) -> Result<(), Stop> {
+    fn linearize(&mut self, bit: u128) -> Result<(), StopReason> {
         let mut closure = Closure {
             bit,
             ..Closure::default()
@@ -201,8 +201,8 @@ impl Configurations {
         self.drop_late_choices(&mut done);
         if done.is_empty() {
             return Err(match self.is_complete {
-                true => Stop::Violated(Reason::NoOrder),
-                false => Stop::GivenUp,
+                true => StopReason::Violated(Reason::NoOrder),
+                false => StopReason::GivenUp,
             });
         }
         if !self.is_complete {
@@ -419,7 +419,7 @@ impl Object for Configurations {
             all: vec![Configuration {
                 state,
                 linearized: 0,
-                used: Used::from([]),
+                used: UsedIndeterminate::from([]),
                 cost: 0,
             }],
             open: Vec::new(),
@@ -440,16 +440,16 @@ impl Object for Configurations {
         }
     }
 
-    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
+    fn begin(&mut self, entry: Entry) -> Result<(), StopReason> {
         self.steps_left = STEPS_MAX.min(self.steps_left + STEPS_EACH);
         if !entry.is_required() {
             self.add_indeterminate(entry.op, entry.call);
             return Ok(());
         }
-        let ret = entry.ret.as_ref().ok_or(Stop::GivenUp)?;
+        let ret = entry.ret.as_ref().ok_or(StopReason::GivenUp)?;
         let taken = self.open.iter().fold(0, |taken, open| taken | open.bit);
         if self.open.len() == OPEN_MAX {
-            return Err(Stop::GivenUp);
+            return Err(StopReason::GivenUp);
         }
         let class = Erased::class(&entry.op, Some(ret));
         let open = Open {
@@ -473,7 +473,7 @@ impl Object for Configurations {
         Ok(())
     }
 
-    fn end(&mut self, call: u64) -> Result<(), Stop> {
+    fn end(&mut self, call: u64) -> Result<(), StopReason> {
         self.ended(call)?;
         self.past += 1;
         if self.past == PAST_MAX {

@@ -1,7 +1,7 @@
 //! Follows objects of any kind, with a small delay.
 //!
 //! The effect of an operation is known when it ends, and guessing it earlier would cost a search for each guess. So an
-//! event is judged once the outcomes of all operations that were open at that time are known: a violation is reported
+//! event is checked once the outcomes of all operations that were open at that time are known: a violation is reported
 //! when the last of those has ended, which takes as long as a client waits for an answer. Then there are few possible
 //! orders, and mostly one.
 //!
@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 use tribunal_history::operation::PairError;
 use tribunal_history::{CompletionView, Ending, EventView, InvocationView, NodeId, Operation, ProcessId, Seq};
 
-use super::key::Stop;
+use super::key::StopReason;
 use super::{Follow, Followed, Reason, Violation, in_order};
 use crate::linearizability::QuickMap;
 use crate::spec::erased::{Entry, Op, Reader, Ret};
 use crate::spec::{Erased, Spec};
-use crate::verdict::JudgeError;
+use crate::verdict::CheckError;
 
 /// One object, which receives its events in order: each operation when it begins, with its outcome.
 pub trait Object: Clone + Send {
@@ -37,11 +37,11 @@ pub trait Object: Clone + Send {
     }
 
     /// Handles the beginning of an operation. One without an end is indeterminate.
-    fn begin(&mut self, entry: Entry) -> Result<(), Stop>;
+    fn begin(&mut self, entry: Entry) -> Result<(), StopReason>;
 
     /// Handles the end of the operation that was called at `call`, which has taken effect. The beginning may be
     /// missing, if there was no room for the object then.
-    fn end(&mut self, call: u64) -> Result<(), Stop>;
+    fn end(&mut self, call: u64) -> Result<(), StopReason>;
 
     /// Returns the number of items in memory.
     fn remembered(&self) -> usize;
@@ -93,7 +93,7 @@ struct Pending {
     op: Op,
     ret: Option<Ret>,
     is_open: bool,
-    /// True if the end is still to be judged.
+    /// True if the end is still to be checked.
     will_end: bool,
 }
 
@@ -124,7 +124,7 @@ impl<T: Object> Delayed<T> {
         }
     }
 
-    fn invoked(&mut self, invocation: &InvocationView<'_>) -> Result<(), JudgeError> {
+    fn invoked(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
         let InvocationView { seq, process, .. } = *invocation;
         self.followed.operations += 1;
         let operation = Operation {
@@ -169,7 +169,7 @@ impl<T: Object> Delayed<T> {
         }
     }
 
-    fn completed(&mut self, completion: &CompletionView<'_>) -> Result<(), JudgeError> {
+    fn completed(&mut self, completion: &CompletionView<'_>) -> Result<(), CheckError> {
         let CompletionView { seq, process, .. } = *completion;
         let number = self
             .open
@@ -186,7 +186,7 @@ impl<T: Object> Delayed<T> {
             complete(&mut operation);
             let (op, _) = self.reader.parse(&operation)?;
             if completion.ending != Ending::Info {
-                let _ = self.on(&op, |_| Err(Stop::GivenUp));
+                let _ = self.on(&op, |_| Err(StopReason::GivenUp));
             }
             return Ok(());
         }
@@ -206,7 +206,7 @@ impl<T: Object> Delayed<T> {
         Ok(())
     }
 
-    /// Judges all events whose outcomes are known, up to a violation.
+    /// Checks all events whose outcomes are known, up to a violation.
     fn catch_up(&mut self) -> Option<Violation> {
         while let Some(&(number, moment)) = self.events.front() {
             let index = (number - self.first) as usize;
@@ -217,7 +217,7 @@ impl<T: Object> Delayed<T> {
                 self.stop_waiting(index);
             }
             self.events.pop_front();
-            let violation = self.judge(index, moment);
+            let violation = self.check(index, moment);
             self.forget_finished();
             if violation.is_some() {
                 return violation;
@@ -242,7 +242,7 @@ impl<T: Object> Delayed<T> {
     }
 
     /// Passes an event to its object.
-    fn judge(&mut self, index: usize, moment: Moment) -> Option<Violation> {
+    fn check(&mut self, index: usize, moment: Moment) -> Option<Violation> {
         let pending = &mut self.pending[index];
         let call = pending.operation.invoked.0;
         let op = pending.op.clone();
@@ -278,7 +278,7 @@ impl<T: Object> Delayed<T> {
         };
         let begin = |entry: Entry| {
             move |object: &mut T| match Erased::looks_back(&entry.op) {
-                true => Err(Stop::GivenUp),
+                true => Err(StopReason::GivenUp),
                 false => object.begin(entry),
             }
         };
@@ -294,7 +294,7 @@ impl<T: Object> Delayed<T> {
     }
 
     /// Runs `act` on the object that `op` concerns, unless it is over. An error is the reason for a violation.
-    fn on(&mut self, op: &Op, act: impl FnOnce(&mut T) -> Result<(), Stop>) -> Result<(), Reason> {
+    fn on(&mut self, op: &Op, act: impl FnOnce(&mut T) -> Result<(), StopReason>) -> Result<(), Reason> {
         let key = Erased::partition(op).unwrap_or_default();
         if !self.objects.contains_key(key) {
             self.followed.keys += 1;
@@ -316,8 +316,8 @@ impl<T: Object> Delayed<T> {
         };
         match act(&mut object) {
             Ok(()) => {}
-            Err(Stop::Violated(reason)) => return Err(reason),
-            Err(Stop::GivenUp) => {
+            Err(StopReason::Violated(reason)) => return Err(reason),
+            Err(StopReason::GivenUp) => {
                 self.followed.given_up += 1;
                 return Ok(());
             }
@@ -345,7 +345,7 @@ impl<T: Object> Delayed<T> {
 }
 
 impl<T: Object> Follow for Delayed<T> {
-    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, JudgeError> {
+    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
         in_order(&mut self.previous, event.seq())?;
         match &event {
             EventView::Invoke(invocation) => self.invoked(invocation)?,

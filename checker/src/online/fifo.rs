@@ -17,7 +17,7 @@ use tribunal_history::Value;
 
 use super::Reason;
 use super::delayed::Object;
-use super::key::Stop;
+use super::key::StopReason;
 use crate::spec::erased::{Entry, Op};
 use crate::spec::{Erased, Passage, Spec};
 
@@ -95,7 +95,7 @@ impl Fifo {
     }
 
     /// Lets indeterminate dequeues remove the values at these indexes, except those that another dequeue returned.
-    fn take(&mut self, indexes: &[usize]) -> Result<(), Stop> {
+    fn take(&mut self, indexes: &[usize]) -> Result<(), StopReason> {
         let got = |index: &&usize| self.outs.iter().any(|(_, out)| *out == self.values[**index].value);
         let taken: Vec<usize> = indexes.iter().filter(|index| !got(index)).copied().collect();
         if taken.len() > self.takers {
@@ -113,22 +113,22 @@ impl Fifo {
     }
 
     /// Returns the result for an event that has no explanation.
-    fn stop(&self) -> Stop {
+    fn stop(&self) -> StopReason {
         match self.repeats {
-            true => Stop::GivenUp,
-            false => Stop::Violated(Reason::NoOrder),
+            true => StopReason::GivenUp,
+            false => StopReason::Violated(Reason::NoOrder),
         }
     }
 
     /// Makes a value come out for the dequeue that was called at `call` and is ending.
-    fn force_out(&mut self, call: u64, value: &Value) -> Result<(), Stop> {
+    fn force_out(&mut self, call: u64, value: &Value) -> Result<(), StopReason> {
         let equal: Vec<usize> = (0..self.values.len())
             .filter(|index| self.values[*index].value == *value)
             .collect();
         match equal[..] {
             [] => {}
             [index] => self.take(&self.before(index).collect::<Vec<_>>())?,
-            _ => return Err(Stop::GivenUp),
+            _ => return Err(StopReason::GivenUp),
         }
         if self.got.iter().any(|(other, _)| *other == call) {
             return Ok(());
@@ -141,14 +141,14 @@ impl Fifo {
     }
 
     /// Makes the queue empty for a dequeue that found it empty and is ending.
-    fn force_empty(&mut self, empty: &Empty) -> Result<(), Stop> {
+    fn force_empty(&mut self, empty: &Empty) -> Result<(), StopReason> {
         let is_left = |index: &usize| self.values[*index].end < empty.call;
         let left: Vec<usize> = (0..self.values.len()).filter(is_left).collect();
         match empty.nearly {
-            _ if empty.may_hold => Err(Stop::GivenUp),
+            _ if empty.may_hold => Err(StopReason::GivenUp),
             _ if self.takers == 0 => Err(self.stop()),
             Some((count, takers)) if count == left.len() && count <= takers => self.take(&left),
-            _ => Err(Stop::GivenUp),
+            _ => Err(StopReason::GivenUp),
         }
     }
 }
@@ -162,10 +162,10 @@ impl Object for Fifo {
         Self::default()
     }
 
-    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
+    fn begin(&mut self, entry: Entry) -> Result<(), StopReason> {
         let call = entry.call;
         self.now = call;
-        match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(Stop::GivenUp)? {
+        match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(StopReason::GivenUp)? {
             Passage::In(value) => {
                 self.repeats |= self.values.iter().any(|other| other.value == value);
                 self.repeats |= self.got.iter().any(|(_, other)| *other == value) || self.twice.contains(&value);
@@ -187,7 +187,7 @@ impl Object for Fifo {
         Ok(())
     }
 
-    fn end(&mut self, call: u64) -> Result<(), Stop> {
+    fn end(&mut self, call: u64) -> Result<(), StopReason> {
         if let Some(ended) = self.values.iter().find(|value| value.call == call) {
             self.now = ended.end;
         } else if let Some((_, value)) = self.outs.iter().find(|(other, _)| *other == call) {

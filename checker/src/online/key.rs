@@ -26,10 +26,10 @@ use crate::linearizability::QuickMap;
 
 /// The reason why a key is no longer followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopReason {
     /// The key is violated.
     Violated(Reason),
-    /// The key cannot be judged, for example because values repeat.
+    /// The key cannot be checked, for example because values repeat.
     GivenUp,
 }
 
@@ -41,12 +41,12 @@ struct RequestedValue {
     /// The value that this operation expects.
     from: Option<ValueId>,
     /// The state of the value, if it took effect: an operation that depends on it has ended.
-    made: Option<Made>,
+    made: Option<WrittenValue>,
 }
 
 /// A value that took effect.
 #[derive(Clone, Copy, Debug)]
-struct Made {
+struct WrittenValue {
     /// The first end of any value made after it in its block; no operation on it may be called later.
     limit: u64,
     /// The number of its block.
@@ -57,7 +57,7 @@ struct Made {
     has_ended: bool,
 }
 
-impl Made {
+impl WrittenValue {
     /// Creates a value of a block. The last one that takes effect has been seen by an operation.
     fn new(block: u64, is_last: bool) -> Self {
         Self {
@@ -98,7 +98,7 @@ impl Default for Key {
         let initial = RequestedValue {
             call: 0,
             from: None,
-            made: Some(Made::new(blocks.begin(0, 0), true)),
+            made: Some(WrittenValue::new(blocks.begin(0, 0), true)),
         };
         Self {
             values: std::iter::once((ValueId::NULL, initial)).collect(),
@@ -117,12 +117,12 @@ impl Key {
     }
 
     /// Handles a call that may set `to`, whatever the value is, or if it is `from`.
-    pub fn requested(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), Stop> {
+    pub fn requested(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), StopReason> {
         if self.indeterminate.contains_key(&to) {
-            return Err(Stop::GivenUp);
+            return Err(StopReason::GivenUp);
         }
         match self.values.entry(to) {
-            Entry::Occupied(_) => Err(Stop::GivenUp),
+            Entry::Occupied(_) => Err(StopReason::GivenUp),
             Entry::Vacant(vacant) => {
                 vacant.insert(RequestedValue { call, from, made: None });
                 Ok(())
@@ -131,14 +131,14 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call` and did not set `to`.
-    pub fn withdrawn(&mut self, call: u64, to: ValueId) -> Result<(), Stop> {
+    pub fn withdrawn(&mut self, call: u64, to: ValueId) -> Result<(), StopReason> {
         match self.values.entry(to) {
             Entry::Occupied(requested) if requested.get().call == call && requested.get().made.is_none() => {
                 requested.remove();
                 Ok(())
             }
             // The value was seen. If it has died since, another operation may have requested it again.
-            _ => Err(Stop::Violated(Reason::DidNotHappen)),
+            _ => Err(StopReason::Violated(Reason::DidNotHappen)),
         }
     }
 
@@ -153,7 +153,7 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call`, and set `value` if `is_maker` or else observed it.
-    pub fn ended(&mut self, call: u64, now: u64, value: ValueId, is_maker: bool) -> Result<(), Stop> {
+    pub fn ended(&mut self, call: u64, now: u64, value: ValueId, is_maker: bool) -> Result<(), StopReason> {
         let (block, last_call) = match self.values.get_mut(&value) {
             // The value was seen and has died while this operation was still open, so it does not affect live values.
             // The call is included in its zone.
@@ -163,7 +163,7 @@ impl Key {
                 from, made: Some(made), ..
             }) => {
                 if made.limit < call {
-                    return Err(Stop::Violated(Reason::NotCurrent));
+                    return Err(StopReason::Violated(Reason::NotCurrent));
                 }
                 let (block, from) = (made.block, *from);
                 if !std::mem::replace(&mut made.has_ended, true) {
@@ -178,20 +178,20 @@ impl Key {
                 made,
             }) => {
                 let block = self.blocks.begin(now, call.max(*requested_at));
-                *made = Some(Made::new(block, true));
+                *made = Some(WrittenValue::new(block, true));
                 return Ok(());
             }
             _ => self.make(call, now, value)?,
         };
         if self.blocks.join(block, last_call) {
-            return Err(Stop::Violated(Reason::Overlap));
+            return Err(StopReason::Violated(Reason::Overlap));
         }
         Ok(())
     }
 
     /// Makes `value`, which is seen for the first time, take effect, together with all values that it was made from.
     /// Returns its block, and the last call that joins the block with it.
-    fn make(&mut self, call: u64, now: u64, value: ValueId) -> Result<(u64, u64), Stop> {
+    fn make(&mut self, call: u64, now: u64, value: ValueId) -> Result<(u64, u64), StopReason> {
         let mut last_call = call;
         let mut next = value;
         // The values that take effect with it, the last one first.
@@ -202,25 +202,25 @@ impl Key {
                 self.values.insert(next, unseen);
                 Some(unseen)
             });
-            let RequestedValue { call, from, .. } = requested.ok_or(Stop::Violated(Reason::NotCurrent))?;
+            let RequestedValue { call, from, .. } = requested.ok_or(StopReason::Violated(Reason::NotCurrent))?;
             last_call = last_call.max(call);
             self.chain.push((next, from));
             let Some(from) = from else { break None };
             if let Some(made) = self.values.get_mut(&from).and_then(|before| before.made.as_mut()) {
                 if std::mem::replace(&mut made.has_next, true) {
-                    return Err(Stop::Violated(Reason::Replaced));
+                    return Err(StopReason::Violated(Reason::Replaced));
                 }
                 break Some(made.block);
             }
             if self.chain.iter().any(|(value, _)| *value == from) {
-                return Err(Stop::Violated(Reason::Replaced));
+                return Err(StopReason::Violated(Reason::Replaced));
             }
             next = from;
         };
         let block = joined.unwrap_or_else(|| self.blocks.begin(now, last_call));
         for (index, (value, _)) in self.chain.iter().enumerate() {
             if let Some(requested) = self.values.get_mut(value) {
-                requested.made = Some(Made::new(block, index == 0));
+                requested.made = Some(WrittenValue::new(block, index == 0));
             }
         }
         self.limit(self.chain[0].1, now);

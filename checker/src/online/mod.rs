@@ -1,4 +1,4 @@
-//! Judges a history while it is recorded. Memory is needed only for open operations, live values and indeterminate
+//! Checks a history while it is recorded. Memory is needed only for open operations, live values and indeterminate
 //! operations, however long the history is.
 //!
 //! A prefix without an explanation can never be explained by later events. So a violation is reported while the history
@@ -11,8 +11,8 @@
 //!   (`delayed`). Sets (`set`) and queues (`fifo`) need no search. Any other object is followed by its possible states
 //!   (`configurations`).
 //!
-//! An object that cannot be followed like this is given up, which is counted; [`judge`](crate::judge()) decides it at
-//! the end. The online verdicts *violated* and *holds* never contradict those of the engines behind `judge`.
+//! An object that cannot be followed like this is given up, which is counted; [`check`](crate::check()) decides it at
+//! the end. The online verdicts *violated* and *holds* never contradict those of the engines behind `check`.
 //!
 //! ```
 //! use tribunal_checker::online::{Follow, Zones};
@@ -40,7 +40,7 @@ pub use crate::registry::follow;
 use crate::spec::erased::reader;
 use crate::spec::words::Words;
 use crate::spec::{FifoQueue, Recorded, Set};
-use crate::verdict::JudgeError;
+use crate::verdict::CheckError;
 
 mod antichain;
 mod blocks;
@@ -66,10 +66,10 @@ pub use zones::Zones;
 pub trait Follow: Send {
     /// Processes the next event. A violation is reported once, as soon as it is certain; several at the same time are
     /// reported with one event each.
-    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, JudgeError>;
+    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError>;
 
     /// Like [`look`](Self::look), for a recorded event.
-    fn event(&mut self, event: &Event) -> Result<Option<Violation>, JudgeError> {
+    fn event(&mut self, event: &Event) -> Result<Option<Violation>, CheckError> {
         self.look(event.into())
     }
 
@@ -103,7 +103,7 @@ pub(crate) fn set() -> Box<dyn Follow> {
 }
 
 /// Records the number of the next event, which must be greater than the previous one.
-fn in_order(previous: &mut Option<Seq>, seq: Seq) -> Result<(), JudgeError> {
+fn in_order(previous: &mut Option<Seq>, seq: Seq) -> Result<(), CheckError> {
     if let Some(previous) = previous.filter(|previous| *previous >= seq) {
         return Err(PairError::OutOfOrder { seq, previous }.into());
     }
@@ -126,7 +126,7 @@ pub struct Violation {
     pub reason: Reason,
 }
 
-/// The reason for a violation, as known at the time of the event. The final judgement has a finding with all operations
+/// The reason for a violation, as known at the time of the event. The final verdict has a finding with all operations
 /// that show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {

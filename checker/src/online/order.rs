@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use tribunal_history::Revision;
 
 use super::effect::{Effect, may_make};
-use super::key::Stop;
+use super::key::StopReason;
 use super::value_id::ValueId;
 use crate::linearizability::QuickMap;
 use crate::spec::words::Request;
@@ -96,13 +96,13 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
-    pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), Stop> {
+    pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), StopReason> {
         let Open { bound, .. } = self.over(call);
-        let revision = revision.ok_or(Stop::GivenUp)?.0;
+        let revision = revision.ok_or(StopReason::GivenUp)?.0;
         let is_read = effect.is_read();
         let is_behind = if is_read { revision >= bound } else { revision > bound };
         if !is_behind || self.waiting.len() >= WAITING_MAX {
-            return Err(Stop::GivenUp);
+            return Err(StopReason::GivenUp);
         }
         self.seen = self.seen.max(revision);
         if self.waiting.is_empty() && revision <= self.final_up_to() {
@@ -118,13 +118,13 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and failed.
-    pub fn failed(&mut self, call: u64) -> Result<(), Stop> {
+    pub fn failed(&mut self, call: u64) -> Result<(), StopReason> {
         self.over(call);
         self.settle(self.final_up_to())
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
-    pub fn ended_indeterminate(&mut self, call: u64) -> Result<(), Stop> {
+    pub fn ended_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
         let open = self.over(call);
         self.add_indeterminate(open);
         self.settle(self.final_up_to())
@@ -162,7 +162,7 @@ impl Order {
     }
 
     /// Replays the waiting operations up to `revision`.
-    fn settle(&mut self, revision: i64) -> Result<(), Stop> {
+    fn settle(&mut self, revision: i64) -> Result<(), StopReason> {
         while let Some(first) = self.waiting.first_entry() {
             if first.key().revision > revision {
                 break;
@@ -173,7 +173,7 @@ impl Order {
         Ok(())
     }
 
-    fn replay(&mut self, revision: i64, effect: Effect) -> Result<(), Stop> {
+    fn replay(&mut self, revision: i64, effect: Effect) -> Result<(), StopReason> {
         if let Some(held) = effect.after(self.held) {
             self.held = held;
             return Ok(());
@@ -185,22 +185,22 @@ impl Order {
             }
             None => self.guess(effect, revision)?,
         };
-        self.held = effect.after(held).ok_or(Stop::GivenUp)?;
+        self.held = effect.after(held).ok_or(StopReason::GivenUp)?;
         Ok(())
     }
 
     /// Linearizes indeterminate operations that make `value`, before `revision`.
-    fn make(&mut self, value: ValueId, revision: i64) -> Result<(), Stop> {
+    fn make(&mut self, value: ValueId, revision: i64) -> Result<(), StopReason> {
         let mut wanted = value;
         loop {
-            let indeterminate = self.indeterminate.get_mut(&wanted).ok_or(Stop::GivenUp)?;
+            let indeterminate = self.indeterminate.get_mut(&wanted).ok_or(StopReason::GivenUp)?;
             let fitting = (0..indeterminate.len()).filter(|&index| indeterminate[index].bound < revision);
             // Prefer an operation without an expected value, then one that expects the current value.
             let index = fitting.min_by_key(|&index| match may_make(indeterminate[index].request) {
                 Some((Some(from), _)) => (1 + u8::from(from != self.held), indeterminate[index].call),
                 _ => (0, indeterminate[index].call),
             });
-            let open = indeterminate.remove(index.ok_or(Stop::GivenUp)?);
+            let open = indeterminate.remove(index.ok_or(StopReason::GivenUp)?);
             if indeterminate.is_empty() {
                 self.indeterminate.remove(&wanted);
             }
@@ -214,7 +214,7 @@ impl Order {
 
     /// Linearizes the oldest indeterminate operation that makes `effect` possible, before `revision`. Returns the value
     /// that it sets.
-    fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, Stop> {
+    fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, StopReason> {
         let after = |open: &Open| match may_make(open.request)? {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
@@ -223,8 +223,8 @@ impl Order {
             let is_possible = after(open).is_some_and(|held| effect.after(held).is_some());
             open.bound < revision && is_possible
         });
-        let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(Stop::GivenUp)?;
-        let (_, made) = may_make(request).ok_or(Stop::GivenUp)?;
+        let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(StopReason::GivenUp)?;
+        let (_, made) = may_make(request).ok_or(StopReason::GivenUp)?;
         self.indeterminate.retain(|_, indeterminate| {
             indeterminate.retain(|open| open.call != call);
             !indeterminate.is_empty()

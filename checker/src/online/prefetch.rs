@@ -1,4 +1,4 @@
-//! Reads a history on another thread while it is judged.
+//! Reads a history on another thread while it is checked.
 
 use std::sync::mpsc::{channel, sync_channel};
 use std::thread;

@@ -11,7 +11,7 @@ use tribunal_history::Value;
 
 use super::Reason;
 use super::delayed::Object;
-use super::key::Stop;
+use super::key::StopReason;
 use crate::spec::Set;
 use crate::spec::erased::{self, Entry, restore};
 use crate::spec::set::{Op, Ret};
@@ -30,11 +30,11 @@ pub struct GrowOnlySet {
 
 impl GrowOnlySet {
     /// Adds the elements of a read to the set.
-    fn show(&mut self, seen: &BTreeSet<Value>) -> Result<(), Stop> {
+    fn show(&mut self, seen: &BTreeSet<Value>) -> Result<(), StopReason> {
         let new: Vec<&Value> = seen.iter().filter(|element| !self.held.contains(*element)).collect();
         let is_all = self.held.len() + new.len() == seen.len();
         if !is_all || new.iter().any(|element| !self.requested.contains(*element)) {
-            return Err(Stop::Violated(Reason::NoOrder));
+            return Err(StopReason::Violated(Reason::NoOrder));
         }
         for element in new {
             self.held.extend(self.requested.take(element));
@@ -43,7 +43,7 @@ impl GrowOnlySet {
     }
 
     /// Linearizes the open reads that are due.
-    fn show_those(&mut self, is_due: impl Fn(&BTreeSet<Value>) -> bool) -> Result<(), Stop> {
+    fn show_those(&mut self, is_due: impl Fn(&BTreeSet<Value>) -> bool) -> Result<(), StopReason> {
         let due: Vec<_> = self.reads.extract_if(.., |(_, seen)| is_due(seen)).collect();
         due.iter().try_for_each(|(_, seen)| self.show(seen))
     }
@@ -58,7 +58,7 @@ impl Object for GrowOnlySet {
         Self::default()
     }
 
-    fn begin(&mut self, entry: Entry) -> Result<(), Stop> {
+    fn begin(&mut self, entry: Entry) -> Result<(), StopReason> {
         let entry = restore::<Set>(&entry);
         match (entry.op, entry.ret) {
             (Op::Add(element), _) => {
@@ -78,7 +78,7 @@ impl Object for GrowOnlySet {
         Ok(())
     }
 
-    fn end(&mut self, call: u64) -> Result<(), Stop> {
+    fn end(&mut self, call: u64) -> Result<(), StopReason> {
         if let Some(index) = self.adds.iter().position(|(other, _)| *other == call) {
             let (_, element) = self.adds.swap_remove(index);
             if !self.held.contains(&element) {

@@ -14,14 +14,14 @@ use tribunal_history::{
 };
 
 use super::effect::{Effect, may_make};
-use super::key::{Key, Stop};
+use super::key::{Key, StopReason};
 use super::order::Order;
 use super::value_id::ValueId;
 use super::{Follow, Followed, Reason, Violation, in_order};
 use crate::linearizability::QuickMap;
 use crate::spec::Fields;
 use crate::spec::words::{Request, Words, Wrong};
-use crate::verdict::JudgeError;
+use crate::verdict::CheckError;
 
 /// Follows all keys of a history of the specification `S`.
 pub struct Zones<S> {
@@ -147,7 +147,7 @@ impl<S: Words> Zones<S> {
         })
     }
 
-    fn begin(&mut self, invocation: &InvocationView<'_>) -> Result<(), JudgeError> {
+    fn begin(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
         let InvocationView { seq, process, .. } = *invocation;
         self.followed.operations += 1;
         let (key, request) = match S::asked(invocation.function, invocation.input, ValueId::of) {
@@ -183,7 +183,7 @@ impl<S: Words> Zones<S> {
         }
     }
 
-    fn end(&mut self, completion: &CompletionView<'_>) -> Result<Option<Violation>, JudgeError> {
+    fn end(&mut self, completion: &CompletionView<'_>) -> Result<Option<Violation>, CheckError> {
         let CompletionView { seq, process, .. } = *completion;
         let Some(open) = self.open.remove(&process) else {
             return Err(PairError::NotInvoked { seq, process }.into());
@@ -198,7 +198,7 @@ impl<S: Words> Zones<S> {
             Ending::Fail => End::Fail,
             Ending::Info => End::Info,
         };
-        let Err(reason) = self.judge(&open, end, moment(seq)) else {
+        let Err(reason) = self.check(&open, end, moment(seq)) else {
             return Ok(None);
         };
         let key = self.objects[open.object].name.as_deref().map(str::to_owned);
@@ -232,8 +232,8 @@ impl<S: Words> Zones<S> {
         [invocation_at(open.seq, completion.process, function, input), end]
     }
 
-    /// Judges the end of an operation.
-    fn judge(&mut self, open: &Open, end: End, now: u64) -> Result<(), Reason> {
+    /// Checks the end of an operation.
+    fn check(&mut self, open: &Open, end: End, now: u64) -> Result<(), Reason> {
         if let End::Ok(effect, _) = end {
             self.followed.reads += u64::from(effect.is_none_or(Effect::observes));
         }
@@ -245,7 +245,7 @@ impl<S: Words> Zones<S> {
         }
         let before = object.remembered();
         let by_zones = match &mut object.zones {
-            _ if matches!(end, End::Ok(None, _)) => Err(Stop::Violated(Reason::Contradiction)),
+            _ if matches!(end, End::Ok(None, _)) => Err(StopReason::Violated(Reason::Contradiction)),
             Some(zones) => {
                 let result = zones_end(zones, open.request, end, (call, now));
                 zones.sweep(watermark);
@@ -256,7 +256,7 @@ impl<S: Words> Zones<S> {
         let by_order = match (&mut object.order, end) {
             (None, _) => Ok(()),
             (Some(order), End::Ok(Some(effect), revision)) => order.answered(call, effect, revision),
-            (Some(_), End::Ok(None, _)) => Err(Stop::GivenUp),
+            (Some(_), End::Ok(None, _)) => Err(StopReason::GivenUp),
             (Some(order), End::Fail) => order.failed(call),
             (Some(order), End::Info) => order.ended_indeterminate(call),
         };
@@ -264,12 +264,12 @@ impl<S: Words> Zones<S> {
         self.followed.remembered = self.followed.remembered + after - before;
         self.followed.remembered_max = self.followed.remembered_max.max(self.followed.remembered);
         match by_zones {
-            Err(Stop::Violated(reason)) => {
+            Err(StopReason::Violated(reason)) => {
                 self.followed.remembered -= after;
                 (object.zones, object.order) = (None, None);
                 return Err(reason);
             }
-            Err(Stop::GivenUp) => self.leave_zones(open.object),
+            Err(StopReason::GivenUp) => self.leave_zones(open.object),
             Ok(()) => {}
         }
         if by_order.is_err() {
@@ -308,7 +308,7 @@ enum End {
 }
 
 /// Passes the end of an operation to the zones of its key. `moments` are those of its call and of its end.
-fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64, u64)) -> Result<(), Stop> {
+fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64, u64)) -> Result<(), StopReason> {
     let (call, now) = moments;
     let made = may_make(request).map(|(_, made)| made);
     match (end, made) {
@@ -321,7 +321,7 @@ fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64
             zones.ended(call, now, value, false)
         }
         // The observed value is not known.
-        (End::Ok(..), _) => Err(Stop::GivenUp),
+        (End::Ok(..), _) => Err(StopReason::GivenUp),
         (End::Fail, Some(made)) => zones.withdrawn(call, made),
         (End::Info, Some(made)) => {
             zones.ended_indeterminate(call, made);
@@ -351,7 +351,7 @@ fn invocation_at(seq: Seq, process: ProcessId, function: &str, input: Value) -> 
 }
 
 /// Returns the error for a malformed operation with these events.
-fn mistake<S: Words>(wrong: Wrong, events: &[Event]) -> JudgeError {
+fn mistake<S: Words>(wrong: Wrong, events: &[Event]) -> CheckError {
     match pair(events) {
         Ok(operations) => Fields::of::<S>(&operations[0]).wrong_words(wrong).into(),
         Err(error) => error.into(),
@@ -359,7 +359,7 @@ fn mistake<S: Words>(wrong: Wrong, events: &[Event]) -> JudgeError {
 }
 
 impl<S: Words> Follow for Zones<S> {
-    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, JudgeError> {
+    fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
         in_order(&mut self.previous, event.seq())?;
         match &event {
             EventView::Invoke(invocation) => self.begin(invocation).map(|()| None),
@@ -370,7 +370,7 @@ impl<S: Words> Follow for Zones<S> {
 
     fn followed(&self) -> Followed {
         let by_order = self.objects.iter().filter(|object| object.zones.is_none());
-        // Operations that still wait are judged as if the history ended here.
+        // Operations that still wait are checked as if the history ended here.
         let unsettled = by_order.filter(|object| object.order.as_ref().is_some_and(|order| !order.would_hold()));
         Followed {
             given_up: self.followed.given_up + unsettled.count(),

@@ -28,7 +28,7 @@ impl Invariant for AcknowledgedOnQuorum {
     const TITLE: &'static str = "acknowledged writes are durable on a quorum";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let view = scene.view;
         if let Evidence::Commit { index, .. } = scene.evidence {
             let configuration = view.node(scene.moment.node)?.configuration()?;
@@ -52,7 +52,7 @@ impl Invariant for AcknowledgedOnQuorum {
         else {
             return None;
         };
-        *judged += 1;
+        *checked += 1;
         let node = scene.moment.node;
         let in_force = view.leader().or(view.node(node))?.configuration()?;
         let committed = view.committed();

@@ -36,7 +36,7 @@ impl Invariant for AppliedAgree {
     const ID: &'static str = "applied-agree";
     const TITLE: &'static str = "all nodes apply the same entries with the same result";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         match *scene.evidence {
             Evidence::Apply {
@@ -45,7 +45,7 @@ impl Invariant for AppliedAgree {
                 revision,
                 operation,
             } => {
-                *judged += 1;
+                *checked += 1;
                 let member = scene.view.node(node)?;
                 if let Some(before) = member.applied.filter(|before| before.0 + 1 != index.0) {
                     let sentence = format!("{node} applied entry {index} out of order, directly after entry {before}");
@@ -87,7 +87,7 @@ impl Invariant for AppliedAgree {
             Evidence::Snapshot {
                 last, digest, revision, ..
             } => {
-                *judged += 1;
+                *checked += 1;
                 let committed = scene.view.committed();
                 if let Some(chain) = committed.chain(last.index).filter(|chain| *chain != last.chain) {
                     let sentence = format!(

@@ -6,10 +6,10 @@
 //! incarnations, compared with the boot event; and the durable bytes of the disk at that instant, if they can be read.
 //! Recovered entries are applied again one by one, beginning after the snapshot.
 //!
-//! A node whose disk has corrupted data is judged by its own events too: checksums detect damage, so it may refuse to
+//! A node whose disk has corrupted data is checked by its own events too: checksums detect damage, so it may refuse to
 //! start, but may not start with less.
 //!
-//! Blind spots: recovered votes are judged by `votes-kept`; a node whose disk lied is not judged; a new member on the
+//! Blind spots: recovered votes are checked by `votes-kept`; a node whose disk lied is not checked; a new member on the
 //! same machine starts empty.
 
 use tribunal_history::evidence::{Ballot, Position};
@@ -25,10 +25,10 @@ impl Invariant for BootIsFold {
     const ID: &'static str = "boot-is-fold";
     const TITLE: &'static str = "nodes recover everything that they reported as durable";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         if let Evidence::Boot { vote, last, .. } = *scene.evidence
-            && let Some(broken) = differs_from_disk(scene, vote, last, judged)
+            && let Some(broken) = differs_from_disk(scene, vote, last, checked)
         {
             return Some(broken);
         }
@@ -40,7 +40,7 @@ impl Invariant for BootIsFold {
                 if known.member != member {
                     return None;
                 }
-                *judged += 1;
+                *checked += 1;
                 let recovered = last.map(|last| last.index);
                 if recovered < known.log.last() {
                     return Some(lost(node, known.log.last(), recovered));
@@ -63,7 +63,7 @@ impl Invariant for BootIsFold {
             Evidence::Apply { index, term, .. } if known.applied.is_none() => {
                 // A state machine without a snapshot starts empty.
                 let is_first = index.0 == 0;
-                *judged += 1;
+                *checked += 1;
                 (!is_first).then(|| {
                     let sentence = format!(
                         "{node} started applying at entry {index} of term {term} without a snapshot of the \
@@ -83,11 +83,11 @@ fn differs_from_disk(
     scene: &mut Scene<'_>,
     vote: Option<Ballot>,
     last: Option<Position>,
-    judged: &mut u64,
+    checked: &mut u64,
 ) -> Option<Broken> {
     let node = scene.moment.node;
     let log = scene.witness.log(node)?;
-    *judged += 1;
+    *checked += 1;
     let (on_disk, vote_on_disk) = (log.end(), log.vote());
     if on_disk != last {
         let text = |end: Option<Position>| match end {

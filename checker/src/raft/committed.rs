@@ -20,7 +20,7 @@ impl Invariant for CommittedOnQuorum {
     const TITLE: &'static str = "committed entries are durable on a quorum";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let Evidence::Commit { index, term, chain } = *scene.evidence else {
             return None;
         };
@@ -41,7 +41,7 @@ impl Invariant for CommittedOnQuorum {
             Some(_) => vec![own],
             None => of_leader.into_iter().chain([own]).collect(),
         };
-        *judged += 1;
+        *checked += 1;
         let mut holds = |member_id| holds_durably(view, scene.witness, member_id, (index, term, chain), member.leads);
         if candidates
             .iter()

@@ -8,8 +8,8 @@
 //! own term. If that term is not before the new leader's, which happens if the leader learns late of its election,
 //! nothing is required of it.
 //!
-//! Blind spot: such a late leader is not judged at its election. On recorded evidence the order of events is not known,
-//! and the invariant is not judged.
+//! Blind spot: such a late leader is not checked at its election. On recorded evidence the order of events is not known,
+//! and the invariant is not checked.
 
 use tribunal_history::evidence::Chain;
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
@@ -25,7 +25,7 @@ impl Invariant for LeaderHasAll {
     const TITLE: &'static str = "every leader has all previously committed entries";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let view = scene.view;
         match *scene.evidence {
             Evidence::Vote {
@@ -41,7 +41,7 @@ impl Invariant for LeaderHasAll {
                 if of_term >= term {
                     return None;
                 }
-                *judged += 1;
+                *checked += 1;
                 lacks(scene.moment.node, member, term, (index, of_term, chain))
             }
             Evidence::Commit { index, term, chain } if !view.committed().covers(index) => {
@@ -51,7 +51,7 @@ impl Invariant for LeaderHasAll {
                         && member.leads.is_some_and(|leads| leads > by)
                         && !member.says_it_holds(index, term, chain)
                 });
-                *judged += 1;
+                *checked += 1;
                 let (node, member) = later?;
                 lacks(node, member, member.leads?, (index, term, chain))
             }

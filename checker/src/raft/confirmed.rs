@@ -10,7 +10,7 @@
 //! The configuration at the time of the read index counts; if the leader appended others while the read was in
 //! progress, any of them does.
 //!
-//! Blind spots: lease reads, which rely on clocks, are not judged. Two events at the same clock reading count as
+//! Blind spots: lease reads, which rely on clocks, are not checked. Two events at the same clock reading count as
 //! ordered.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl Invariant for ReadsConfirmed {
     const TITLE: &'static str = "a quorum confirms the leader before a linearizable read";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         self.heard += 1;
         let (node, incarnation) = (scene.moment.node, scene.moment.incarnation);
         match *scene.evidence {
@@ -91,7 +91,7 @@ impl Invariant for ReadsConfirmed {
                 if lease {
                     return None;
                 }
-                *judged += 1;
+                *checked += 1;
                 self.named_by(scene, term, index, begun)
             }
             Evidence::Read {
@@ -102,7 +102,7 @@ impl Invariant for ReadsConfirmed {
                 ..
             } => {
                 let (_, begun) = self.begun.remove(&(node, incarnation, read))?;
-                *judged += 1;
+                *checked += 1;
                 let named = self.named.get(&(term, read_index)).copied();
                 (named.is_none_or(|named| named < begun)).then(|| {
                     let sentence = format!(

@@ -27,7 +27,7 @@ impl Invariant for OneLeader {
     const ID: &'static str = "one-leader";
     const TITLE: &'static str = "each term has at most one leader, elected by a majority";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let (term, leader, is_committed, voter) = match *scene.evidence {
             Evidence::Vote {
@@ -61,7 +61,7 @@ impl Invariant for OneLeader {
             None => {}
         }
         self.leaders.insert(term, (leader, node));
-        *judged += 1;
+        *checked += 1;
         if scene.scope != Scope::Exact || leader != voter {
             return None;
         }

@@ -29,7 +29,7 @@ impl Invariant for FailedStaysOut {
     const ID: &'static str = "failed-stays-out";
     const TITLE: &'static str = "failed operations are never committed";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, _judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, _checked: &mut u64) -> Option<Broken> {
         let Evidence::Apply {
             index,
             operation,
@@ -51,8 +51,8 @@ impl Invariant for FailedStaysOut {
         self.failed.contains(&operation).then(|| broken(operation, index))
     }
 
-    fn failed(&mut self, operation: u64, judged: &mut u64) -> Option<Broken> {
-        *judged += 1;
+    fn failed(&mut self, operation: u64, checked: &mut u64) -> Option<Broken> {
+        *checked += 1;
         self.failed.insert(operation);
         let index = *self.effective.get(&operation)?;
         Some(broken(operation, index))

@@ -5,7 +5,7 @@
 //! first byte changes), purges, commits; for purges also the durable snapshot.
 //!
 //! Blind spots: a deposed leader must truncate its divergent tail, so an entry counts as committed only if it has the
-//! term of the committed one; if that term is not known, the entry is not judged. A member whose log diverges from the
+//! term of the committed one; if that term is not known, the entry is not checked. A member whose log diverges from the
 //! committed one at a later index was in none of the quorums that committed up to there, so its copies of earlier
 //! entries are not needed. openraft truncates such a log from after the member's own commit index, including committed
 //! entries, when it installs a snapshot that ends in the divergent part (alpha.37,
@@ -25,14 +25,14 @@ impl Invariant for CommittedKept {
     const ID: &'static str = "committed-kept";
     const TITLE: &'static str = "committed entries are never truncated, nor purged before a snapshot covers them";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         match *scene.evidence {
-            Evidence::Truncate { after } => truncated(scene, after, judged),
+            Evidence::Truncate { after } => truncated(scene, after, checked),
             Evidence::Purge { upto } => {
                 let member = scene.view.node(scene.moment.node)?;
                 let durable = scene.witness.log(scene.moment.node).map(|log| log.snapshot());
                 let snapshot = durable.unwrap_or(member.snapshot);
-                *judged += 1;
+                *checked += 1;
                 (snapshot.is_none_or(|snapshot| snapshot.index < upto.index)).then(|| {
                     let has = snapshot.map_or_else(
                         || "it has no durable snapshot".to_owned(),
@@ -48,10 +48,10 @@ impl Invariant for CommittedKept {
     }
 }
 
-fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, judged: &mut u64) -> Option<Broken> {
+fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, checked: &mut u64) -> Option<Broken> {
     let node = scene.moment.node;
     let member = scene.view.node(node)?;
-    *judged += 1;
+    *checked += 1;
     let own = [member.commit.map(|(index, _)| index), member.applied];
     let kept = after.map_or_else(|| "the beginning".to_owned(), |after| format!("entry {after}"));
     if let Some(own) = own.into_iter().flatten().max().filter(|own| Some(*own) > after) {

@@ -26,7 +26,7 @@ impl Invariant for LogsMatch {
     const ID: &'static str = "logs-match";
     const TITLE: &'static str = "logs that share an entry are identical up to that entry";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let (index, term, chain) = match *scene.evidence {
             Evidence::Persist { to, term, chain, .. } => (to, term, chain),
             Evidence::Commit {
@@ -53,7 +53,7 @@ impl Invariant for LogsMatch {
             }
             return None;
         };
-        *judged += 1;
+        *checked += 1;
         (other != chain).then(|| {
             let (one, two) = (cluster_state::chain_text(chain), cluster_state::chain_text(other));
             let sentence = format!(

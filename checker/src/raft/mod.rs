@@ -9,7 +9,7 @@
 //!
 //! There are two scopes ([`Scope`]): a simulation has one order of all events, and every disk can be read. For real
 //! processes there are files of evidence, each in the order of its node, and only invariants that need no common order
-//! are judged.
+//! are checked.
 //!
 //! A node whose disk lied or lost bits is believed and not audited ([`Auditor::suspect`]): the faults of a run affect a
 //! minority of disks at most, so a quorum of reliable ones remains. Invariants that fail because a majority of disks is
@@ -132,7 +132,7 @@ pub trait Property: Send {
     /// Returns a short description for people.
     fn title(&self) -> &'static str;
 
-    /// Returns whether the invariant can be judged on events of this scope.
+    /// Returns whether the invariant can be checked on events of this scope.
     fn applies(&self, _scope: Scope) -> bool {
         true
     }
@@ -145,29 +145,29 @@ pub trait Property: Send {
         None
     }
 
-    /// Returns the number of events that were judged.
+    /// Returns the number of events that were checked.
     fn judged(&self) -> u64;
 }
 
-/// The rule of a [`Property`]. Its methods add the events that they judge to `judged`.
+/// The rule of a [`Property`]. Its methods add the events that they check to `checked`.
 trait Invariant: Default + Send + 'static {
     const ID: &'static str;
     const TITLE: &'static str;
-    /// True if it can only be judged in [`Scope::Exact`].
+    /// True if it can only be checked in [`Scope::Exact`].
     const NEEDS_ONE_ORDER: bool = false;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken>;
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken>;
 
-    fn failed(&mut self, _operation: u64, _judged: &mut u64) -> Option<Broken> {
+    fn failed(&mut self, _operation: u64, _checked: &mut u64) -> Option<Broken> {
         None
     }
 }
 
-/// An invariant, with the number of events that it judged.
+/// An invariant, with the number of events that it checked.
 #[derive(Default)]
-struct Counted<I>(I, u64);
+struct CountedInvariant<I>(I, u64);
 
-impl<I: Invariant> Property for Counted<I> {
+impl<I: Invariant> Property for CountedInvariant<I> {
     fn id(&self) -> &'static str {
         I::ID
     }
@@ -181,7 +181,7 @@ impl<I: Invariant> Property for Counted<I> {
     }
 
     fn hear(&mut self, scene: &mut Scene<'_>) -> Option<Broken> {
-        self.0.hear(scene, &mut self.1)
+        self.0.observe(scene, &mut self.1)
     }
 
     fn failed(&mut self, operation: u64) -> Option<Broken> {
@@ -195,20 +195,23 @@ impl<I: Invariant> Property for Counted<I> {
 
 /// The result for a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct PropertyResult {
     /// The id of the property.
     pub id: &'static str,
     /// Its description.
     pub title: &'static str,
     /// The outcome.
     pub outcome: Outcome,
-    /// Number of events that were judged.
+    /// Number of events that were checked.
     pub judged: u64,
     /// Number of violations, of which only the first is a finding.
     pub broken: u64,
 }
 
-/// Judges the events of a cluster.
+#[doc(hidden)]
+pub use PropertyResult as Judged;
+
+/// Checks the events of a cluster.
 pub struct Auditor {
     scope: Scope,
     view: View,
@@ -221,20 +224,20 @@ impl Auditor {
     /// Creates an auditor with all properties that its scope allows.
     pub fn new(scope: Scope) -> Self {
         let all: Vec<Box<dyn Property>> = vec![
-            Box::<Counted<acknowledged::AcknowledgedOnQuorum>>::default(),
-            Box::<Counted<committed::CommittedOnQuorum>>::default(),
-            Box::<Counted<own_term::CommitsOwnTerm>>::default(),
-            Box::<Counted<elections::OneLeader>>::default(),
-            Box::<Counted<votes::VotesKept>>::default(),
-            Box::<Counted<matching::LogsMatch>>::default(),
-            Box::<Counted<completeness::LeaderHasAll>>::default(),
-            Box::<Counted<kept::CommittedKept>>::default(),
-            Box::<Counted<boot::BootIsFold>>::default(),
-            Box::<Counted<applied::AppliedAgree>>::default(),
-            Box::<Counted<reads::ReadIndexFresh>>::default(),
-            Box::<Counted<confirmed::ReadsConfirmed>>::default(),
-            Box::<Counted<once::CommittedOnce>>::default(),
-            Box::<Counted<failed::FailedStaysOut>>::default(),
+            Box::<CountedInvariant<acknowledged::AcknowledgedOnQuorum>>::default(),
+            Box::<CountedInvariant<committed::CommittedOnQuorum>>::default(),
+            Box::<CountedInvariant<own_term::CommitsOwnTerm>>::default(),
+            Box::<CountedInvariant<elections::OneLeader>>::default(),
+            Box::<CountedInvariant<votes::VotesKept>>::default(),
+            Box::<CountedInvariant<matching::LogsMatch>>::default(),
+            Box::<CountedInvariant<completeness::LeaderHasAll>>::default(),
+            Box::<CountedInvariant<kept::CommittedKept>>::default(),
+            Box::<CountedInvariant<boot::BootIsFold>>::default(),
+            Box::<CountedInvariant<applied::AppliedAgree>>::default(),
+            Box::<CountedInvariant<reads::ReadIndexFresh>>::default(),
+            Box::<CountedInvariant<confirmed::ReadsConfirmed>>::default(),
+            Box::<CountedInvariant<once::CommittedOnce>>::default(),
+            Box::<CountedInvariant<failed::FailedStaysOut>>::default(),
         ];
         let applicable = all.into_iter().filter(|property| property.applies(scope));
         Self {
@@ -302,8 +305,8 @@ impl Auditor {
     }
 
     /// Returns the results of all properties so far.
-    pub fn judged(&self) -> Vec<Judged> {
-        let judge = |(property, broken): &(Box<dyn Property>, u64)| Judged {
+    pub fn results(&self) -> Vec<PropertyResult> {
+        let check = |(property, broken): &(Box<dyn Property>, u64)| PropertyResult {
             id: property.id(),
             title: property.title(),
             outcome: match (*broken, property.judged()) {
@@ -314,7 +317,12 @@ impl Auditor {
             judged: property.judged(),
             broken: *broken,
         };
-        self.properties.iter().map(judge).collect()
+        self.properties.iter().map(check).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn judged(&self) -> Vec<PropertyResult> {
+        self.results()
     }
 }
 

@@ -24,14 +24,14 @@ impl Invariant for CommittedOnce {
     const ID: &'static str = "committed-once";
     const TITLE: &'static str = "each operation is committed at most once";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let Evidence::Apply { index, operation, .. } = *scene.evidence else {
             return None;
         };
         if operation == 0 {
             return None;
         }
-        *judged += 1;
+        *checked += 1;
         let first = *self.committed_at.entry(operation).or_insert(index);
         if self.committed_at.len() > OPERATIONS_MAX {
             self.committed_at.pop_first();

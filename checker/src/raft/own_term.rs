@@ -3,8 +3,8 @@
 //!
 //! Source: Raft paper §5.4.2 and figure 8. Evidence: commits, and votes that made the node a leader.
 //!
-//! Blind spots: on recorded evidence the first node to report a commit is not known, and the invariant is not judged. A
-//! leader whose election in this incarnation was not seen counts as a follower here; its reads are judged by
+//! Blind spots: on recorded evidence the first node to report a commit is not known, and the invariant is not checked. A
+//! leader whose election in this incarnation was not seen counts as a follower here; its reads are checked by
 //! `reads-confirmed`.
 
 use tribunal_history::Evidence;
@@ -20,12 +20,12 @@ impl Invariant for CommitsOwnTerm {
     const TITLE: &'static str = "a leader counts replicas only for entries of its own term";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let Evidence::Commit { index, term, chain } = *scene.evidence else {
             return None;
         };
         let leads = scene.view.node(scene.moment.node)?.leads?;
-        *judged += 1;
+        *checked += 1;
         (term != leads && !scene.view.committed().covers(index)).then(|| {
             let node = scene.moment.node;
             let sentence = format!(

@@ -55,7 +55,7 @@ struct Claim {
 
 /// A configuration in the log of a member.
 #[derive(Clone, Debug)]
-struct Configured {
+struct ConfigurationEntry {
     index: LogIndex,
     configuration: Configuration,
     /// The time at which the member got it, in nanoseconds.
@@ -69,7 +69,7 @@ struct Configured {
 struct Claims {
     node: NodeId,
     claims: Vec<Claim>,
-    configured: Vec<Configured>,
+    configured: Vec<ConfigurationEntry>,
     /// The terms in which the member was the leader.
     led: BTreeSet<Term>,
 }
@@ -86,7 +86,7 @@ impl Claims {
     }
 
     fn configure(&mut self, index: LogIndex, configuration: &Configuration, at: u64) {
-        self.configured.push(Configured {
+        self.configured.push(ConfigurationEntry {
             index,
             configuration: configuration.clone(),
             from: at,
@@ -96,7 +96,7 @@ impl Claims {
 
     /// Returns the configurations that can apply to an entry at a time: the one at the entry, and the newest one.
     fn configurations(&self, index: LogIndex, at: u64) -> impl Iterator<Item = &Configuration> {
-        let known = |one: &&Configured| one.from <= at && at < one.until;
+        let known = |one: &&ConfigurationEntry| one.from <= at && at < one.until;
         let newest = self.configured.iter().filter(known).max_by_key(|one| one.index);
         let up_to_it = self.configured.iter().filter(known).filter(|one| one.index <= index);
         let of_entry = up_to_it.max_by_key(|one| one.index);
@@ -114,7 +114,7 @@ impl Claims {
 }
 
 /// An acknowledged write, with the node that acknowledged it.
-struct Acknowledged {
+struct AcknowledgedWrite {
     node: NodeId,
     operation: u64,
     index: LogIndex,
@@ -203,7 +203,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                             ),
                         );
                     }
-                    writes.push(Acknowledged {
+                    writes.push(AcknowledgedWrite {
                         node,
                         operation: *operation,
                         index: *index,
@@ -246,7 +246,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
 
 /// Returns whether a majority of the readable disks holds an entry, or a snapshot that covers it.
 fn is_on_disks(
-    write: &Acknowledged,
+    write: &AcknowledgedWrite,
     members: &BTreeMap<MemberId, Claims>,
     disks: &BTreeMap<NodeId, DurableLog>,
 ) -> bool {

@@ -39,7 +39,7 @@ impl fmt::Display for ShownBy {
     }
 }
 
-/// Number of reads that are remembered per incarnation; one that is answered after so many others is not judged.
+/// Number of reads that are remembered per incarnation; one that is answered after so many others is not checked.
 const READS_MAX: u64 = 4096;
 
 impl Invariant for ReadIndexFresh {
@@ -47,7 +47,7 @@ impl Invariant for ReadIndexFresh {
     const TITLE: &'static str = "linearizable reads include all acknowledged writes";
     const NEEDS_ONE_ORDER: bool = true;
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let key = |read| (node, scene.moment.incarnation, read);
         match *scene.evidence {
@@ -72,7 +72,7 @@ impl Invariant for ReadIndexFresh {
             } => {
                 let applied = scene.view.node(node).and_then(|member| member.applied);
                 let floor = self.begun.remove(&key(read))?;
-                *judged += 1;
+                *checked += 1;
                 if applied < Some(read_index) {
                     let has =
                         applied.map_or_else(|| "nothing".to_owned(), |applied| format!("only up to entry {applied}"));

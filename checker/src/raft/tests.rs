@@ -238,7 +238,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_healthy_cluster_is_silent_and_everything_is_judged() {
+fn a_healthy_cluster_is_silent_and_everything_is_checked() {
     let mut cluster = Cluster::founded();
     cluster.write();
     cluster.read(1, 2, true);
@@ -269,8 +269,8 @@ fn a_healthy_cluster_is_silent_and_everything_is_judged() {
         Some(position(3, 2)),
     );
     cluster.is_healthy();
-    for judged in cluster.auditor.judged() {
-        assert!(judged.judged > 0, "{} is exercised", judged.id);
+    for checked in cluster.auditor.results() {
+        assert!(checked.judged > 0, "{} is exercised", checked.id);
     }
 }
 
@@ -692,7 +692,7 @@ fn what_failed_has_no_effect_before_or_after() {
 }
 
 #[test]
-fn recorded_evidence_is_judged_by_the_rules_that_need_no_common_order() {
+fn recorded_evidence_is_checked_by_the_rules_that_need_no_common_order() {
     let mut cluster = Cluster::silent(Scope::Recorded);
     // All events of n2 come first: its commits precede those of the leader that made them.
     cluster.boot(2, None, None);
@@ -712,9 +712,9 @@ fn recorded_evidence_is_judged_by_the_rules_that_need_no_common_order() {
     cluster.apply(1, 1, 1, 1, 0);
     cluster.apply(1, 2, 1, 2, 7);
     cluster.is_healthy();
-    let judged: Vec<&str> = cluster.auditor.judged().iter().map(|judged| judged.id).collect();
-    assert!(!judged.contains(&"acknowledged-on-quorum"), "{judged:?}");
-    assert!(judged.contains(&"applied-agree"), "{judged:?}");
+    let checked: Vec<&str> = cluster.auditor.results().iter().map(|checked| checked.id).collect();
+    assert!(!checked.contains(&"acknowledged-on-quorum"), "{checked:?}");
+    assert!(checked.contains(&"applied-agree"), "{checked:?}");
 }
 
 #[test]

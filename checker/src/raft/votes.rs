@@ -4,7 +4,7 @@
 //! Source: Raft paper §5.2 (`currentTerm` and `votedFor` are persistent). Evidence: durable votes, and the votes that
 //! restarted nodes recover.
 //!
-//! Blind spot: a member whose disk lied may lose its vote, and is not judged.
+//! Blind spot: a member whose disk lied may lose its vote, and is not checked.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl Invariant for VotesKept {
     const ID: &'static str = "votes-kept";
     const TITLE: &'static str = "members vote once per term and never forget a vote";
 
-    fn hear(&mut self, scene: &mut Scene<'_>, judged: &mut u64) -> Option<Broken> {
+    fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         let known = scene.view.node(node);
         let (member, vote, verb) = match *scene.evidence {
@@ -48,7 +48,7 @@ impl Invariant for VotesKept {
             self.votes.insert(member, vote);
         }
         let before = before.filter(|_| !is_suspect)?;
-        *judged += 1;
+        *checked += 1;
         let text = |vote: Ballot| format!("for {} in term {}", scene.view.name(vote.voted_for), vote.term);
         let is_kept = vote.is_some_and(|vote| {
             let goes_on = vote.voted_for == before.voted_for && vote.committed >= before.committed;

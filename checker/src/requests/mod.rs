@@ -1,4 +1,4 @@
-//! Judges histories of the whole key-value API of etcd, by the sequential model [`EtcdKv`].
+//! Checks histories of the whole key-value API of etcd, by the sequential model [`EtcdKv`].
 //!
 //! Every change of the store creates the next revision, and every answer carries the revision that it belongs to. So
 //! the order of requests is known, and each answer must be the one that the model gives at that position
@@ -9,7 +9,7 @@
 //! - a compaction is final (`compactions`).
 //!
 //! The specification `etcd-kv` ([`revisions`](crate::revisions)) has the same model and the same search, but another
-//! judge: its histories may lack revisions, have leases and share the store with others, so it falls back on values.
+//! check: its histories may lack revisions, have leases and share the store with others, so it falls back on values.
 //! Only the histories here record refusals.
 //!
 //! The history must contain everything that changed the store since it was created.
@@ -32,14 +32,14 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, seconds};
-use crate::linearizability::revision_order::{self, Conflict, Refused, Unchanged, Verdict};
+use crate::linearizability::revision_order::{self, Conflict, RejectedRequest, Unchanged, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::running::Greatest;
 use crate::sensitivity::windows::{self, around};
 use crate::sensitivity::{Mutation, Sensitivity};
 use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 use compactions::Compaction;
 pub(crate) use compactions::Compactions;
 use parse::{Call, parse};
@@ -77,17 +77,17 @@ pub fn describe(operation: &Operation) -> Option<String> {
     Some(label::label(&operation.function, &call))
 }
 
-/// Judges a history of such requests.
+/// Checks a history of such requests.
 ///
 /// # Errors
 /// Returns an error if the events contradict each other, if an operation is not of this specification, or if another
 /// model is requested.
-pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let history = History::new(events, &operations, REQUESTS)?;
 
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Linearizable, &operations);
+    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
     let (indeterminate, failed) = (counted.indeterminate, counted.failed);
     let reads = counted.operations - indeterminate - failed;
     let passed = match reads {
@@ -105,26 +105,29 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
     let draw = |id| labelled(&operations[id], history.label(id));
     let finding = |anomaly: Anomaly| anomaly.finding(Consistency::Linearizable.name(), events, operations.len(), draw);
     let findings = decision.violation().cloned().map(finding).into_iter().collect();
-    let mut judgement = counted.found("revisions", reads, findings, passed);
-    judgement.findings.truncate(options.findings_max);
+    let mut result = counted.found("revisions", reads, findings, passed);
+    result.findings.truncate(options.findings_max);
     let writes = history.refused.iter().filter(|one| !one.txn.only_reads()).count() + history.changes.len();
     match decision {
-        Decision::Unknown(why) => (judgement.outcome, judgement.detail) = (Outcome::Unknown, why),
+        Decision::Unknown(why) => (result.outcome, result.detail) = (Outcome::Unknown, why),
         Decision::Valid(_) if writes >= WRITES_MIN && history.newest_by(u64::MAX) == 1 => {
             let why = format!(
                 "no write request changed the store ({writes} sent), so only an empty store was tested",
                 writes = grouped(writes)
             );
-            (judgement.outcome, judgement.detail) = (Outcome::Vacuous, why);
+            (result.outcome, result.detail) = (Outcome::Vacuous, why);
         }
         Decision::Valid(_) | Decision::Violation(_) => {}
     }
-    Ok(judgement)
+    Ok(result)
 }
+
+#[doc(hidden)]
+pub use check as judge;
 
 /// Measures sensitivity. A window cannot be replayed without the history before it, so only the order of its revisions
 /// is checked. The full check detects at least as much.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let is_violated = |window: &[Operation]| {
         let history = History::new(&[], window, REQUESTS)?;
@@ -212,7 +215,7 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Parses the requests of a history.
-    pub fn new(events: &'a [Event], operations: &'a [Operation], format: Format) -> Result<Self, JudgeError> {
+    pub fn new(events: &'a [Event], operations: &'a [Operation], format: Format) -> Result<Self, CheckError> {
         let mut history = Self {
             format,
             changes: Vec::new(),
@@ -319,7 +322,7 @@ impl<'a> History<'a> {
                 }
                 continue;
             }
-            refused.push(Refused {
+            refused.push(RejectedRequest {
                 id: one.id,
                 txn: &one.txn,
                 reason,
@@ -357,7 +360,7 @@ impl<'a> History<'a> {
         &self,
         conflict: Conflict,
         entries: &[&Entry<EtcdKv>],
-        refused: &[Refused<'_>],
+        refused: &[RejectedRequest<'_>],
         why: Option<String>,
     ) -> Anomaly {
         let named = self.lost_write().or_else(|| self.executed_twice());
@@ -470,7 +473,7 @@ impl<'a> History<'a> {
         &self,
         conflict: Conflict,
         entries: &[&Entry<EtcdKv>],
-        refused: &[Refused<'_>],
+        refused: &[RejectedRequest<'_>],
         why: Option<String>,
     ) -> Anomaly {
         let id = |entry: u32| entries[entry as usize].id;

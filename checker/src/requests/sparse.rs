@@ -19,7 +19,7 @@ use crate::spec::Spec;
 use crate::spec::etcd_kv::{EtcdKv, Key, Op, Request, Txn};
 
 /// An unacknowledged change, with the first and the last revision that it can have created.
-struct Hidden {
+struct UnacknowledgedChange {
     op: Op,
     first: u64,
     last: u64,
@@ -27,7 +27,7 @@ struct Hidden {
 
 /// The state of a key as of the last response that showed it.
 #[derive(Default)]
-struct Known<'a> {
+struct LastKnownState<'a> {
     /// `None` if the key is absent.
     value: Option<&'a Value>,
     lease: i64,
@@ -79,13 +79,13 @@ impl History<'_> {
                 unused.entry(key).or_default().push(entry);
             }
         }
-        let mut keys: BTreeMap<&Key, Known> = BTreeMap::new();
+        let mut keys: BTreeMap<&Key, LastKnownState> = BTreeMap::new();
         let (mut needed, mut taken) = (Vec::new(), BTreeSet::new());
         for entry in order.iter().map(|index| entries[*index as usize]) {
             let revision = revision_of(entry).unwrap_or_default();
             if let Some((key, value, lease)) = put(entry) {
                 let value = Some(value);
-                keys.insert(key, Known { value, lease, revision });
+                keys.insert(key, LastKnownState { value, lease, revision });
                 taken.insert(revision);
             }
             let Some((key, exists, shown)) = read(entry) else {
@@ -96,7 +96,7 @@ impl History<'_> {
             if !exists && known.value.is_some() && known.lease != 0 {
                 known.value = None;
                 let op = Op::Txn(Txn::delete(key));
-                needed.push(Hidden { op, first, last });
+                needed.push(UnacknowledgedChange { op, first, last });
             } else if exists && (known.value.is_none() || shown.is_some() && shown != known.value) {
                 let writers = unused.entry(key).or_default();
                 let fits = |writer: &&Entry<EtcdKv>| shown.is_none() || put(writer).map(|(_, value, _)| value) == shown;
@@ -105,11 +105,11 @@ impl History<'_> {
                 };
                 (known.value, known.lease) = put(writer).map_or((None, 0), |(_, value, lease)| (Some(value), lease));
                 let (op, first) = (writer.op.clone(), first.max(self.newest_by(writer.call) + 1));
-                needed.push(Hidden { op, first, last });
+                needed.push(UnacknowledgedChange { op, first, last });
             }
         }
         // They were found in the order of their deadlines.
-        let assign = |change: Hidden| {
+        let assign = |change: UnacknowledgedChange| {
             let revision = (change.first.max(2)..=change.last).find(|revision| taken.insert(*revision))?;
             Some((revision, change.op))
         };

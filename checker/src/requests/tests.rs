@@ -25,15 +25,15 @@ fn history(steps: &[(&str, &str, &str, &str)]) -> Vec<Event> {
         .collect()
 }
 
-fn judged(steps: &[(&str, &str, &str, &str)]) -> Judgement {
-    judge(&history(steps), &Options::default()).expect("a history of requests")
+fn checked(steps: &[(&str, &str, &str, &str)]) -> HistoryVerdict {
+    check(&history(steps), &Options::default()).expect("a history of requests")
 }
 
 /// Returns the class and the sentence of the first finding.
 fn found(steps: &[(&str, &str, &str, &str)]) -> (AnomalyClass, String) {
-    let judgement = judged(steps);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    let finding = &judgement.findings[0];
+    let verdict = checked(steps);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
+    let finding = &verdict.findings[0];
     (finding.class, finding.sentence.clone())
 }
 
@@ -43,7 +43,7 @@ const COMPACTED: &str = r#""fail","cause":{"code":"bad-revision","text":"OUT_OF_
 
 #[test]
 fn right_answers_of_every_kind_pass() {
-    let judgement = judged(&[
+    let verdict = checked(&[
         PUT,
         (
             "n2",
@@ -81,8 +81,8 @@ fn right_answers_of_every_kind_pass() {
         ),
         ("n2", "defragment", "{}", r#""ok""#),
     ]);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
-    assert_eq!((judgement.reads, judgement.failed), (7, 4));
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
+    assert_eq!((verdict.reads, verdict.failed), (7, 4));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn revisions_are_given_once_and_never_go_back() {
         r#"{"key":"k1","serializable":true}"#,
         r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
     );
-    assert_eq!(judged(&[PUT, old]).outcome, Outcome::Pass, "it may be old");
+    assert_eq!(checked(&[PUT, old]).outcome, Outcome::Pass, "it may be old");
     let gap = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":4"#);
     let (class, sentence) = found(&[PUT, gap]);
     assert!(
@@ -214,11 +214,11 @@ fn a_revision_without_an_answer_is_that_of_an_indeterminate_request() {
     let lost = ("n1", "put", r#"{"key":"k1","value":"5"}"#, r#""info""#);
     let after = |value: &str| format!(r#""ok","revision":4,"output":{{"kvs":[["k1","{value}",2,3,2,0]],"count":1}}"#);
     let next = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":4"#);
-    let read = |end: String| judged(&[PUT, lost, next, ("n3", "range", r#"{"key":"k1"}"#, end.as_str())]).outcome;
+    let read = |end: String| checked(&[PUT, lost, next, ("n3", "range", r#"{"key":"k1"}"#, end.as_str())]).outcome;
     assert_eq!(read(after("5")), Outcome::Pass);
     assert_eq!(read(after("1")), Outcome::Fail, "that is not what the request wrote");
-    assert_eq!(judged(&[PUT, lost, next]).outcome, Outcome::Pass, "nobody looked");
-    assert_eq!(judged(&[PUT, lost]).outcome, Outcome::Pass, "it never happened");
+    assert_eq!(checked(&[PUT, lost, next]).outcome, Outcome::Pass, "nobody looked");
+    assert_eq!(checked(&[PUT, lost]).outcome, Outcome::Pass, "it never happened");
 }
 
 /// A request keeps the value that an indeterminate one put, so the value is of the first and its mod revision of the
@@ -228,7 +228,7 @@ fn a_revision_without_an_answer_is_that_of_an_indeterminate_request() {
 #[test]
 fn one_lost_request_may_decide_what_a_later_one_does() {
     const LOST: &str = r#""info","cause":{"code":"timeout","text":"no answer"}"#;
-    let judgement = judged(&[
+    let verdict = checked(&[
         PUT,
         ("n1", "put", r#"{"key":"k1","value":"3"}"#, LOST),
         ("n1", "put", r#"{"key":"k1","value":"9"}"#, LOST),
@@ -246,7 +246,7 @@ fn one_lost_request_may_decide_what_a_later_one_does() {
             r#""ok","revision":5,"output":{"kvs":[["k1","7",2,5,3,0],["k2","2",4,4,1,0]],"count":2}"#,
         ),
     ]);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_value_that_was_kept_says_nothing_of_when_it_was_put() {
         r#"{"key":"k1"}"#,
         r#""ok","revision":4,"output":{"kvs":[["k1","5",2,4,3,0]],"count":1}"#,
     );
-    assert_eq!(judged(&[PUT, lost, kept, read]).outcome, Outcome::Pass);
+    assert_eq!(checked(&[PUT, lost, kept, read]).outcome, Outcome::Pass);
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_write_that_leaves_no_trace_is_a_lost_write() {
         let mut events = history(&[PUT, ("n1", "defragment", "{}", r#""ok""#), reads[0], reads[1]]);
         let phase = r#"{"type":"phase","seq":2,"time_ns":2000000,"phase":"final-reads"}"#;
         events.splice(2..4, [serde_json::from_str(phase).expect("an event")]);
-        judge(&events, &Options::default()).expect("a history").findings[0].class
+        check(&events, &Options::default()).expect("a history").findings[0].class
     };
     assert_eq!(at_the_end([absent, absent]), AnomalyClass::LostWrite);
     assert_eq!(at_the_end([absent, present]), AnomalyClass::StaleRead);
@@ -296,5 +296,5 @@ fn a_store_that_accepts_no_write_was_not_tested() {
         r#"{"key":"k1"}"#,
         r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
     ));
-    assert_eq!(judged(&steps).outcome, Outcome::Vacuous);
+    assert_eq!(checked(&steps).outcome, Outcome::Vacuous);
 }

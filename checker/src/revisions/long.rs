@@ -2,19 +2,19 @@
 //! which takes a fifth of the memory, and its events are dropped.
 //!
 //! This can only show that a history is linearizable, by the order of its revisions. Anything else needs the events,
-//! and is left to [`judge`](super::judge).
+//! and is left to [`check`](super::check).
 
 use std::collections::BTreeSet;
 
 use tribunal_history::operation::pair;
 use tribunal_history::{Event, Outcome, Seq};
 
-use super::{SEARCH_STEPS_MAX, counted, judgement, model_of};
+use super::{SEARCH_STEPS_MAX, counted, model_of, verdict};
 use crate::entries::entries;
 use crate::linearizability::revision_order::{self, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::spec::EtcdKv;
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 /// Number of events that are parsed together.
 const TOGETHER: usize = 1 << 16;
@@ -28,12 +28,12 @@ pub struct LongHistory {
     open: usize,
     entries: Vec<Entry<EtcdKv>>,
     /// The counts of the operations that were parsed.
-    counted: Option<Judgement>,
+    counted: Option<HistoryVerdict>,
 }
 
 impl LongHistory {
     /// Takes the next event.
-    pub fn event(&mut self, event: Event) -> Result<(), JudgeError> {
+    pub fn event(&mut self, event: Event) -> Result<(), CheckError> {
         self.events.push(event);
         if self.events.len() >= 2 * self.open + TOGETHER {
             self.read(false)?;
@@ -41,7 +41,7 @@ impl LongHistory {
         Ok(())
     }
 
-    fn read(&mut self, is_over: bool) -> Result<(), JudgeError> {
+    fn read(&mut self, is_over: bool) -> Result<(), CheckError> {
         let mut operations = pair(&self.events)?;
         let is_open = |completed: Option<Seq>| !is_over && completed.is_none();
         let open: BTreeSet<Seq> = operations
@@ -61,8 +61,8 @@ impl LongHistory {
         Ok(())
     }
 
-    /// Returns the judgement if the history is linearizable by its revisions; none if that is not known.
-    pub fn finish(mut self, options: &Options) -> Result<Option<Judgement>, JudgeError> {
+    /// Returns the verdict if the history is linearizable by its revisions; none if that is not known.
+    pub fn finish(mut self, options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
         self.read(true)?;
         self.events = Vec::new();
         let Partition { entries, .. } = Partition::new(None, &self.entries);
@@ -72,9 +72,9 @@ impl LongHistory {
         };
         let detail = "the revision order was verified by replay";
         let counted = self.counted.expect("the last events were just read");
-        let mut judgement = judgement(&entries, counted, Outcome::Pass, detail);
-        judgement.consistency = model_of(&entries);
-        Ok(Some(judgement).filter(|judgement| judgement.reads > 0))
+        let mut verdict = verdict(&entries, counted, Outcome::Pass, detail);
+        verdict.consistency = model_of(&entries);
+        Ok(Some(verdict).filter(|verdict| verdict.reads > 0))
     }
 }
 
@@ -82,7 +82,7 @@ impl LongHistory {
 mod tests {
     use super::*;
     use crate::generate::{self, Shape, Wrong};
-    use crate::revisions::judge;
+    use crate::revisions::check;
 
     #[test]
     fn what_is_read_piece_by_piece_holds_like_the_whole() {
@@ -96,7 +96,7 @@ mod tests {
             };
             let events = generate::events_with_revisions(&generate::revisions(&shape));
             let options = Options::default();
-            let whole = judge(&events, &options).expect("it is of an etcd");
+            let whole = check(&events, &options).expect("it is of an etcd");
             let mut long = LongHistory::default();
             let mut most = 0;
             for event in events {

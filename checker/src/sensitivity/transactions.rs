@@ -1,4 +1,4 @@
-//! Sensitivity for transactions over lists or registers, judged as strictly serializable.
+//! Sensitivity for transactions over lists or registers, checked as strictly serializable.
 //!
 //! - **stale read**: a read-only transaction reads one key as it was before the last change that had ended when it
 //!   began;
@@ -24,8 +24,8 @@ use crate::budget::Budget;
 use crate::consistency::Consistency;
 use crate::linearizability::QuickMap;
 use crate::spec::fields;
-use crate::transactions::{Kind, judge_operations};
-use crate::verdict::{JudgeError, Options};
+use crate::transactions::{Kind, check_operations};
+use crate::verdict::{CheckError, Options};
 
 /// Injects up to `each` errors of each kind.
 pub(crate) fn of(
@@ -33,7 +33,7 @@ pub(crate) fn of(
     events: &[Event],
     each: usize,
     options: &Options,
-) -> Result<Option<Sensitivity>, JudgeError> {
+) -> Result<Option<Sensitivity>, CheckError> {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let options = Options {
         // Only the outcome is used.
@@ -42,8 +42,8 @@ pub(crate) fn of(
         consistency: None,
         ..options.clone()
     };
-    let outcome = |operations: &[Operation]| -> Result<Outcome, JudgeError> {
-        Ok(judge_operations(kind, &[], operations, Consistency::StrictSerializable, &options)?.outcome)
+    let outcome = |operations: &[Operation]| -> Result<Outcome, CheckError> {
+        Ok(check_operations(kind, &[], operations, Consistency::StrictSerializable, &options)?.outcome)
     };
     let mut caught = Mutation::OF_TRANSACTIONS.map(Caught::none);
     let is_whole = events.len() <= 2 * WINDOW_EVENTS;
@@ -109,7 +109,7 @@ fn inputs(events: &[Event]) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the transactions that begin among these events, without what they read from earlier ones.
-fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, JudgeError> {
+fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
     let mut begun = HashSet::new();
     let mut operations = pair(events.iter().filter(|event| match event {
         Event::Invoke(invocation) => {
@@ -142,10 +142,15 @@ fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, JudgeError> {
 }
 
 /// Operations changed by an injected error, with their indexes.
-type Changed = Vec<(usize, Operation)>;
+type ChangedOperations = Vec<(usize, Operation)>;
 
 /// Returns the first index from `from` on where the error is possible.
-fn next(operations: &[Operation], writers: &Writers, mutation: Mutation, from: usize) -> Option<(usize, Changed)> {
+fn next(
+    operations: &[Operation],
+    writers: &Writers,
+    mutation: Mutation,
+    from: usize,
+) -> Option<(usize, ChangedOperations)> {
     (from..operations.len().min(from + LOOK_AHEAD)).find_map(|index| {
         let operation = &operations[index];
         if operation.ending != Ending::Ok {
@@ -184,7 +189,7 @@ fn stale(operation: &Operation, operations: &[Operation], writers: &Writers) -> 
 }
 
 /// Removes what the transaction at `index` wrote from all reads of others; none if it wrote nothing.
-fn lost(index: usize, operations: &[Operation], writers: &Writers) -> Option<Changed> {
+fn lost(index: usize, operations: &[Operation], writers: &Writers) -> Option<ChangedOperations> {
     let written: Vec<Step<'_>> = steps(&operations[index].input).filter(|step| step.writes).collect();
     if written.is_empty() {
         return None;

@@ -6,7 +6,7 @@
 use tribunal_history::{Ending, Operation};
 
 use super::{Caught, Mutation, Sensitivity};
-use crate::verdict::JudgeError;
+use crate::verdict::CheckError;
 
 /// Number of operations in a window. At the default rate, it covers the time for which a client watches.
 const WINDOW: usize = 128;
@@ -15,7 +15,7 @@ const WINDOW: usize = 128;
 pub type Injection = (Mutation, fn(&mut [Operation]) -> Option<()>);
 
 /// Returns true if the operations of a window show a violation.
-pub type Check<'a> = dyn Fn(&[Operation]) -> Result<bool, JudgeError> + 'a;
+pub type Check<'a> = dyn Fn(&[Operation]) -> Result<bool, CheckError> + 'a;
 
 /// Injects errors into up to `each` windows, spread evenly over the positions below `positions`. Returns `None` if a
 /// window is violated without an injected error.
@@ -25,7 +25,7 @@ pub fn measure(
     window: &dyn Fn(usize) -> Vec<Operation>,
     errors: &[Injection],
     is_violated: &Check<'_>,
-) -> Result<Option<Sensitivity>, JudgeError> {
+) -> Result<Option<Sensitivity>, CheckError> {
     let mut caught: Vec<Caught> = errors.iter().map(|(mutation, _)| Caught::none(*mutation)).collect();
     let count = each.min(positions);
     let mut previous = None;

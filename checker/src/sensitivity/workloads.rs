@@ -16,21 +16,21 @@ use crate::invariants::{self, Bank, Invariant as _, TotalQueue};
 use crate::objects::judge_paired;
 use crate::spec::UniqueIds;
 use crate::spec::erased::reader;
-use crate::verdict::{JudgeError, Options};
+use crate::verdict::{CheckError, Options};
 
-type Measured = Result<Option<Sensitivity>, JudgeError>;
+type Measurement = Result<Option<Sensitivity>, CheckError>;
 
 /// Operations changed by an injected error, with their indexes.
-type Changed = Vec<(usize, Operation)>;
+type ChangedOperations = Vec<(usize, Operation)>;
 
 /// Injects an error at a successful operation, if it is possible there.
-type Inject = fn(&[Operation], usize) -> Option<Changed>;
+type Inject = fn(&[Operation], usize) -> Option<ChangedOperations>;
 
 /// Number of operations that are checked again for each kind of error. Long histories get fewer errors.
 const WORK_MAX: usize = 400_000;
 
 /// Measures a history of `bank`.
-pub(crate) fn of_bank(events: &[Event], each: usize, options: &Options) -> Measured {
+pub(crate) fn of_bank(events: &[Event], each: usize, options: &Options) -> Measurement {
     let errors: [(Mutation, Inject); 3] = [
         (Mutation::StaleRead, stale_balance),
         // The reads show one transfer where two equal ones were acknowledged, or one where none was.
@@ -43,7 +43,7 @@ pub(crate) fn of_bank(events: &[Event], each: usize, options: &Options) -> Measu
 }
 
 /// Measures a history of `total-queue`.
-pub(crate) fn of_queue(events: &[Event], each: usize, options: &Options) -> Measured {
+pub(crate) fn of_queue(events: &[Event], each: usize, options: &Options) -> Measurement {
     let errors: [(Mutation, Inject); 2] = [
         (Mutation::LostAcknowledgement, lost_value),
         (Mutation::FalseFailure, failed_enqueue),
@@ -52,7 +52,7 @@ pub(crate) fn of_queue(events: &[Event], each: usize, options: &Options) -> Meas
 }
 
 /// Measures a history of `unique-ids`.
-pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measured {
+pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measurement {
     let errors: [(Mutation, Inject); 1] = [(Mutation::DuplicatedEffect, repeated_id)];
     measure(events, each, options, &errors, &|operations| {
         // Each id is checked separately, so only those that occur more than once can fail.
@@ -74,8 +74,8 @@ fn measure(
     each: usize,
     options: &Options,
     errors: &[(Mutation, Inject)],
-    is_violated: &dyn Fn(&[Operation]) -> Result<bool, JudgeError>,
-) -> Measured {
+    is_violated: &dyn Fn(&[Operation]) -> Result<bool, CheckError>,
+) -> Measurement {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let mut operations = pair(events)?;
     if is_violated(&operations)? {
@@ -129,7 +129,7 @@ fn earlier_outputs(operations: &[Operation], at: usize) -> impl Iterator<Item = 
     same.map(|one| &one.output)
 }
 
-fn stale_balance(operations: &[Operation], at: usize) -> Option<Changed> {
+fn stale_balance(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let mixed = earlier_outputs(operations, at).find_map(|older| match (&operations[at].output, older) {
         (Value::Map(new), Value::Map(_)) => {
             let (stale, _) = new
@@ -150,7 +150,7 @@ fn stale_balance(operations: &[Operation], at: usize) -> Option<Changed> {
     Some(vec![with_output(operations, at, mixed)])
 }
 
-fn scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<Changed> {
+fn scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<ChangedOperations> {
     let transfer = operations[at].input.get("value")?;
     let scaled = Value::map([
         ("from", transfer.get("from")?.clone()),
@@ -162,7 +162,7 @@ fn scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<C
     Some(vec![(at, Operation { input, ..operation })])
 }
 
-fn lost_value(operations: &[Operation], at: usize) -> Option<Changed> {
+fn lost_value(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let value = operations[at]
         .input
         .get("value")
@@ -180,13 +180,13 @@ fn lost_value(operations: &[Operation], at: usize) -> Option<Changed> {
     Some(changed.collect())
 }
 
-fn failed_enqueue(operations: &[Operation], at: usize) -> Option<Changed> {
+fn failed_enqueue(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let enqueue = Some(&operations[at]).filter(|one| one.function == "enqueue")?.clone();
     let ending = Ending::Fail;
     Some(vec![(at, Operation { ending, ..enqueue })])
 }
 
-fn repeated_id(operations: &[Operation], at: usize) -> Option<Changed> {
+fn repeated_id(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let id = earlier_outputs(operations, at).next()?;
     Some(vec![with_output(operations, at, id.clone())])
 }

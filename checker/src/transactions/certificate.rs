@@ -4,7 +4,7 @@ use tribunal_history::Value;
 
 use super::cycles::Times;
 use super::nodes::Nodes;
-use super::parse::{Kind, Parsed, Step};
+use super::parse::{Kind, Step, Transactions};
 use crate::linearizability::QuickMap;
 
 /// Replays transactions in the given order. If `is_split`, each begins (`2 * node`) with a snapshot and
@@ -12,7 +12,7 @@ use crate::linearizability::QuickMap;
 /// follow one that began after it had ended, and of two that write a key, one must have committed before the other
 /// begins.
 pub(super) fn replay(
-    parsed: &Parsed<'_>,
+    parsed: &Transactions<'_>,
     nodes: &Nodes,
     order: &[u32],
     is_split: bool,

@@ -46,7 +46,7 @@ pub(super) struct Cycle {
 
 /// A restriction on the anti-dependencies (rw edges) in a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rule {
+enum CycleRule {
     Any,
     /// At most one anti-dependency.
     OneMissed,
@@ -70,7 +70,7 @@ const CLASSES: [[AnomalyClass; 3]; 5] = {
 struct Stage {
     class: AnomalyClass,
     kinds: u16,
-    rule: Rule,
+    rule: CycleRule,
 }
 
 fn stages() -> impl Iterator<Item = Stage> {
@@ -79,11 +79,11 @@ fn stages() -> impl Iterator<Item = Stage> {
     let levels = [0, kind::PROCESS | kind::BY_PROCESS, by_time];
     let writes = kind::WW | kind::WW_ON;
     let rules = [
-        (writes, Rule::Any),
-        (OF_COMMITTED, Rule::Any),
-        (OF_SNAPSHOTS, Rule::OneMissed),
-        (OF_SNAPSHOTS, Rule::NoneAdjacent),
-        (OF_ORDER, Rule::Any),
+        (writes, CycleRule::Any),
+        (OF_COMMITTED, CycleRule::Any),
+        (OF_SNAPSHOTS, CycleRule::OneMissed),
+        (OF_SNAPSHOTS, CycleRule::NoneAdjacent),
+        (OF_ORDER, CycleRule::Any),
     ];
     levels.into_iter().enumerate().flat_map(move |(level, more)| {
         CLASSES.iter().zip(rules).map(move |(classes, (kinds, rule))| Stage {
@@ -124,7 +124,7 @@ pub(super) fn allows(graph: &Graph, model: Consistency) -> bool {
 }
 
 /// A finding that is known already: its class, and its transactions.
-pub(super) type Reported = (AnomalyClass, Vec<u32>);
+pub(super) type ReportedAnomaly = (AnomalyClass, Vec<u32>);
 
 /// Returns at most `max` cycles that the model forbids, and the number of further components that have one. Components
 /// explained by a `known` finding or by an earlier cycle are skipped.
@@ -132,7 +132,7 @@ pub(super) fn find(
     graph: &Graph,
     times: &Times,
     model: Consistency,
-    mut known: Vec<Reported>,
+    mut known: Vec<ReportedAnomaly>,
     max: usize,
     steps: u64,
 ) -> (Vec<Cycle>, usize) {
@@ -143,7 +143,7 @@ pub(super) fn find(
     for stage in stages().filter(|stage| model.forbids(stage.class)) {
         let view = View {
             kinds: stage.kinds,
-            is_split: matches!(stage.rule, Rule::OneMissed | Rule::NoneAdjacent),
+            is_split: matches!(stage.rule, CycleRule::OneMissed | CycleRule::NoneAdjacent),
         };
         let parts = match last.take() {
             Some((same, parts)) if same == view => parts,
@@ -180,7 +180,7 @@ fn says_more(more: AnomalyClass, less: AnomalyClass) -> bool {
 
 /// The last edge on the way to a state.
 #[derive(Clone, Copy, Default)]
-struct Came {
+struct ParentEdge {
     from: u32,
     kind: u16,
     key: u32,
@@ -194,7 +194,7 @@ struct Search<'a> {
     times: &'a Times,
     /// The last search that visited each state, which is a node and a flag.
     seen: Vec<u32>,
-    came: Vec<Came>,
+    came: Vec<ParentEdge>,
     stamp: u32,
     queue: VecDeque<(u32, u32)>,
     /// Stack for following helper nodes within one step.
@@ -208,7 +208,7 @@ impl<'a> Search<'a> {
             graph,
             times,
             seen: vec![0; 2 * graph.nodes()],
-            came: vec![Came::default(); 2 * graph.nodes()],
+            came: vec![ParentEdge::default(); 2 * graph.nodes()],
             stamp: 0,
             queue: VecDeque::new(),
             through: Vec::new(),
@@ -265,7 +265,7 @@ impl<'a> Search<'a> {
                 let by_time =
                     is_timed && node != start && self.times.ended[node as usize] < self.times.began[start as usize];
                 // Edges that follow from real time may close a cycle without another time edge.
-                let by_itself = node == start && (stage.rule != Rule::NoneAdjacent || flag == 0);
+                let by_itself = node == start && (stage.rule != CycleRule::NoneAdjacent || flag == 0);
                 let length = cost + u32::from(by_time);
                 if (by_time || by_itself) && length <= limit {
                     return Some(self.way(first, state, by_time));
@@ -295,18 +295,18 @@ impl<'a> Search<'a> {
                 let misses = edge.kind & kind::RW != 0;
                 let goes_on = edge.kind & (kind::RW_ON | kind::WW_ON) != 0;
                 let flag = match stage.rule {
-                    Rule::Any => 0,
-                    Rule::OneMissed | Rule::NoneAdjacent if misses && flag == 1 => continue,
-                    Rule::OneMissed => flag | u32::from(misses),
-                    Rule::NoneAdjacent if goes_on => flag,
-                    Rule::NoneAdjacent => u32::from(misses),
+                    CycleRule::Any => 0,
+                    CycleRule::OneMissed | CycleRule::NoneAdjacent if misses && flag == 1 => continue,
+                    CycleRule::OneMissed => flag | u32::from(misses),
+                    CycleRule::NoneAdjacent if goes_on => flag,
+                    CycleRule::NoneAdjacent => u32::from(misses),
                 };
                 let to = 2 * edge.to + flag;
                 if self.seen[to as usize] == self.stamp {
                     continue;
                 }
                 self.seen[to as usize] = self.stamp;
-                self.came[to as usize] = Came {
+                self.came[to as usize] = ParentEdge {
                     from: state,
                     kind: edge.kind,
                     key: edge.key,

@@ -6,12 +6,12 @@ use itertools::Itertools;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Value};
 
-use super::parse::{Kind, Parsed};
+use super::parse::{Kind, Transactions};
 use crate::explain::{client, if_any, seconds};
 
 /// An anomaly without a cycle.
 #[derive(Clone, Debug)]
-pub(super) struct Direct {
+pub(super) struct DirectAnomaly {
     /// The name of the anomaly.
     pub class: AnomalyClass,
     /// The key that it concerns.
@@ -23,18 +23,18 @@ pub(super) struct Direct {
 }
 
 /// All such anomalies: the first few of each class, and their number.
-pub(super) struct Directs<'p> {
-    parsed: &'p Parsed<'p>,
+pub(super) struct DirectAnomalies<'p> {
+    parsed: &'p Transactions<'p>,
     /// The anomalies to report.
-    pub found: Vec<Direct>,
+    pub found: Vec<DirectAnomaly>,
     /// The number of anomalies of each class.
     pub counts: BTreeMap<AnomalyClass, usize>,
     max: usize,
 }
 
-impl<'p> Directs<'p> {
+impl<'p> DirectAnomalies<'p> {
     /// Creates a collection that reports at most `max` anomalies of each class.
-    pub(super) fn new(parsed: &'p Parsed<'p>, max: usize) -> Self {
+    pub(super) fn new(parsed: &'p Transactions<'p>, max: usize) -> Self {
         Self {
             parsed,
             found: Vec::new(),
@@ -48,7 +48,7 @@ impl<'p> Directs<'p> {
         let count = self.counts.entry(class).or_insert(0);
         *count += 1;
         if *count <= self.max {
-            self.found.push(Direct {
+            self.found.push(DirectAnomaly {
                 class,
                 key,
                 operations: operations.to_vec(),
@@ -86,14 +86,14 @@ impl<'p> Directs<'p> {
 }
 
 /// Describes a transaction for people.
-pub(super) fn describe(parsed: &Parsed<'_>, operation: u32) -> String {
+pub(super) fn describe(parsed: &Transactions<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
     let at = seconds(operation.invoked_ns);
     format!("the transaction by {} at {at}", client(operation))
 }
 
 /// Like [`describe`], for the beginning of a sentence.
-pub(super) fn describe_first(parsed: &Parsed<'_>, operation: u32) -> String {
+pub(super) fn describe_first(parsed: &Transactions<'_>, operation: u32) -> String {
     describe(parsed, operation).replacen('t', "T", 1)
 }
 

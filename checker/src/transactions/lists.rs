@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Value};
 
-use super::direct::{Directs, ELEMENTS_MAX, describe, describe_first, shown, shown_list};
+use super::direct::{DirectAnomalies, ELEMENTS_MAX, describe, describe_first, shown, shown_list};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Parsed, Step};
+use super::parse::{Step, Transactions};
 
 /// Maximum number of missed transactions that are considered. A correct history has no more, since they were
 /// concurrent; in any other, a missing edge never causes a false alarm.
@@ -38,7 +38,7 @@ struct Key<'a> {
 }
 
 /// A read of a key before the transaction itself wrote to it.
-struct Outside {
+struct ExternalRead {
     operation: u32,
     key: u32,
     /// The length of the list.
@@ -47,9 +47,9 @@ struct Outside {
 
 /// The lists of a history.
 pub(super) struct Lists<'a, 'p> {
-    parsed: &'p Parsed<'a>,
+    parsed: &'p Transactions<'a>,
     keys: Vec<Key<'a>>,
-    outside: Vec<Outside>,
+    outside: Vec<ExternalRead>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the transaction that appended
     /// the last element.
     again: Vec<(u32, u32, u32)>,
@@ -59,7 +59,7 @@ pub(super) struct Lists<'a, 'p> {
 
 impl<'a, 'p> Lists<'a, 'p> {
     /// Checks all reads.
-    pub(super) fn read(parsed: &'p Parsed<'a>, directs: &mut Directs) -> Self {
+    pub(super) fn read(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         let mut lists = Self {
             parsed,
             keys: longest(parsed),
@@ -68,27 +68,27 @@ impl<'a, 'p> Lists<'a, 'p> {
             seen: vec![false; parsed.operations.len()],
         };
         for number in 0..lists.keys.len() {
-            lists.look_up(number, directs);
+            lists.look_up(number, anomalies);
         }
         let mut views = vec![View::default(); lists.keys.len()];
         for operation in 0..parsed.operations.len() {
             if parsed.operations[operation].ending == Ending::Ok {
-                lists.transaction(operation as u32, &mut views, directs);
+                lists.transaction(operation as u32, &mut views, anomalies);
             }
         }
-        lists.own_order(directs);
-        lists.lost_updates(directs);
+        lists.own_order(anomalies);
+        lists.lost_updates(anomalies);
         lists
     }
 
     /// Finds the writers of the longest read of a key.
-    fn look_up(&mut self, number: usize, directs: &mut Directs) {
+    fn look_up(&mut self, number: usize, anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         let key = &mut self.keys[number];
         for (at, element) in key.longest.iter().enumerate() {
             if parsed.note(number as u32, element, at).is_some() && !key.is_broken {
                 key.is_broken = true;
-                duplicate(directs, number as u32, key.read_by, element);
+                duplicate(anomalies, number as u32, key.read_by, element);
             }
             let writer = parsed.writer(number as u32, element);
             key.writers.push(writer.map(|writer| writer.operation));
@@ -112,7 +112,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         });
         if let (Some((later, writer)), Some(aborted)) = (built, key.writers[at]) {
             let operations = [aborted, writer, key.read_by];
-            directs.add(AnomalyClass::DirtyUpdate, number as u32, &operations, || {
+            anomalies.add(AnomalyClass::DirtyUpdate, number as u32, &operations, || {
                 format!(
                     "{} failed, but {} appended {} to {} after the failed transaction's element {}: {} read {}.",
                     describe_first(parsed, aborted),
@@ -128,7 +128,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Checks the reads of one transaction. `views` are by key, and empty before and after.
-    fn transaction(&mut self, operation: u32, views: &mut [View<'a>], directs: &mut Directs) {
+    fn transaction(&mut self, operation: u32, views: &mut [View<'a>], anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         for step in parsed.steps(operation as usize) {
             match *step {
@@ -140,20 +140,20 @@ impl<'a, 'p> Lists<'a, 'p> {
                     let disagrees = view.disagrees(list);
                     let is_new = view.known.is_none() || disagrees;
                     if disagrees {
-                        view.report(directs, operation, key, list);
+                        view.report(anomalies, operation, key, list);
                     }
                     view.known = Some(list);
                     view.appended.clear();
-                    self.compare(operation, key, list, directs);
+                    self.compare(operation, key, list, anomalies);
                     if is_outside {
-                        self.outside.push(Outside {
+                        self.outside.push(ExternalRead {
                             operation,
                             key,
                             length: list.len(),
                         });
                     }
                     if is_new {
-                        self.look_at_last(operation, key, list, is_outside, directs);
+                        self.look_at_last(operation, key, list, is_outside, anomalies);
                     }
                 }
             }
@@ -167,7 +167,7 @@ impl<'a, 'p> Lists<'a, 'p> {
 
     /// Finds transactions that appended several elements to a key, which are there in another order, or of which a
     /// later one is there without an earlier one.
-    fn own_order(&self, directs: &mut Directs) {
+    fn own_order(&self, anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         // The last element appended to each key, with its transaction.
         let mut last: Vec<Option<(u32, &Value)>> = vec![None; self.keys.len()];
@@ -185,7 +185,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                     continue;
                 };
                 if parsed.position(number, earlier).is_none_or(|earlier| earlier > at) {
-                    directs.add(AnomalyClass::Internal, number, &[operation, key.read_by], || {
+                    anomalies.add(AnomalyClass::Internal, number, &[operation, key.read_by], || {
                         format!(
                             "{} appended {earlier} to {} before {value}, but {} read {}.",
                             describe_first(parsed, operation),
@@ -200,7 +200,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Compares a read with the longest one of its key.
-    fn compare(&mut self, operation: u32, number: u32, list: &'a [Value], directs: &mut Directs) {
+    fn compare(&mut self, operation: u32, number: u32, list: &'a [Value], anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         let name = parsed.keys[number as usize];
         let key = &mut self.keys[number as usize];
@@ -214,7 +214,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         } else {
             if !key.is_broken {
                 let longest = key.longest;
-                directs.add(
+                anomalies.add(
                     AnomalyClass::IncompatibleOrder,
                     number,
                     &[key.read_by, operation],
@@ -237,7 +237,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             let mut sorted: Vec<&Value> = list.iter().collect();
             sorted.sort_unstable();
             if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
-                duplicate(directs, number, operation, pair[0]);
+                duplicate(anomalies, number, operation, pair[0]);
             }
             for (at, element) in list.iter().enumerate() {
                 match parsed.writer(number, element) {
@@ -253,10 +253,10 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         if let Some(at) = phantom {
             let rest = || format!("as {}, but no client appended {} to it", cut(list, at + 1), list[at]);
-            directs.read(AnomalyClass::PhantomValue, number, &[operation], rest);
+            anomalies.read(AnomalyClass::PhantomValue, number, &[operation], rest);
         }
         if let Some((at, writer)) = aborted.and_then(|at| Some((at, parsed.writer(number, &list[at])?))) {
-            directs.read(AnomalyClass::G1a, number, &[writer.operation, operation], || {
+            anomalies.read(AnomalyClass::G1a, number, &[writer.operation, operation], || {
                 let (read, element, writer) = (cut(list, at + 1), &list[at], describe(parsed, writer.operation));
                 format!(
                     "as {read}, which includes {element} from {writer}, although that transaction had definitely \
@@ -267,7 +267,14 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Checks the transaction that appended the last element written by others.
-    fn look_at_last(&mut self, operation: u32, number: u32, list: &[Value], is_outside: bool, directs: &mut Directs) {
+    fn look_at_last(
+        &mut self,
+        operation: u32,
+        number: u32,
+        list: &[Value],
+        is_outside: bool,
+        anomalies: &mut DirectAnomalies,
+    ) {
         let parsed = self.parsed;
         let writers = list.iter().rev().map(|element| parsed.writer(number, element));
         let mut others = writers.skip_while(|writer| writer.is_some_and(|writer| writer.operation == operation));
@@ -276,7 +283,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             self.again.push((operation, number, writer.operation));
         }
         if !writer.is_final && parsed.ending(writer) != Ending::Fail {
-            directs.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
+            anomalies.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
                 let (read, writer) = (cut(list, list.len()), describe(parsed, writer.operation));
                 format!("as {read}, which includes only some of the elements appended by {writer}")
             });
@@ -285,7 +292,7 @@ impl<'a, 'p> Lists<'a, 'p> {
 
     /// Finds transactions that read the same state of a key and then each appended to it, and transactions that saw
     /// their own appends in advance.
-    fn lost_updates(&self, directs: &mut Directs) {
+    fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         let mut by_state: BTreeMap<(u32, usize), Vec<u32>> = BTreeMap::new();
         for read in &self.outside {
@@ -296,7 +303,7 @@ impl<'a, 'p> Lists<'a, 'p> {
             let appended = || parsed.writes(read.operation).filter(|(key, _)| *key == read.key);
             let was_read = |value| parsed.position(read.key, value).is_some_and(|at| at < read.length);
             if let Some((_, value)) = appended().filter(|(_, value)| was_read(*value)).last() {
-                directs.read(AnomalyClass::Internal, read.key, &[read.operation], || {
+                anomalies.read(AnomalyClass::Internal, read.key, &[read.operation], || {
                     let list = cut(&key.longest[..read.length], read.length);
                     format!("as {list}, which already includes the {value} that the same transaction appended later")
                 });
@@ -309,7 +316,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         for ((number, length), operations) in by_state {
             let list = &self.keys[number as usize].longest[..length];
-            directs.updates(number, &operations, || cut(list, length));
+            anomalies.updates(number, &operations, || cut(list, length));
         }
     }
 
@@ -455,7 +462,7 @@ impl<'a, 'p> Lists<'a, 'p> {
 }
 
 /// Returns the longest read of each key.
-fn longest<'a>(parsed: &Parsed<'a>) -> Vec<Key<'a>> {
+fn longest<'a>(parsed: &Transactions<'a>) -> Vec<Key<'a>> {
     let mut keys = vec![Key::default(); parsed.keys.len()];
     for operation in 0..parsed.operations.len() as u32 {
         for (key, value) in parsed.reads(operation) {
@@ -468,9 +475,9 @@ fn longest<'a>(parsed: &Parsed<'a>) -> Vec<Key<'a>> {
     keys
 }
 
-fn duplicate(directs: &mut Directs, key: u32, reader: u32, element: &Value) {
+fn duplicate(anomalies: &mut DirectAnomalies, key: u32, reader: u32, element: &Value) {
     let rest = || format!("with {element} in it more than once, although that element was appended at most once");
-    directs.read(AnomalyClass::DuplicateElements, key, &[reader], rest);
+    anomalies.read(AnomalyClass::DuplicateElements, key, &[reader], rest);
 }
 
 /// Formats the first `length` elements for people, or the whole list if it is short.
@@ -502,8 +509,8 @@ impl View<'_> {
     }
 
     /// Reports a read that disagrees with this view.
-    fn report(&self, directs: &mut Directs, operation: u32, key: u32, list: &[Value]) {
-        directs.read(AnomalyClass::Internal, key, &[operation], || {
+    fn report(&self, anomalies: &mut DirectAnomalies, operation: u32, key: u32, list: &[Value]) {
+        anomalies.read(AnomalyClass::Internal, key, &[operation], || {
             let (read, mut appended) = (cut(list, list.len()), self.appended.iter().copied());
             let expected = match self.known {
                 Some(known) => shown(&Value::List(known.iter().chain(appended).cloned().collect())),

@@ -5,11 +5,11 @@ use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq};
 
 use super::parse::{Kind, Step};
 use super::recording::Recording;
-use super::{LIST_APPEND, RW_REGISTER, judge_recording};
+use super::{LIST_APPEND, RW_REGISTER, check_recording};
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::linearizability::QuickMap;
 use crate::spec::{MultiRegister, Recorded as _};
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 /// A history of transactions that is given event by event. It takes a fraction of the memory that the events would, and
 /// gets the same verdict.
@@ -58,7 +58,7 @@ impl LongHistory {
     }
 
     /// Adds the next event.
-    pub fn event(&mut self, event: &Event) -> Result<(), JudgeError> {
+    pub fn event(&mut self, event: &Event) -> Result<(), CheckError> {
         let seq = event.seq();
         if let Some(previous) = self.previous.replace(seq).filter(|previous| *previous >= seq) {
             return Err(PairError::OutOfOrder { seq, previous }.into());
@@ -95,13 +95,13 @@ impl LongHistory {
 
     /// Checks the history. `marks` are its events that are not part of operations, from which findings take the faults
     /// and leaders of their time. Returns `None` if the events are needed after all.
-    pub fn finish(self, marks: &[Event], options: &Options) -> Result<Option<Judgement>, JudgeError> {
+    pub fn finish(self, marks: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
         let check =
-            |options: &Options| judge_recording(&self.recording, marks, (&self.operations, &[]), self.model, options);
+            |options: &Options| check_recording(&self.recording, marks, (&self.operations, &[]), self.model, options);
         if !self.is_multi_register {
             return check(options).map(Some);
         }
-        let judgement = check(&Options {
+        let verdict = check(&Options {
             findings_max: 0,
             ..options.clone()
         })
@@ -111,12 +111,12 @@ impl LongHistory {
             .recording
             .steps()
             .any(|step| matches!(step, Step::Read { value: Some(read), .. } if !read.elements.is_empty()));
-        let passed = judgement.filter(|judgement| judgement.outcome == Outcome::Pass && has_values);
-        Ok(passed.map(|judgement| Judgement {
+        let passed = verdict.filter(|verdict| verdict.outcome == Outcome::Pass && has_values);
+        Ok(passed.map(|verdict| HistoryVerdict {
             specification: MultiRegister::NAME.to_owned(),
             consistency: Consistency::Linearizable,
             partitions: self.recording.objects(),
-            ..judgement
+            ..verdict
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! Judges transactions by the cycles in their dependency graph.
+//! Checks transactions by the cycles in their dependency graph.
 //!
 //! A transaction is a list of steps on keys, which hold lists (`lists`: append and read) or registers (`registers`:
 //! write and read). The values read determine the ww, wr and rw dependencies; with the order of each client's
@@ -22,7 +22,7 @@ use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Event, Fin
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::explain::{Anomaly, capital, client, if_any, labelled, seconds};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
-use crate::verdict::{self, JudgeError, Judgement, Options, only};
+use crate::verdict::{self, CheckError, HistoryVerdict, Options, only};
 
 mod certificate;
 mod cycles;
@@ -41,20 +41,20 @@ mod versions;
 mod visibility;
 mod words;
 
-use cycles::{Cycle, Reported};
-use direct::{Direct, Directs};
+use cycles::{Cycle, ReportedAnomaly};
+use direct::{DirectAnomalies, DirectAnomaly};
 use graph::{Builder, Graph, NO_KEY, kind};
 use lists::Lists;
 pub use long::LongHistory;
 use nodes::Nodes;
-use order::Answer;
+use order::OrderResult;
 pub(crate) use parse::Kind;
-use parse::{Parsed, Step, Values};
+use parse::{Step, Transactions, Values};
 use recording::Recording;
 use registers::Registers;
 use versions::{Accesses, Versions};
 use visibility::Visibility;
-use words::Records;
+use words::EdgeExplainer;
 
 /// The name of the specification for lists.
 pub(crate) const LIST_APPEND: &str = "list-append";
@@ -64,37 +64,37 @@ pub(crate) const RW_REGISTER: &str = "rw-register";
 /// The name of the specification for registers whose transactions either write one or read several.
 pub(crate) const LONG_FORK: &str = "long-fork";
 
-/// Judges transactions over lists.
-pub(crate) fn judge_lists(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    judge(Kind::Lists, events, options)
+/// Checks transactions over lists.
+pub(crate) fn check_lists(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    check(Kind::Lists, events, options)
 }
 
-/// Judges transactions over registers.
-pub(crate) fn judge_registers(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    judge(Kind::Registers, events, options)
+/// Checks transactions over registers.
+pub(crate) fn check_registers(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    check(Kind::Registers, events, options)
 }
 
-/// Judges transactions over registers by snapshot isolation, unless another model is requested.
-pub(crate) fn judge_long_fork(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+/// Checks transactions over registers by snapshot isolation, unless another model is requested.
+pub(crate) fn check_long_fork(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let options = Options {
         consistency: options.consistency.or(Some(Consistency::SnapshotIsolation)),
         ..options.clone()
     };
-    let judgement = judge(Kind::Registers, events, &options).map_err(|error| match error {
-        JudgeError::Parse(error) => JudgeError::Parse(ParseOperation {
+    let result = check(Kind::Registers, events, &options).map_err(|error| match error {
+        CheckError::Parse(error) => CheckError::Parse(ParseOperation {
             specification: LONG_FORK,
             ..error
         }),
-        JudgeError::NoSuchConsistency { consistency, known, .. } => JudgeError::NoSuchConsistency {
+        CheckError::NoSuchConsistency { consistency, known, .. } => CheckError::NoSuchConsistency {
             specification: LONG_FORK.to_owned(),
             consistency,
             known,
         },
         other => other,
     })?;
-    Ok(Judgement {
+    Ok(HistoryVerdict {
         specification: LONG_FORK.to_owned(),
-        ..judgement
+        ..result
     })
 }
 
@@ -120,7 +120,7 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
     found
 }
 
-fn judge(kind: Kind, events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+fn check(kind: Kind, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
     let model = options.consistency.unwrap_or(Consistency::StrictSerializable);
     let per_key = [Consistency::SerializableLinearizablePerKey];
@@ -128,21 +128,21 @@ fn judge(kind: Kind, events: &[Event], options: &Options) -> Result<Judgement, J
     only(&models, kind.name(), options)?;
     let values = Values::in_events(events, &operations);
     if model == Consistency::SerializableLinearizablePerKey {
-        return per_key::judge(kind, events, (&operations, &values), options);
+        return per_key::check(kind, events, (&operations, &values), options);
     }
-    judge_parsed(kind, events, (&operations, &values), model, options)
+    check_parsed(kind, events, (&operations, &values), model, options)
 }
 
 /// Checks transactions against a model that is not basic.
-pub(crate) fn judge_under(
+pub(crate) fn check_under(
     kind: Kind,
     events: &[Event],
     model: ConsistencyModel,
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
     let values = Values::in_events(events, &operations);
-    judge_recording(
+    check_recording(
         &Recording::of(kind, &operations, &values)?,
         events,
         (&operations, &values),
@@ -151,40 +151,40 @@ pub(crate) fn judge_under(
     )
 }
 
-/// Judges operations as transactions. They may differ from the recorded ones.
-pub(crate) fn judge_operations(
+/// Checks operations as transactions. They may differ from the recorded ones.
+pub(crate) fn check_operations(
     kind: Kind,
     events: &[Event],
     operations: &[Operation],
     model: Consistency,
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let values = Values::of(operations);
-    judge_parsed(kind, events, (operations, &values), model, options)
+    check_parsed(kind, events, (operations, &values), model, options)
 }
 
-fn judge_parsed(
+fn check_parsed(
     kind: Kind,
     events: &[Event],
     (operations, values): (&[Operation], &[Values<'_>]),
     model: Consistency,
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let recording = Recording::of(kind, operations, values)?;
-    judge_recording(&recording, events, (operations, values), model.into(), options)
+    check_recording(&recording, events, (operations, values), model.into(), options)
 }
 
-fn judge_recording(
+fn check_recording(
     recording: &Recording,
     events: &[Event],
     (operations, values): (&[Operation], &[Values<'_>]),
     requested: ConsistencyModel,
     options: &Options,
-) -> Result<Judgement, JudgeError> {
-    let parsed = Parsed::new(recording, operations)?;
+) -> Result<HistoryVerdict, CheckError> {
+    let parsed = Transactions::new(recording, operations)?;
     let model = requested.nearest();
-    let mut directs = Directs::new(&parsed, options.findings_max);
-    let case = Case {
+    let mut anomalies = DirectAnomalies::new(&parsed, options.findings_max);
+    let case = TransactionCheck {
         events,
         operations,
         values,
@@ -194,14 +194,14 @@ fn judge_recording(
     };
     let (nodes, builder, reads, accesses) = match parsed.kind {
         Kind::Lists => {
-            let lists = Lists::read(&parsed, &mut directs);
+            let lists = Lists::read(&parsed, &mut anomalies);
             let nodes = Nodes::new(operations, &lists.seen);
             let mut builder = Builder::new(nodes.operations.len());
             lists.depend(&nodes, &mut builder);
             (nodes, builder, lists.reads(), None)
         }
         Kind::Registers => {
-            let registers = Registers::read(&parsed, &mut directs);
+            let registers = Registers::read(&parsed, &mut anomalies);
             let nodes = Nodes::new(operations, &registers.seen);
             let mut builder = Builder::new(nodes.operations.len());
             let times = case.needs_time().then(|| nodes.times(operations));
@@ -213,49 +213,49 @@ fn judge_recording(
             (nodes, builder, registers.reads(), accesses)
         }
     };
-    let judgement = match requested {
+    let result = match requested {
         ConsistencyModel::ReadAtomic | ConsistencyModel::StrongSessionReadAtomic | ConsistencyModel::Causal => {
-            case.conclude_visibility(requested, &nodes, builder, &directs, reads)
+            case.conclude_visibility(requested, &nodes, builder, &anomalies, reads)
         }
-        _ => case.conclude(&nodes, &mut { builder }, &directs, reads, accesses),
+        _ => case.conclude(&nodes, &mut { builder }, &anomalies, reads, accesses),
     };
-    Ok(judgement.under(requested))
+    Ok(result.under(requested))
 }
 
-struct Case<'a, 'p> {
+struct TransactionCheck<'a, 'p> {
     events: &'p [Event],
     operations: &'a [Operation],
     /// The inputs and outputs of the operations, which may have been paired without them; empty if they were not kept.
     values: &'p [Values<'a>],
-    parsed: &'p Parsed<'a>,
+    parsed: &'p Transactions<'a>,
     model: Consistency,
     options: &'p Options,
 }
 
-impl<'a> Case<'a, '_> {
+impl<'a> TransactionCheck<'a, '_> {
     /// Returns whether the model respects real time.
     fn needs_time(&self) -> bool {
         self.model.implies(Consistency::StrongSnapshotIsolation)
     }
 
-    /// Judges by the dependencies that follow from single observations, and, if the `accesses` of registers are given,
+    /// Checks by the dependencies that follow from single observations, and, if the `accesses` of registers are given,
     /// by those that follow from all observations together.
     fn conclude(
         &self,
         nodes: &Nodes,
         builder: &mut Builder,
-        directs: &Directs,
+        anomalies: &DirectAnomalies,
         reads: usize,
         accesses: Option<Accesses>,
-    ) -> Judgement {
+    ) -> HistoryVerdict {
         nodes.order_of_clients(self.operations, builder);
         let times = nodes.times(self.operations);
         if self.needs_time() {
             nodes.order_of_time(&times, builder);
         }
-        let mut judgement = self.judgement(reads);
+        let mut result = self.initial_verdict(reads);
         let is_forbidden = |class: &AnomalyClass| self.model.forbids(*class);
-        let is_clean = !directs.counts.keys().any(is_forbidden);
+        let is_clean = !anomalies.counts.keys().any(is_forbidden);
         let mut versions = accesses.map(|accesses| Versions::new(accesses, &times, builder));
         let graph = match &mut versions {
             Some(versions) => versions.complete(builder, self.model),
@@ -264,22 +264,22 @@ impl<'a> Case<'a, '_> {
         let mut is_acyclic = cycles::allows(&graph, self.model);
         if is_clean && is_acyclic {
             let order = versions.as_ref().map(|versions| versions.order(&graph, self.model));
-            if order != Some(Answer::None) {
-                self.passed(&mut judgement, nodes, &graph, &times, directs, order);
-                return judgement;
+            if order != Some(OrderResult::None) {
+                self.passed(&mut result, nodes, &graph, &times, anomalies, order);
+                return result;
             }
         }
         if self.options.findings_max == 0 {
             // Finding the weakest violated model takes several times as long as the verdict.
-            judgement.conclude(Outcome::Fail, &format!("violated: {}", self.model));
-            return judgement;
+            result.conclude(Outcome::Fail, &format!("violated: {}", self.model));
+            return result;
         }
         let (graph, broken) = match &mut versions {
             Some(versions) => versions.complete_by_model(builder, self.model),
             None => (graph, Vec::new()),
         };
         is_acyclic = is_acyclic && cycles::allows(&graph, self.model);
-        let known: Vec<Reported> = directs
+        let known: Vec<ReportedAnomaly> = anomalies
             .found
             .iter()
             .filter(|direct| direct.class == AnomalyClass::LostUpdate)
@@ -300,7 +300,7 @@ impl<'a> Case<'a, '_> {
                 self.options.minimise_steps,
             )
         };
-        let mut findings: Vec<Finding> = directs
+        let mut findings: Vec<Finding> = anomalies
             .found
             .iter()
             .filter(|direct| self.model.forbids(direct.class))
@@ -329,10 +329,10 @@ impl<'a> Case<'a, '_> {
             (finding.operations.len(), std::cmp::Reverse(forbidding), finding.time_ns)
         });
         findings.truncate(self.options.findings_max);
-        judgement.findings = findings;
+        result.findings = findings;
         let stands = |model: Consistency| cycles::allows(&graph, model) && !broken.contains(&model);
-        judgement.conclude(Outcome::Fail, &self.failed(&stands, directs, &cycles, more));
-        judgement
+        result.conclude(Outcome::Fail, &self.failed(&stands, anomalies, &cycles, more));
+        result
     }
 
     /// Checks a model that adds rules of visibility to read committed.
@@ -341,44 +341,44 @@ impl<'a> Case<'a, '_> {
         model: ConsistencyModel,
         nodes: &Nodes,
         mut builder: Builder,
-        directs: &Directs,
+        anomalies: &DirectAnomalies,
         reads: usize,
-    ) -> Judgement {
-        let committed = self.conclude(nodes, &mut builder, directs, reads, None);
+    ) -> HistoryVerdict {
+        let committed = self.conclude(nodes, &mut builder, anomalies, reads, None);
         if committed.outcome == Outcome::Fail {
             return committed;
         }
-        let mut judgement = self.judgement(reads);
-        let internal = directs
+        let mut result = self.initial_verdict(reads);
+        let internal = anomalies
             .found
             .iter()
             .filter(|direct| direct.class == AnomalyClass::Internal);
-        judgement.findings = internal.map(|direct| self.direct_finding(direct)).collect();
-        if !directs.counts.contains_key(&AnomalyClass::Internal) {
+        result.findings = internal.map(|direct| self.direct_finding(direct)).collect();
+        if !anomalies.counts.contains_key(&AnomalyClass::Internal) {
             match visibility::check(self.parsed, nodes, builder, model) {
                 Visibility::Violated(cycle, reasons) => {
-                    judgement.findings.push(self.cycle_finding(&cycle, nodes, &reasons))
+                    result.findings.push(self.cycle_finding(&cycle, nodes, &reasons))
                 }
                 Visibility::Holds if committed.outcome == Outcome::Vacuous => return committed,
                 Visibility::Holds => {
-                    judgement.conclude(Outcome::Pass, "no read missed a write that was visible to it");
-                    return judgement;
+                    result.conclude(Outcome::Pass, "no read missed a write that was visible to it");
+                    return result;
                 }
                 Visibility::TooWide => {
                     let why = "read committed holds, but there are too many concurrent sessions to check causality";
-                    judgement.conclude(Outcome::Unknown, why);
-                    return judgement;
+                    result.conclude(Outcome::Unknown, why);
+                    return result;
                 }
             }
         }
-        judgement.conclude(Outcome::Fail, &format!("{model} is violated, but read-committed holds"));
-        judgement
+        result.conclude(Outcome::Fail, &format!("{model} is violated, but read-committed holds"));
+        result
     }
 
-    /// Returns a passing judgement with the counts as its detail.
-    fn judgement(&self, reads: usize) -> Judgement {
-        let counted = Judgement::counted(self.parsed.kind.name(), self.model, self.operations);
-        Judgement {
+    /// Returns a passing verdict with the counts as its detail.
+    fn initial_verdict(&self, reads: usize) -> HistoryVerdict {
+        let counted = HistoryVerdict::counted(self.parsed.kind.name(), self.model, self.operations);
+        HistoryVerdict {
             partitions: self.parsed.keys.len(),
             reads,
             engine: "dependencies".to_owned(),
@@ -396,24 +396,24 @@ impl<'a> Case<'a, '_> {
 
     fn passed(
         &self,
-        judgement: &mut Judgement,
+        result: &mut HistoryVerdict,
         nodes: &Nodes,
         graph: &Graph,
         times: &cycles::Times,
-        directs: &Directs,
-        order: Option<Answer>,
+        anomalies: &DirectAnomalies,
+        order: Option<OrderResult>,
     ) {
-        if judgement.reads == 0 {
-            return judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
+        if result.reads == 0 {
+            return result.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
         }
         let times = self.needs_time().then_some(times);
         let view = cycles::view_of(self.model);
         let order = match order {
-            Some(Answer::Order(order)) => order,
+            Some(OrderResult::Order(order)) => order,
             Some(_) => {
                 let why = "no anomaly was found, but the version order is partly unknown, and the search for a serial \
                      order ran out of steps";
-                return judgement.conclude(Outcome::Unknown, why);
+                return result.conclude(Outcome::Unknown, why);
             }
             None if self.parsed.kind == Kind::Lists && self.model.implies(Consistency::Serializable) => {
                 // Without an order the replay reports that transactions are left out.
@@ -421,29 +421,36 @@ impl<'a> Case<'a, '_> {
                 states.into_iter().filter(|node| !graph.is_helper(*node)).collect()
             }
             None => {
-                let tolerated = directs.counts.values().sum();
+                let tolerated = anomalies.counts.values().sum();
                 let tolerated = if_any(tolerated, |n| {
                     format!("; {n} allowed by this model", n = plural(n, "anomaly"))
                 });
-                return judgement.conclude(Outcome::Pass, &format!("no dependency cycle{tolerated}"));
+                return result.conclude(Outcome::Pass, &format!("no dependency cycle{tolerated}"));
             }
         };
         if let Err(error) = certificate::replay(self.parsed, nodes, &order, view.is_split, times) {
-            return judgement.contradicted(&error);
+            return result.contradicted(&error);
         }
-        judgement.certificates_verified = 1;
-        judgement.detail += "; a serial order was verified by replay";
+        result.certificates_verified = 1;
+        result.detail += "; a serial order was verified by replay";
     }
 
     /// Describes the violated models, the anomalies with their numbers, and the models that still hold.
-    fn failed(&self, stands: &dyn Fn(Consistency) -> bool, directs: &Directs, cycles: &[Cycle], more: usize) -> String {
-        let stands = |model: &Consistency| directs.counts.keys().all(|class| !model.forbids(*class)) && stands(*model);
+    fn failed(
+        &self,
+        stands: &dyn Fn(Consistency) -> bool,
+        anomalies: &DirectAnomalies,
+        cycles: &[Cycle],
+        more: usize,
+    ) -> String {
+        let stands =
+            |model: &Consistency| anomalies.counts.keys().all(|class| !model.forbids(*class)) && stands(*model);
         let models = Consistency::OF_TRANSACTIONS.into_iter();
         let (standing, broken): (Vec<_>, Vec<_>) = models.filter(|model| self.model.implies(*model)).partition(stands);
         let is_stronger = |one: &Consistency, other: &Consistency| one != other && one.implies(*other);
         let is_strongest = |model: &&Consistency| !standing.iter().any(|other| is_stronger(other, model));
         let is_weakest = |model: &&Consistency| !broken.iter().any(|other| is_stronger(model, other));
-        let mut found: Vec<String> = directs
+        let mut found: Vec<String> = anomalies
             .counts
             .iter()
             .filter(|(class, _)| self.model.forbids(**class))
@@ -465,7 +472,7 @@ impl<'a> Case<'a, '_> {
         format!("{verdict}; found {}{more}", found.join(", "))
     }
 
-    fn direct_finding(&self, direct: &Direct) -> Finding {
+    fn direct_finding(&self, direct: &DirectAnomaly) -> Finding {
         let sentence = match direct.class {
             // The names of these classes would only repeat the sentence.
             AnomalyClass::PhantomValue
@@ -489,7 +496,7 @@ impl<'a> Case<'a, '_> {
     /// Describes a cycle. `reasons` are those of [`Visibility::Violated`].
     fn cycle_finding(&self, cycle: &Cycle, nodes: &Nodes, reasons: &[Vec<cycles::Step>]) -> Finding {
         let mut reasons = reasons.iter();
-        let records = Records { parsed: self.parsed };
+        let records = EdgeExplainer { parsed: self.parsed };
         let count = cycle.steps.len();
         let names: Vec<String> = (1..=count).map(|number| format!("T{number}")).collect();
         let sources = cycle.steps.iter().map(|step| nodes.operations[step.from as usize]);
@@ -567,7 +574,7 @@ impl<'a> Case<'a, '_> {
             .find(|step| step.kind & (kind::TIME | kind::PROCESS) != 0)?;
         let index = |node: u32| nodes.operations[node as usize];
         let (reader, writer) = (index(missed.from), index(missed.to));
-        let records = Records { parsed: self.parsed };
+        let records = EdgeExplainer { parsed: self.parsed };
         let read = records.reads(reader, missed.key).next()?;
         let what = match self.parsed.kind {
             Kind::Lists => "append",

@@ -6,7 +6,7 @@ use tribunal_history::{Ending, Operation, ProcessId, Value};
 
 use super::cycles::Times;
 use super::graph::{Builder, NO_KEY, kind};
-use super::parse::Parsed;
+use super::parse::Transactions;
 
 /// The transactions that took effect, numbered in the order in which they began: those that ended ok, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
@@ -53,7 +53,7 @@ impl Nodes {
     }
 
     /// Returns for each key the nodes that wrote a value to it that `counts`, in order.
-    pub(super) fn writers(&self, parsed: &Parsed<'_>, counts: impl Fn(u32, &Value) -> bool) -> Vec<Vec<u32>> {
+    pub(super) fn writers(&self, parsed: &Transactions<'_>, counts: impl Fn(u32, &Value) -> bool) -> Vec<Vec<u32>> {
         let mut writers = vec![Vec::new(); parsed.keys.len()];
         for (node, operation) in (0..).zip(&self.operations) {
             for (key, _) in parsed.writes(*operation).filter(|(key, value)| counts(*key, value)) {

@@ -13,7 +13,7 @@ use super::versions::{Accesses, INITIAL};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum OrderResult {
     /// An order that explains everything: the transactions, or in a split view the begin (`2 * node`) and the commit of
     /// each.
     Order(Vec<u32>),
@@ -27,7 +27,7 @@ pub(super) enum Answer {
 const STEPS: [usize; 2] = [64, 1 << 18];
 
 /// Searches for an order that the graph allows. Transactions with a lower `priority` are tried first.
-pub(super) fn search(accesses: &Accesses, graph: &Graph, view: View, priority: &[u64]) -> Answer {
+pub(super) fn search(accesses: &Accesses, graph: &Graph, view: View, priority: &[u64]) -> OrderResult {
     let mut search = Search::new(accesses, graph, view, priority);
     let mut steps = STEPS[0] * search.waits.len() + STEPS[1];
     let first = search.trail.len();
@@ -37,7 +37,7 @@ pub(super) fn search(accesses: &Accesses, graph: &Graph, view: View, priority: &
     }];
     while search.order.len() < search.count {
         let Some(frame) = frames.last_mut() else {
-            return Answer::None;
+            return OrderResult::None;
         };
         let next = match frame.tried {
             Some(tried) => search
@@ -48,7 +48,7 @@ pub(super) fn search(accesses: &Accesses, graph: &Graph, view: View, priority: &
         let mut next = next.inspect(|_| steps = steps.saturating_sub(1));
         let found = next.find(|(.., state)| search.fits(*state)).copied();
         if steps == 0 {
-            return Answer::Open;
+            return OrderResult::Open;
         }
         match found {
             Some(candidate) => {
@@ -75,7 +75,7 @@ pub(super) fn search(accesses: &Accesses, graph: &Graph, view: View, priority: &
             }
         }
     }
-    Answer::Order(search.order)
+    OrderResult::Order(search.order)
 }
 
 struct Frame {

@@ -82,14 +82,14 @@ impl<'a> Values<'a> {
 pub(super) enum Step<'a> {
     /// A write of a value, or an append.
     Write {
-        /// Index of the key in [`Parsed::keys`].
+        /// Index of the key in [`Transactions::keys`].
         key: u32,
         /// The value.
         value: &'a Value,
     },
     /// A read.
     Read {
-        /// Index of the key in [`Parsed::keys`].
+        /// Index of the key in [`Transactions::keys`].
         key: u32,
         /// The value read; none if it is not known.
         value: Option<Read<'a>>,
@@ -123,7 +123,7 @@ impl fmt::Display for Read<'_> {
 }
 
 impl Step<'_> {
-    /// Index of the key in [`Parsed::keys`].
+    /// Index of the key in [`Transactions::keys`].
     pub(super) fn key(&self) -> u32 {
         match *self {
             Self::Write { key, .. } | Self::Read { key, .. } => key,
@@ -141,7 +141,7 @@ pub(super) struct Writer {
 }
 
 /// All transactions of a history, with the writer of each value.
-pub(super) struct Parsed<'a> {
+pub(super) struct Transactions<'a> {
     /// The type of the objects.
     pub kind: Kind,
     /// The recorded operations.
@@ -164,7 +164,7 @@ struct Origin {
 
 const NOWHERE: u32 = u32::MAX;
 
-impl<'a> Parsed<'a> {
+impl<'a> Transactions<'a> {
     /// Finds the writer of each value, which must be the only one.
     pub(super) fn new(recording: &'a Recording, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
         let mut parsed = Self {

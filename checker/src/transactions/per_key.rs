@@ -1,6 +1,6 @@
 //! Serializable, and linearizable per key: the guarantee of stores that order conflicting transactions by clocks.
 //!
-//! The whole history is judged as serializable. Then the steps on each key are judged alone as strict serializable,
+//! The whole history is checked as serializable. Then the steps on each key are checked alone as strict serializable,
 //! which for a single key is linearizable.
 
 use std::collections::BTreeMap;
@@ -9,22 +9,22 @@ use tribunal_history::text::plural;
 use tribunal_history::{Event, Operation, Outcome, Value};
 
 use super::parse::{Kind, Values};
-use super::{judge_operations, judge_parsed};
+use super::{check_operations, check_parsed};
 use crate::consistency::Consistency;
 use crate::spec::fields;
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
-/// The model that is judged here.
+/// The model that is checked here.
 const MODEL: Consistency = Consistency::SerializableLinearizablePerKey;
 
-/// Judges the operations of the events.
-pub(super) fn judge(
+/// Checks the operations of the events.
+pub(super) fn check(
     kind: Kind,
     events: &[Event],
     (operations, values): (&[Operation], &[Values<'_>]),
     options: &Options,
-) -> Result<Judgement, JudgeError> {
-    let mut whole = judge_parsed(kind, events, (operations, values), Consistency::Serializable, options)?;
+) -> Result<HistoryVerdict, CheckError> {
+    let mut whole = check_parsed(kind, events, (operations, values), Consistency::Serializable, options)?;
     whole.consistency = MODEL;
     let mut broken = 0;
     let by_key = if whole.outcome == Outcome::Pass {
@@ -33,10 +33,10 @@ pub(super) fn judge(
         BTreeMap::new()
     };
     for on_key in by_key.into_values() {
-        let judged = judge_operations(kind, events, &on_key, Consistency::StrictSerializable, options)?;
-        if judged.outcome == Outcome::Fail {
+        let checked = check_operations(kind, events, &on_key, Consistency::StrictSerializable, options)?;
+        if checked.outcome == Outcome::Fail {
             broken += 1;
-            whole.findings.extend(judged.findings);
+            whole.findings.extend(checked.findings);
         }
     }
     if broken > 0 {

@@ -20,7 +20,7 @@ pub(super) struct Recording {
     pub keys: Vec<Key>,
     /// The index of the first step of each operation, and the number of all steps.
     pub begins: Vec<u32>,
-    steps: Vec<Packed>,
+    steps: Vec<PackedStep>,
     /// Values that were written, and those that were read unless they are in [`Key::longest`].
     values: Vec<Value>,
     /// The number of each key. Transactions with different `"key"` fields concern different objects, whatever the keys
@@ -36,13 +36,13 @@ pub(super) struct Key {
 }
 
 #[derive(Clone, Copy)]
-struct Packed {
+struct PackedStep {
     key: u32,
-    content: Content,
+    content: StepContent,
 }
 
 #[derive(Clone, Copy)]
-enum Content {
+enum StepContent {
     /// A write of the value at this index.
     Write(u32),
     /// A read without a response.
@@ -95,12 +95,12 @@ impl Recording {
                 });
                 self.keys.len() as u32 - 1
             });
-            let mut content = Content::Unknown;
+            let mut content = StepContent::Unknown;
             if writes {
-                content = Content::Write(self.values.len() as u32);
+                content = StepContent::Write(self.values.len() as u32);
                 self.values.push(value.clone());
             }
-            self.steps.push(Packed { key, content });
+            self.steps.push(PackedStep { key, content });
         }
         self.begins.push(self.steps.len() as u32);
         Ok(())
@@ -121,7 +121,7 @@ impl Recording {
             let (writes, name, value) = reader.step(step, true)?;
             let key = &mut self.keys[packed.key as usize];
             let written = match packed.content {
-                Content::Write(at) => Some(&self.values[at as usize]),
+                StepContent::Write(at) => Some(&self.values[at as usize]),
                 _ => None,
             };
             if *name != key.name || written != writes.then_some(value) {
@@ -137,10 +137,10 @@ impl Recording {
             let common = read.len().min(key.longest.len());
             packed.content = if self.kind == Kind::Lists && read[..common] == key.longest[..common] {
                 key.longest.extend_from_slice(&read[common..]);
-                Content::Prefix(read.len() as u32)
+                StepContent::Prefix(read.len() as u32)
             } else {
                 self.values.extend_from_slice(read);
-                Content::Values((self.values.len() - read.len()) as u32, self.values.len() as u32)
+                StepContent::Values((self.values.len() - read.len()) as u32, self.values.len() as u32)
             };
         }
         Ok(())
@@ -153,17 +153,17 @@ impl Recording {
 
     /// Returns the steps of all operations.
     pub fn steps(&self) -> impl Iterator<Item = Step<'_>> {
-        self.steps.iter().map(|&Packed { key, content }| {
+        self.steps.iter().map(|&PackedStep { key, content }| {
             let elements = match content {
-                Content::Write(at) => {
+                StepContent::Write(at) => {
                     return Step::Write {
                         key,
                         value: &self.values[at as usize],
                     };
                 }
-                Content::Unknown => None,
-                Content::Prefix(length) => Some(&self.keys[key as usize].longest[..length as usize]),
-                Content::Values(begin, end) => Some(&self.values[begin as usize..end as usize]),
+                StepContent::Unknown => None,
+                StepContent::Prefix(length) => Some(&self.keys[key as usize].longest[..length as usize]),
+                StepContent::Values(begin, end) => Some(&self.values[begin as usize..end as usize]),
             };
             let value = elements.map(|elements| Read {
                 kind: self.kind,

@@ -11,8 +11,8 @@ use tribunal_history::{AnomalyClass, Operation};
 use super::cycles::{Cycle, view_of};
 use super::graph::{Builder, Graph, View, successors};
 use super::nodes::Nodes;
-use super::order::{Answer, search};
-use super::versions::{Accesses, INITIAL, Inferred};
+use super::order::{OrderResult, search};
+use super::versions::{Accesses, INITIAL, InferredEdge};
 use crate::consistency::Consistency;
 use crate::minimise;
 
@@ -37,7 +37,7 @@ pub(super) fn smallest(
         if model.implies(Consistency::StrongSnapshotIsolation) {
             nodes.order_of_time(&times, &mut builder);
         }
-        search(&accesses.only(kept), &builder.build(), view_of(model), &times.ended) == Answer::None
+        search(&accesses.only(kept), &builder.build(), view_of(model), &times.ended) == OrderResult::None
     };
     let left: Vec<u32> = among.into_iter().take(TRIED_MAX + 1).collect();
     if left.len() > TRIED_MAX || !has_none(&left) {
@@ -65,12 +65,17 @@ pub(super) fn class_of(model: Consistency) -> AnomalyClass {
 }
 
 /// Returns the transactions that a cycle rests on. `builder` has the edges in the order in which they were found.
-pub(super) fn support(accesses: &Accesses, cycle: &Cycle, inferred: &[Inferred], builder: &Builder) -> BTreeSet<u32> {
+pub(super) fn support(
+    accesses: &Accesses,
+    cycle: &Cycle,
+    inferred: &[InferredEdge],
+    builder: &Builder,
+) -> BTreeSet<u32> {
     let view = view_of(weakest_forbidding(cycle.class).unwrap_or(Consistency::StrictSerializable));
     let mut support: BTreeSet<u32> = cycle.steps.iter().map(|step| step.from).collect();
     let of = |from: u32, to: u32| inferred.iter().find(|one| (one.from, one.to) == (from, to));
     let steps = cycle.steps.iter().filter_map(|step| of(step.from, step.to));
-    let mut open: Vec<&Inferred> = steps.collect();
+    let mut open: Vec<&InferredEdge> = steps.collect();
     // A dependency rests only on those that were found before it.
     while let Some(last) = (0..open.len()).max_by_key(|at| open[*at].known)
         && support.len() <= TRIED_MAX

@@ -18,14 +18,14 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
 
 use super::cycles::Times;
-use super::direct::{Directs, describe, shown};
+use super::direct::{DirectAnomalies, describe, shown};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Parsed, Read, Step};
+use super::parse::{Read, Step, Transactions};
 use super::versions::{Accesses, INITIAL};
 
 /// A read of a key before the transaction itself wrote to it.
-struct Outside<'a> {
+struct ExternalRead<'a> {
     operation: u32,
     key: u32,
     value: &'a Value,
@@ -37,8 +37,8 @@ struct Outside<'a> {
 
 /// The registers of a history.
 pub(super) struct Registers<'a, 'p> {
-    parsed: &'p Parsed<'a>,
-    outside: Vec<Outside<'a>>,
+    parsed: &'p Transactions<'a>,
+    outside: Vec<ExternalRead<'a>>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the writer.
     again: Vec<(u32, u32, u32)>,
     /// True for indeterminate operations whose effect was seen.
@@ -47,7 +47,7 @@ pub(super) struct Registers<'a, 'p> {
 
 impl<'a, 'p> Registers<'a, 'p> {
     /// Checks all reads.
-    pub(super) fn read(parsed: &'p Parsed<'a>, directs: &mut Directs) -> Self {
+    pub(super) fn read(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         let mut registers = Self {
             parsed,
             outside: Vec::new(),
@@ -56,14 +56,14 @@ impl<'a, 'p> Registers<'a, 'p> {
         };
         for operation in 0..parsed.operations.len() {
             if parsed.operations[operation].ending == Ending::Ok {
-                registers.transaction(operation as u32, directs);
+                registers.transaction(operation as u32, anomalies);
             }
         }
-        registers.lost_updates(directs);
+        registers.lost_updates(anomalies);
         registers
     }
 
-    fn transaction(&mut self, operation: u32, directs: &mut Directs) {
+    fn transaction(&mut self, operation: u32, anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         let first = self.outside.len();
         // The value of each key as the transaction knows it, and whether the transaction wrote it.
@@ -83,18 +83,18 @@ impl<'a, 'p> Registers<'a, 'p> {
                         Some((known, _)) if known != value => {
                             let why = "but its own earlier reads and writes imply";
                             let rest = || format!("as {}, {why} {}", shown(value), shown(known));
-                            directs.read(AnomalyClass::Internal, key, &[operation], rest);
+                            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
                             let is_own = parsed
                                 .writer(key, value)
                                 .is_some_and(|writer| writer.operation == operation);
-                            if !is_own && let Some(writer) = self.outside_read(operation, key, value, directs) {
+                            if !is_own && let Some(writer) = self.outside_read(operation, key, value, anomalies) {
                                 self.again.push((operation, key, writer));
                             }
                         }
                         Some(_) => {}
                         None => {
-                            let writer = self.outside_read(operation, key, value, directs);
-                            self.outside.push(Outside {
+                            let writer = self.outside_read(operation, key, value, anomalies);
+                            self.outside.push(ExternalRead {
                                 operation,
                                 key,
                                 value,
@@ -109,7 +109,13 @@ impl<'a, 'p> Registers<'a, 'p> {
     }
 
     /// Returns the writer of a value that a transaction read from another one, and reports anomalies of this read.
-    fn outside_read(&mut self, operation: u32, key: u32, value: &Value, directs: &mut Directs) -> Option<u32> {
+    fn outside_read(
+        &mut self,
+        operation: u32,
+        key: u32,
+        value: &Value,
+        anomalies: &mut DirectAnomalies,
+    ) -> Option<u32> {
         let parsed = self.parsed;
         if value.is_null() {
             return None;
@@ -121,14 +127,14 @@ impl<'a, 'p> Registers<'a, 'p> {
                 }
                 _ => format!("as {}, but no client wrote that value", shown(value)),
             };
-            directs.read(AnomalyClass::PhantomValue, key, &[operation], rest);
+            anomalies.read(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
         };
         let writer = written.operation;
         self.seen[writer as usize] = true;
         if writer == operation {
             let rest = || format!("as {} before it wrote that value itself", shown(value));
-            directs.read(AnomalyClass::Internal, key, &[operation], rest);
+            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
             return None;
         }
         let (class, what) = match parsed.ending(written) {
@@ -146,18 +152,18 @@ impl<'a, 'p> Registers<'a, 'p> {
                 describe(parsed, writer)
             )
         };
-        directs.read(class, key, &[writer, operation], rest);
+        anomalies.read(class, key, &[writer, operation], rest);
         Some(writer)
     }
 
     /// Finds transactions that read the same value of a key and then each wrote to it.
-    fn lost_updates(&self, directs: &mut Directs) {
+    fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
         let mut by_value: BTreeMap<(u32, &Value), Vec<u32>> = BTreeMap::new();
         for read in self.outside.iter().filter(|read| read.writes) {
             by_value.entry((read.key, read.value)).or_default().push(read.operation);
         }
         for ((key, value), operations) in by_value {
-            directs.updates(key, &operations, || shown(value));
+            anomalies.updates(key, &operations, || shown(value));
         }
     }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use super::cycles::{self, Cycle, Times};
 use super::graph::{Builder, Graph, View, kind, successors, topological};
-use super::order::{Answer, search};
+use super::order::{OrderResult, search};
 use super::refute;
 use crate::consistency::Consistency;
 
@@ -96,7 +96,7 @@ pub(super) struct Versions {
     latest: Vec<u64>,
     /// Number of edges that follow from single observations.
     direct_edges: usize,
-    inferred: Vec<Inferred>,
+    inferred: Vec<InferredEdge>,
 }
 
 impl Versions {
@@ -138,7 +138,7 @@ impl Versions {
             let known = builder.len();
             for (found, kind) in round.found {
                 builder.edge(found.from, found.to, kind | beside | time | session, found.key);
-                self.inferred.push(Inferred { known, ..found });
+                self.inferred.push(InferredEdge { known, ..found });
             }
         }
         builder.build()
@@ -153,7 +153,7 @@ impl Versions {
         for weaker in Consistency::OF_TRANSACTIONS {
             if model.implies(weaker) && weaker.implies(Consistency::SnapshotIsolation) {
                 let graph = self.complete(builder, weaker);
-                if cycles::allows(&graph, weaker) && self.order(&graph, weaker) == Answer::None {
+                if cycles::allows(&graph, weaker) && self.order(&graph, weaker) == OrderResult::None {
                     broken.push(weaker);
                 }
             }
@@ -162,7 +162,7 @@ impl Versions {
     }
 
     /// Searches for an order of all transactions that the graph allows and that explains their reads.
-    pub(super) fn order(&self, graph: &Graph, model: Consistency) -> Answer {
+    pub(super) fn order(&self, graph: &Graph, model: Consistency) -> OrderResult {
         search(&self.accesses, graph, cycles::view_of(model), &self.latest)
     }
 
@@ -174,7 +174,7 @@ impl Versions {
 
 /// A dependency that follows from others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Inferred {
+pub(super) struct InferredEdge {
     /// The transaction that comes first.
     pub from: u32,
     /// The transaction that comes after it.
@@ -234,7 +234,7 @@ struct Round<'a> {
     /// chain, for the transactions that committed and those that began.
     marks: Vec<Vec<u32>>,
     marked: usize,
-    found: Vec<(Inferred, u16)>,
+    found: Vec<(InferredEdge, u16)>,
 }
 
 impl<'a> Round<'a> {
@@ -390,7 +390,7 @@ impl<'a> Round<'a> {
     }
 
     fn add(&mut self, from: u32, to: u32, key: u32, kind: u16, because: (u32, u32)) {
-        let found = Inferred {
+        let found = InferredEdge {
             from,
             to,
             key,

@@ -18,7 +18,7 @@ use tribunal_history::{AnomalyClass, Ending, ProcessId};
 use super::cycles::{Cycle, Step};
 use super::graph::{Builder, Graph, View, components, kind, topological};
 use super::nodes::Nodes;
-use super::parse::{self, Kind, Parsed, Read};
+use super::parse::{self, Kind, Read, Transactions};
 use crate::consistency::ConsistencyModel;
 use crate::linearizability::QuickMap;
 
@@ -40,7 +40,12 @@ pub(super) enum Visibility {
 }
 
 /// Checks a model, given the dependencies and the order of each client in `builder`.
-pub(super) fn check(parsed: &Parsed<'_>, nodes: &Nodes, mut builder: Builder, model: ConsistencyModel) -> Visibility {
+pub(super) fn check(
+    parsed: &Transactions<'_>,
+    nodes: &Nodes,
+    mut builder: Builder,
+    model: ConsistencyModel,
+) -> Visibility {
     let sessions = if model == ConsistencyModel::ReadAtomic {
         0
     } else {
@@ -116,7 +121,7 @@ fn named(steps: Vec<Step>) -> Cycle {
 
 /// Returns the first read of each key, if it came before the transaction's own writes. For a list, those are removed
 /// from its end instead.
-fn outside_reads<'a>(parsed: &Parsed<'a>, operation: u32) -> Vec<(u32, Read<'a>)> {
+fn outside_reads<'a>(parsed: &Transactions<'a>, operation: u32) -> Vec<(u32, Read<'a>)> {
     let mut own: QuickMap<u32, Option<usize>> = QuickMap::default();
     let mut reads = Vec::new();
     for step in parsed.steps(operation as usize) {
@@ -135,12 +140,12 @@ fn outside_reads<'a>(parsed: &Parsed<'a>, operation: u32) -> Vec<(u32, Read<'a>)
 }
 
 /// Returns the transaction that wrote the last element of a read.
-fn source(parsed: &Parsed<'_>, nodes: &Nodes, key: u32, read: Read<'_>) -> Option<u32> {
+fn source(parsed: &Transactions<'_>, nodes: &Nodes, key: u32, read: Read<'_>) -> Option<u32> {
     nodes.of(parsed.writer(key, read.elements.last()?)?.operation)
 }
 
 /// Returns true if a read lacks a value that the operation wrote to the key.
-fn lacks(parsed: &Parsed<'_>, (key, read): (u32, Read<'_>), operation: u32) -> bool {
+fn lacks(parsed: &Transactions<'_>, (key, read): (u32, Read<'_>), operation: u32) -> bool {
     let mut written = parsed.writes(operation).filter(|(written, _)| *written == key);
     written.any(|(_, value)| parsed.position(key, value).is_none_or(|at| at >= read.elements.len()))
 }
@@ -170,7 +175,7 @@ fn path(graph: &Graph, view: View, from: u32, to: u32) -> Vec<Step> {
 
 /// The transactions that are visible to each one, found in topological order.
 struct Pasts<'a, 'p> {
-    parsed: &'p Parsed<'a>,
+    parsed: &'p Transactions<'a>,
     nodes: &'p Nodes,
     model: ConsistencyModel,
     /// The last successful transaction of each client.
@@ -193,7 +198,7 @@ struct Pasts<'a, 'p> {
 }
 
 impl<'a, 'p> Pasts<'a, 'p> {
-    fn new(parsed: &'p Parsed<'a>, nodes: &'p Nodes, model: ConsistencyModel) -> Self {
+    fn new(parsed: &'p Transactions<'a>, nodes: &'p Nodes, model: ConsistencyModel) -> Self {
         let count = if model == ConsistencyModel::Causal {
             nodes.operations.len()
         } else {

@@ -9,13 +9,13 @@ use tribunal_history::{Ending, Operation, Value};
 use super::direct::{describe, shown};
 use super::graph::kind;
 use super::nodes::ended;
-use super::parse::{Kind, Parsed, Read, Step};
+use super::parse::{Kind, Read, Step, Transactions};
 use crate::explain::if_any;
 
 /// The source of the explanations.
-pub(super) struct Records<'a, 'p> {
+pub(super) struct EdgeExplainer<'a, 'p> {
     /// The recorded transactions.
-    pub parsed: &'p Parsed<'a>,
+    pub parsed: &'p Transactions<'a>,
 }
 
 /// An explanation, and another transaction that it rests on, if there is one.
@@ -35,7 +35,7 @@ impl Reason {
 /// Maximum number of transactions that saw a value whose clients are searched for an explanation.
 const SESSIONS_MAX: usize = 64;
 
-impl<'a> Records<'a, '_> {
+impl<'a> EdgeExplainer<'a, '_> {
     fn operation(&self, index: u32) -> &'a Operation {
         &self.parsed.operations[index as usize]
     }

@@ -4,15 +4,15 @@
 //! watch, and any write, read or other watch that shows a change of the same revision.
 
 use super::read::{Changes, Response, Watch};
-use super::{Broken, change, missed};
+use super::{GuaranteeViolation, change, missed};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let mut last = None;
     for response in &watch.responses {
         let Response::Events(events) = response else { continue };
         let first = events.first().map(|event| event.revision);
         if let Some(revision) = first.filter(|_| first == last) {
-            return Some(Broken::new(
+            return Some(GuaranteeViolation::new(
                 revision,
                 format!("received the events of revision {revision} in two separate responses"),
             ));
@@ -25,6 +25,6 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         let one = change(&other.key, other.value.as_ref());
         let another = change(key, fact.value.as_ref());
         let what = format!("received only part of revision {revision}: it got {one}, but not {another}");
-        Some(Broken::shown_by(fact.shown_by, revision, what))
+        Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
     })
 }

@@ -1,4 +1,4 @@
-//! Judges watches by etcd's guarantees, each of which has its own file.
+//! Checks watches by etcd's guarantees, each of which has its own file.
 //!
 //! First, each event is compared with the changes that responses, reads and other watches show. This names the
 //! guarantee that was violated, and needs no search. Then requests and events are checked together against the model
@@ -39,7 +39,7 @@ use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::requests::{Compactions, Decision};
 use crate::sensitivity::Sensitivity;
 use crate::sensitivity::windows::{self, around};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 use read::{Changes, Fact, Response, Watch};
 
 /// The name of the specification and of the property.
@@ -52,7 +52,7 @@ pub const SUMMARY: &str = "etcd watches deliver every change exactly once, in or
 pub const TITLE: &str = "Watches deliver every change exactly once and in order";
 
 /// The check of a guarantee of a single watch.
-type Check = fn(&Watch, &Changes) -> Option<Broken>;
+type Check = fn(&Watch, &Changes) -> Option<GuaranteeViolation>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
 const GUARANTEES: [(AnomalyClass, Check); 10] = [
@@ -70,7 +70,7 @@ const GUARANTEES: [(AnomalyClass, Check); 10] = [
 
 /// A violation of a guarantee by a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Broken {
+struct GuaranteeViolation {
     /// The revision that was missed or delivered incorrectly.
     revision: i64,
     /// The violation, as the rest of a sentence about the watch.
@@ -79,7 +79,7 @@ struct Broken {
     shown: Option<usize>,
 }
 
-impl Broken {
+impl GuaranteeViolation {
     fn new(revision: i64, what: String) -> Self {
         Self {
             revision,
@@ -94,12 +94,12 @@ impl Broken {
     }
 }
 
-/// Judges a history of the workloads `watch` and `kubernetes`.
+/// Checks a history of the workloads `watch` and `kubernetes`.
 ///
 /// # Errors
 /// Returns an error if the events contradict each other, if an operation is not of this specification, or if another
 /// model is requested.
-pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let (mut known, mut watches) = read::read(&operations)?;
@@ -185,21 +185,24 @@ pub fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeErro
         )),
         _ => final_watches.unfinished,
     };
-    let counted = Judgement::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut judgement = counted.found("revisions", checked, findings, passed);
+    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut verdict = counted.found("revisions", checked, findings, passed);
     match (decision, untested) {
-        _ if judgement.outcome == Outcome::Fail => {}
-        (Some(Decision::Unknown(why)), _) => (judgement.outcome, judgement.detail) = (Outcome::Unknown, why),
-        (_, Some(why)) => (judgement.outcome, judgement.detail) = (Outcome::Vacuous, why),
+        _ if verdict.outcome == Outcome::Fail => {}
+        (Some(Decision::Unknown(why)), _) => (verdict.outcome, verdict.detail) = (Outcome::Unknown, why),
+        (_, Some(why)) => (verdict.outcome, verdict.detail) = (Outcome::Vacuous, why),
         _ => {}
     }
-    judgement.partitions = watches.len();
-    judgement.findings.truncate(options.findings_max);
-    Ok(judgement)
+    verdict.partitions = watches.len();
+    verdict.findings.truncate(options.findings_max);
+    Ok(verdict)
 }
 
+#[doc(hidden)]
+pub use check as judge;
+
 /// Measures sensitivity: the event of an acknowledged put is altered, dropped or repeated in every watch that got it.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, JudgeError> {
+pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let is_violated = |window: &[Operation]| {
         let (known, watches) = read::read(window)?;
@@ -210,7 +213,7 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
 }
 
 /// Violations by class, each with the index of its watch. The first one of a class is shown, the others are counted.
-type Violations = BTreeMap<AnomalyClass, Vec<(usize, Broken)>>;
+type Violations = BTreeMap<AnomalyClass, Vec<(usize, GuaranteeViolation)>>;
 
 /// Checks every guarantee of every watch. Also returns the number of lists that were compared with views.
 fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
@@ -263,7 +266,12 @@ fn name(watch: &Watch) -> String {
     }
 }
 
-fn anomaly(operations: &[Operation], watches: &[Watch], class: AnomalyClass, found: &[(usize, Broken)]) -> Anomaly {
+fn anomaly(
+    operations: &[Operation],
+    watches: &[Watch],
+    class: AnomalyClass,
+    found: &[(usize, GuaranteeViolation)],
+) -> Anomaly {
     let (index, broken) = &found[0];
     let watch = &watches[*index];
     let opened = &operations[watch.operation];

@@ -15,7 +15,7 @@ use crate::linearizability::{Entry, QuickMap};
 use crate::requests::parse::parse;
 use crate::requests::{Decision, Format, History, describe, revision_of};
 use crate::spec::etcd_kv::{Answer, EtcdKv, Few, Key, Kv, Op, Ret, Txn, TxnRet};
-use crate::verdict::{JudgeError, Options};
+use crate::verdict::{CheckError, Options};
 
 /// The format of the workloads `watch` and `kubernetes`.
 const FORMAT: Format = Format {
@@ -28,7 +28,7 @@ const FORMAT: Format = Format {
 
 /// Parses the requests of a history; `None` for a report of etcd's robustness tests. The watches of such a report do
 /// not say how long their client listened, and it may not begin with an empty store.
-pub(super) fn history<'a>(events: &'a [Event], operations: &'a [Operation]) -> Result<Option<History<'a>>, JudgeError> {
+pub(super) fn history<'a>(events: &'a [Event], operations: &'a [Operation]) -> Result<Option<History<'a>>, CheckError> {
     let mut streams = operations.iter().filter(|operation| operation.function == "watch");
     match streams.next().map(|stream| stream.input.get("ms").is_some()) {
         Some(true) => History::new(events, operations, FORMAT).map(Some),
@@ -53,7 +53,7 @@ pub(super) fn decide(
     let requests = history.entries.len();
     let gaps = gaps(&history.entries);
     history.entries.extend(observations(operations, watches));
-    let silence = Silence::new(watches, &gaps);
+    let silence = UnchangedKeys::new(watches, &gaps);
     let mut decision = history.decide(&|key, revision| silence.covers(key, revision), options);
     // Changes before the first gap are the same in every order.
     let mut certain_before = gaps.first().copied().unwrap_or(u64::MAX);
@@ -117,14 +117,14 @@ fn gaps(entries: &[Entry<EtcdKv>]) -> Vec<u64> {
 }
 
 /// The keys that unacknowledged revisions left unchanged, according to watches without filters.
-struct Silence<'a> {
+struct UnchangedKeys<'a> {
     /// By revision: the watches that received all their events of it.
     watches: BTreeMap<u64, Vec<&'a Watch>>,
     /// The changes that any watch received for these revisions.
     received: BTreeSet<(u64, &'a str)>,
 }
 
-impl<'a> Silence<'a> {
+impl<'a> UnchangedKeys<'a> {
     fn new(all: &'a [Watch], gaps: &[u64]) -> Self {
         let mut watches: BTreeMap<u64, Vec<&Watch>> = BTreeMap::new();
         for watch in all.iter().filter(|watch| watch.without == [false; 2]) {

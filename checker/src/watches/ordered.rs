@@ -5,12 +5,12 @@
 
 use itertools::Itertools;
 
-use super::Broken;
+use super::GuaranteeViolation;
 use super::read::{Changes, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
     let mut pairs = watch.events().tuple_windows();
     let (before, event) = pairs.find(|(before, event)| before.revision > event.revision)?;
     let what = format!("received {event} out of order, after revision {}", before.revision);
-    Some(Broken::new(event.revision, what))
+    Some(GuaranteeViolation::new(event.revision, what))
 }

@@ -7,22 +7,22 @@
 //! Evidence: any write, read or other watch that shows a change of the key.
 
 use super::read::{Changes, Watch, WatchEvent};
-use super::{Broken, change};
+use super::{GuaranteeViolation, change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
         let (key, revision) = (event.key.as_str(), event.revision);
         let previous = change(&before.key, before.value.as_ref());
         let shown = format!("received {event} with the previous value {previous}");
         if before.key != key || event.creates() {
-            return Some(Broken::new(
+            return Some(GuaranteeViolation::new(
                 revision,
                 format!("{shown}, although the key did not exist before"),
             ));
         }
         if before.modified >= revision {
-            return Some(Broken::new(
+            return Some(GuaranteeViolation::new(
                 revision,
                 format!("{shown}, which was not written until revision {}", before.modified),
             ));
@@ -37,20 +37,20 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
         if let Some((newer, fact)) = newer {
             let what = change(key, fact.value.as_ref());
             let what = format!("{shown}, although revision {newer} had already replaced it ({what})");
-            return Some(Broken::shown_by(fact.shown_by, revision, what));
+            return Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what));
         }
         let written = known.at(key, modified);
         if let Some(fact) = written.filter(|fact| fact.value != before.value) {
             let what = change(key, fact.value.as_ref());
             let what = format!("{shown}, although the change at revision {modified} was {what}");
-            return Some(Broken::shown_by(fact.shown_by, revision, what));
+            return Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what));
         }
     }
     None
 }
 
 /// Finds an event that lacks the previous value that its watch requested.
-pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<Broken> {
+pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
     let lacks =
         |event: &&WatchEvent| event.before.is_none() && !event.creates() && event.revision > watch.compacted_max;
     let event = watch.events().find(lacks).filter(|_| watch.wants_previous)?;
@@ -64,7 +64,7 @@ pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<Broken> {
     let later = resumed.map_or_else(String::new, |later| {
         format!("; the event at revision {} had one", later.revision)
     });
-    Some(Broken::new(
+    Some(GuaranteeViolation::new(
         event.revision,
         format!(
             "requested previous values, but received {event} without one, although revision {} was not \

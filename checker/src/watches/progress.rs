@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 
 use super::read::{Changes, Response, Watch, WatchEvent};
-use super::{Broken, change};
+use super::{GuaranteeViolation, change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let mut received: BTreeSet<(i64, &str)> = BTreeSet::new();
     let mut reached = 0;
     for response in &watch.responses {
         match response {
             Response::Events(events) => {
                 if let Some(late) = events.iter().find(|event| event.revision <= reached) {
-                    return Some(Broken::new(late.revision, ahead(reached, late)));
+                    return Some(GuaranteeViolation::new(late.revision, ahead(reached, late)));
                 }
                 received.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
             }
@@ -36,7 +36,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
                              event at revision {missed} ({what})"
                         ),
                     };
-                    return Some(Broken::shown_by(fact.shown_by, missed, sentence));
+                    return Some(GuaranteeViolation::shown_by(fact.shown_by, missed, sentence));
                 }
                 reached = *revision;
             }

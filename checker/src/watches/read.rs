@@ -274,7 +274,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
         let read = match operation.function.as_str() {
             "watch" if is_answered => stream(operation, index).map(|mut read| watches.append(&mut read)),
             "put" | "delete" | "txn" | "range" if is_answered => {
-                let mut answered = Answered {
+                let mut answered = KeyResponse {
                     operation: index,
                     revision: operation.revision.map_or(0, |revision| revision.0),
                     changed: Some(Vec::new()),
@@ -308,14 +308,14 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
 }
 
 /// An answer to a request on keys.
-struct Answered {
+struct KeyResponse {
     operation: usize,
     revision: i64,
     /// The keys that the request changed; none if they are not all known.
     changed: Option<Vec<String>>,
 }
 
-impl Answered {
+impl KeyResponse {
     fn changes(&mut self, known: &mut Changes, key: &str, value: Option<Value>) {
         known.add(key, self.revision, value, self.operation);
         if let Some(changed) = &mut self.changed {
@@ -328,7 +328,7 @@ impl Answered {
 /// format.
 fn answer(
     known: &mut Changes,
-    answered: &mut Answered,
+    answered: &mut KeyResponse,
     (function, input): (&str, &Value),
     output: &Value,
     depth: usize,

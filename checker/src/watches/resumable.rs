@@ -7,15 +7,15 @@
 //! other watch that shows a change before the first event.
 
 use super::read::{Changes, Response, Watch};
-use super::{Broken, change, missed};
+use super::{GuaranteeViolation, change, missed};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let refused = watch.responses.iter().find_map(|response| match response {
         Response::Compacted(compacted) if *compacted <= watch.first => Some(compacted),
         _ => None,
     });
     if let Some(compacted) = refused {
-        return Some(Broken::new(
+        return Some(GuaranteeViolation::new(
             *compacted,
             format!(
                 "was canceled because of the compaction at revision {compacted}, although it needs no compacted \
@@ -25,7 +25,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     }
     let invented = |response: &&Response| matches!(response, Response::Compacted(at) if *at > watch.compacted_max);
     if let Some(Response::Compacted(compacted)) = watch.responses.iter().find(invented) {
-        return Some(Broken::new(
+        return Some(GuaranteeViolation::new(
             *compacted,
             format!(
                 "was canceled because of a compaction at revision {compacted}, but no client had requested that \
@@ -38,5 +38,5 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
     let what = change(key, fact.value.as_ref());
     let what =
         format!("never received the event at revision {revision} ({what}); its first event was at revision {first}");
-    Some(Broken::shown_by(fact.shown_by, revision, what))
+    Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
 }

@@ -6,10 +6,10 @@
 //! Source: `WatchCreateRequest.start_revision` in etcd's `api/etcdserverpb/rpc.proto`. Evidence: the responses of one
 //! watch. For a watch without a start revision, see `timing`.
 
-use super::Broken;
+use super::GuaranteeViolation;
 use super::read::{Changes, Response, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
     let first = watch.first;
     let (revision, what) = watch.responses.iter().find_map(|response| match response {
         Response::Events(events) => {
@@ -22,7 +22,7 @@ pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
         )),
         _ => None,
     })?;
-    Some(Broken::new(
+    Some(GuaranteeViolation::new(
         revision,
         format!("{what}, which is before its start revision"),
     ))

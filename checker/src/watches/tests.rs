@@ -22,8 +22,8 @@ const E4: &str =
 const E5: &str = r#"{"delete":["k1",5],"prev":["k1","4",2,4,2,0]}"#;
 const E6: &str = r#"{"put":["k3","6",6,6,1,0]}"#;
 
-/// Judges the changes followed by more operations, each a line of function, input, output and revision.
-fn judged(more: &[String]) -> Judgement {
+/// Checks the changes followed by more operations, each a line of function, input, output and revision.
+fn checked(more: &[String]) -> HistoryVerdict {
     let changes = CHANGES.iter().map(|line| (*line).to_owned());
     let mut text = Vec::new();
     for (index, line) in changes.chain(more.iter().cloned()).enumerate() {
@@ -46,7 +46,7 @@ fn judged(more: &[String]) -> Judgement {
         .iter()
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}")))
         .collect();
-    judge(&events, &Options::default()).expect("a history of watches")
+    check(&events, &Options::default()).expect("a history of watches")
 }
 
 /// Builds a watch with its responses after the creation.
@@ -62,8 +62,8 @@ fn watch(input: &str, responses: &[String]) -> String {
 /// Returns the finding about a watch of all keys from a revision on.
 fn found(from: i64, responses: &[String]) -> Option<(AnomalyClass, String)> {
     let input = format!(r#"{{"key":"k0","end":"l","revision":{from},"prev":true}}"#);
-    let judgement = judged(&[watch(&input, responses)]);
-    let finding = judgement.findings.into_iter().next()?;
+    let verdict = checked(&[watch(&input, responses)]);
+    let finding = verdict.findings.into_iter().next()?;
     Some((finding.class, finding.sentence))
 }
 
@@ -85,8 +85,8 @@ fn a_watch_that_hears_everything_keeps_every_guarantee() {
     assert_eq!(found(2, &responses), None);
     assert_eq!(found(3, &[events(&[E3, E4]), progress(4), events(&[E5, E6])]), None);
     assert_eq!(found(2, &[]), None, "it may have been on its way");
-    let judgement = judged(&[watch(r#"{"key":"k0","end":"l","revision":2}"#, &responses)]);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = checked(&[watch(r#"{"key":"k0","end":"l","revision":2}"#, &responses)]);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn an_event_is_true_and_requested() {
         is_wrong,
         "another key"
     );
-    let outside = judged(&[watch(r#"{"key":"k1","revision":6}"#, &[events(&[E6])])]);
+    let outside = checked(&[watch(r#"{"key":"k1","revision":6}"#, &[events(&[E6])])]);
     assert_eq!(outside.findings[0].class, AnomalyClass::WrongAnswer);
-    let unwanted = judged(&[watch(
+    let unwanted = checked(&[watch(
         r#"{"key":"k3","revision":6,"without":["put"]}"#,
         &[events(&[E6])],
     )]);
@@ -221,13 +221,13 @@ fn a_list_and_the_events_since_make_the_next_list() {
     let watched = |events: String| watch(r#"{"key":"k0","end":"l","revision":4}"#, &[events]);
     let first = list(3, r#"["k1","1",2,2,1,0],["k2","2",3,3,1,0]"#);
     let last = list(6, r#"["k3","6",6,6,1,0]"#);
-    let judgement = judged(&[first.clone(), last, watched(events(&[E4, E5, E6]))]);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
-    assert!(judgement.detail.contains("; 1 list "), "{}", judgement.detail);
+    let verdict = checked(&[first.clone(), last, watched(events(&[E4, E5, E6]))]);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
+    assert!(verdict.detail.contains("; 1 list "), "{}", verdict.detail);
     // No known request changed this key, so it only appears in the list.
     let other = list(6, r#"["k3","6",6,6,1,0],["k5","",0,0,0,0]"#);
-    let judgement = judged(&[first, other, watched(events(&[E4, E5, E6]))]);
-    let sentences: Vec<&str> = judgement.findings.iter().map(|finding| &*finding.sentence).collect();
+    let verdict = checked(&[first, other, watched(events(&[E4, E5, E6]))]);
+    let sentences: Vec<&str> = verdict.findings.iter().map(|finding| &*finding.sentence).collect();
     assert!(
         sentences.iter().any(|one| one.contains("k5 was absent")),
         "{sentences:?}"
@@ -242,23 +242,23 @@ fn a_requested_previous_value_is_only_missing_if_it_is_compacted() {
     let input = r#"{"key":"k0","end":"l","revision":5,"prev":true}"#;
     let compaction = r#"compact | {"revision":5} | null | 6"#.to_owned();
     assert_eq!(
-        judged(&[compaction, watch(input, std::slice::from_ref(&bare))]).outcome,
+        checked(&[compaction, watch(input, std::slice::from_ref(&bare))]).outcome,
         Outcome::Pass
     );
     let canceled = watch(input, &[bare]).replace(r#""ms""#, r#""cancel":true,"ms""#);
-    assert_eq!(judged(&[canceled]).outcome, Outcome::Pass);
+    assert_eq!(checked(&[canceled]).outcome, Outcome::Pass);
 }
 
 #[test]
 fn watches_that_deliver_nothing_never_pass() {
     let input = r#"{"key":"k0","end":"l","revision":6}"#;
-    let silent = judged(&[watch(input, &[])]);
+    let silent = checked(&[watch(input, &[])]);
     assert_eq!(silent.outcome, Outcome::Vacuous, "{}", silent.detail);
     let last = |responses: &[String]| watch(input, responses).replace(r#""ms":100"#, r#""ms":1000,"until":6"#);
     let after_silence = |streams: usize, then: &[String]| {
         let mut all = vec![watch(input, &[events(&[E6])])];
         all.extend(std::iter::repeat_n(last(&[]), streams).chain(then.iter().cloned()));
-        judged(&all).outcome
+        checked(&all).outcome
     };
     assert_eq!(
         after_silence(2, &[]),
@@ -278,6 +278,6 @@ fn what_is_no_record_of_a_watch_is_refused() {
     let line = r#"{"type":"invoke","seq":0,"time_ns":0,"process":0,"node":"n1","function":"watch","input":{}}"#;
     let end = r#"{"type":"ok","seq":1,"time_ns":1,"process":0,"output":7}"#;
     let events = [line, end].map(|line| serde_json::from_str::<Event>(line).expect("an event"));
-    let error = judge(&events, &Options::default()).expect_err("no watch").to_string();
+    let error = check(&events, &Options::default()).expect_err("no watch").to_string();
     assert!(error.contains("in the format of the `watch` workload"), "{error}");
 }

@@ -9,7 +9,7 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation};
 
 use super::read::{Changes, Watch, number};
-use super::{Broken, Violations, change};
+use super::{GuaranteeViolation, Violations, change};
 use crate::explain::{Anomaly, seconds};
 use crate::faults::{self, Periods};
 
@@ -70,7 +70,7 @@ pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[
 }
 
 /// Finds an event of a watch from the present that is no newer than a response that its member gave long before.
-fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Broken> {
+fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<GuaranteeViolation> {
     let applied = response.revision?.0.min(watch.created);
     let old = watch
         .events()
@@ -81,11 +81,11 @@ fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Bro
          {applied} at {}",
         seconds(response.completed_ns?)
     );
-    Some(Broken::shown_by(index, old.revision, what))
+    Some(GuaranteeViolation::shown_by(index, old.revision, what))
 }
 
 /// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
-fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<Broken> {
+fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<GuaranteeViolation> {
     let listened = listened_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
     let pending = known.changes(
         &watch.range,
@@ -99,7 +99,7 @@ fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<Broken>
         seconds(listened),
         change(key, fact.value.as_ref())
     );
-    Some(Broken::shown_by(fact.shown_by, revision, what))
+    Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
 }
 
 /// Returns how long the client of a stream listened; `None` if the stream broke or the client stopped early.

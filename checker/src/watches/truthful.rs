@@ -5,14 +5,14 @@
 //! revision.
 
 use super::read::{Changes, Watch};
-use super::{Broken, change};
+use super::{GuaranteeViolation, change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     for event in watch.events() {
         let (key, revision) = (event.key.as_str(), event.revision);
         let received = format!("received {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
-            return Some(Broken::new(
+            return Some(GuaranteeViolation::new(
                 revision,
                 format!("{received}, which does not match its keys or filters"),
             ));
@@ -21,12 +21,12 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<Broken> {
             && !changed.iter().any(|changed| changed == key)
         {
             let what = format!("{received}, but that revision only changed {}", changed.join(", "));
-            return Some(Broken::shown_by(*operation, revision, what));
+            return Some(GuaranteeViolation::shown_by(*operation, revision, what));
         }
         let fact = known.at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
             let what = change(key, fact.value.as_ref());
-            return Some(Broken::shown_by(
+            return Some(GuaranteeViolation::shown_by(
                 fact.shown_by,
                 revision,
                 format!("{received}, but the actual change was {what}"),

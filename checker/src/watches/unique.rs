@@ -5,11 +5,14 @@
 
 use itertools::Itertools;
 
-use super::Broken;
+use super::GuaranteeViolation;
 use super::read::{Changes, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<Broken> {
+pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
     let mut again = watch.events().duplicates_by(|event| (event.revision, &event.key));
     let event = again.next()?;
-    Some(Broken::new(event.revision, format!("received {event} twice")))
+    Some(GuaranteeViolation::new(
+        event.revision,
+        format!("received {event} twice"),
+    ))
 }

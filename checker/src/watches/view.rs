@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use super::Broken;
+use super::GuaranteeViolation;
 use super::read::{Changes, List, Watch};
 
 /// The values by key.
@@ -18,7 +18,7 @@ type View = BTreeMap<String, Value>;
 
 /// Returns the first list that differs from the view of each watch, with the index of the watch, and the number of
 /// lists compared.
-pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Broken)>, usize) {
+pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, GuaranteeViolation)>, usize) {
     let mut order: Vec<usize> = (0..watches.len()).collect();
     order.sort_by_key(|index| watches[*index].first);
     let mut lists: Vec<&List> = known.lists.iter().collect();
@@ -51,7 +51,7 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Broken)>
                         "diverged from the store: after its events were applied to the initial list, \
                          {difference} at revision {at}"
                     );
-                    return Some(Broken::shown_by(list.operation, at, what));
+                    return Some(GuaranteeViolation::shown_by(list.operation, at, what));
                 }
             }
             None

@@ -1,6 +1,6 @@
 //! Models weaker than linearizability: sequential consistency ([`sequential`]) and the four session guarantees
 //! ([`sessions`]), for any specification whose operations show their values; and [`serializable_reads`] for etcd, which
-//! is judged by revisions.
+//! is checked by revisions.
 //!
 //! These checks require that each value is written once. If that does not hold, or if operations hide their values, a
 //! linearization or a sequential order (`states`) is searched for, either of which implies the model. Without one,
@@ -18,7 +18,7 @@ use crate::explain::{self, Anomaly, client, draw};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::spec::erased::{Partition, Reader};
 use crate::transactions;
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 mod sequential;
 pub(crate) mod serializable_reads;
@@ -27,21 +27,21 @@ mod states;
 mod values;
 
 use sequential::Answer;
-use sessions::{Cycle, Why};
-use states::Searched;
-use values::{Action, Unfit, Values};
+use sessions::{Cycle, OrderReason};
+use states::SearchResult;
+use values::{Action, Values, ValuesProblem};
 
-/// Judges `events` by a specification under a model that is weaker than linearizability.
-pub(crate) fn judge(
+/// Checks `events` by a specification under a model that is weaker than linearizability.
+pub(crate) fn check(
     reader: &dyn Reader,
     model: Consistency,
     events: &[Event],
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let operations = pair(events)?;
     let entries = read(reader, &operations)?;
     let partitions = entries.partitions();
-    let case = Case {
+    let case = WeakModelCheck {
         model,
         events,
         operations: &operations,
@@ -50,25 +50,25 @@ pub(crate) fn judge(
     };
     let values = match Values::read(reader, &operations, &partitions) {
         Ok(values) => values,
-        Err(Unfit::Open(why)) => {
+        Err(ValuesProblem::Open(why)) => {
             let observed = entries
                 .done
                 .iter()
                 .filter_map(|entry| Some((&entry.op, entry.ret.as_ref()?)));
             let reads = observed.filter(|(op, ret)| reader.observes(op, ret)).count();
-            let mut judgement = case.judgement(partitions.len(), reads);
-            case.by_states(&partitions, &why, &mut judgement);
-            return Ok(judgement);
+            let mut verdict = case.initial_verdict(partitions.len(), reads);
+            case.by_states(&partitions, &why, &mut verdict);
+            return Ok(verdict);
         }
-        Err(Unfit::Unwritten {
+        Err(ValuesProblem::Unwritten {
             reader,
             failed,
             key,
             value,
         }) => {
-            let mut judgement = case.judgement(partitions.len(), 1);
-            case.unwritten(&mut judgement, reader, failed, &key, &value);
-            return Ok(judgement);
+            let mut verdict = case.initial_verdict(partitions.len(), 1);
+            case.unwritten(&mut verdict, reader, failed, &key, &value);
+            return Ok(verdict);
         }
     };
     let reads = values
@@ -76,16 +76,16 @@ pub(crate) fn judge(
         .iter()
         .filter(|done| done.action.observed().is_some())
         .count();
-    let mut judgement = case.judgement(partitions.len(), reads);
+    let mut verdict = case.initial_verdict(partitions.len(), reads);
     match model {
-        _ if reads == 0 => judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
-        Consistency::Sequential => case.sequential(&values, &mut judgement),
-        _ => case.sessions(&values, &mut judgement),
+        _ if reads == 0 => verdict.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
+        Consistency::Sequential => case.sequential(&values, &mut verdict),
+        _ => case.sessions(&values, &mut verdict),
     }
-    Ok(judgement)
+    Ok(verdict)
 }
 
-struct Case<'a> {
+struct WeakModelCheck<'a> {
     model: Consistency,
     events: &'a [Event],
     operations: &'a [Operation],
@@ -93,23 +93,23 @@ struct Case<'a> {
     specification: &'a dyn Reader,
 }
 
-impl Case<'_> {
-    /// Returns a passing judgement with the counts as its detail.
-    fn judgement(&self, keys: usize, reads: usize) -> Judgement {
-        let mut judgement = Judgement {
+impl WeakModelCheck<'_> {
+    /// Returns a passing verdict with the counts as its detail.
+    fn initial_verdict(&self, keys: usize, reads: usize) -> HistoryVerdict {
+        let mut verdict = HistoryVerdict {
             partitions: keys,
             reads,
             engine: match self.model {
                 Consistency::Sequential => "dependencies, depth first".to_owned(),
                 _ => "versions".to_owned(),
             },
-            ..Judgement::counted(self.specification.name(), self.model, self.operations)
+            ..HistoryVerdict::counted(self.specification.name(), self.model, self.operations)
         };
-        judgement.detail = judgement.counts();
-        judgement
+        verdict.detail = verdict.counts();
+        verdict
     }
 
-    fn unwritten(&self, judgement: &mut Judgement, reader: usize, failed: Option<usize>, key: &str, value: &Value) {
+    fn unwritten(&self, verdict: &mut HistoryVerdict, reader: usize, failed: Option<usize>, key: &str, value: &Value) {
         let read = self.describe(reader);
         let (class, sentence) = match failed {
             Some(failed) => (
@@ -126,20 +126,20 @@ impl Case<'_> {
         };
         let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
         let finding = self.finding(anomaly.on(Some(key)).proved(true));
-        judgement.conclude(Outcome::Fail, &format!("{key}: {}", class.title()));
-        judgement.findings.push(finding);
+        verdict.conclude(Outcome::Fail, &format!("{key}: {}", class.title()));
+        verdict.findings.push(finding);
     }
 
-    fn sessions(&self, values: &Values, judgement: &mut Judgement) {
+    fn sessions(&self, values: &Values, verdict: &mut HistoryVerdict) {
         let cycles = sessions::cycles(values, self.model);
         if cycles.is_empty() {
             let why = "each key has a version order that agrees with what every client saw";
-            return judgement.conclude(Outcome::Pass, why);
+            return verdict.conclude(Outcome::Pass, why);
         }
-        judgement.conclude(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
-        judgement.findings = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
-        judgement.findings.sort_by_key(|finding| finding.time_ns);
-        judgement.findings.truncate(self.options.findings_max);
+        verdict.conclude(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
+        verdict.findings = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
+        verdict.findings.sort_by_key(|finding| finding.time_ns);
+        verdict.findings.truncate(self.options.findings_max);
     }
 
     fn cycle(&self, values: &Values, cycle: &Cycle) -> Finding {
@@ -151,12 +151,12 @@ impl Case<'_> {
             let next = cycle.steps[(at + 1) % cycle.steps.len()].0;
             let (old, new) = (&all[*version as usize], &all[next as usize]);
             let because = match *why {
-                Why::Initial => format!("{old} is the initial value of {key}"),
-                Why::Swapped(id) => {
+                OrderReason::Initial => format!("{old} is the initial value of {key}"),
+                OrderReason::Swapped(id) => {
                     ids.push(id);
                     self.describe(id)
                 }
-                Why::Session(one, other) => {
+                OrderReason::Session(one, other) => {
                     ids.extend([one, other]);
                     match one == other {
                         true => self.describe(one),
@@ -179,9 +179,9 @@ impl Case<'_> {
         self.finding(anomaly.on(Some(key)).proved(true))
     }
 
-    fn sequential(&self, values: &Values, judgement: &mut Judgement) {
+    fn sequential(&self, values: &Values, verdict: &mut HistoryVerdict) {
         let steps = self.as_transactions(values);
-        let refuted = transactions::judge_operations(
+        let refuted = transactions::check_operations(
             transactions::Kind::Registers,
             self.events,
             &steps,
@@ -191,8 +191,8 @@ impl Case<'_> {
         if let Ok(refuted) = refuted
             && refuted.outcome == Outcome::Fail
         {
-            judgement.conclude(Outcome::Fail, "operations depend on each other in a cycle");
-            judgement.findings = refuted
+            verdict.conclude(Outcome::Fail, "operations depend on each other in a cycle");
+            verdict.findings = refuted
                 .findings
                 .into_iter()
                 .map(|finding| self.translated(finding))
@@ -201,18 +201,18 @@ impl Case<'_> {
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
         let answer = sequential::search(values, &mut budget);
-        judgement.steps = judgement.steps.saturating_add(budget.steps_used());
+        verdict.steps = verdict.steps.saturating_add(budget.steps_used());
         match answer {
             Answer::Order(order) => match sequential::replay(values, &order) {
                 Ok(()) => {
-                    judgement.certificates_verified = 1;
-                    judgement.conclude(Outcome::Pass, "a total order was verified by replay");
+                    verdict.certificates_verified = 1;
+                    verdict.conclude(Outcome::Pass, "a total order was verified by replay");
                 }
-                Err(error) => judgement.contradicted(&error),
+                Err(error) => verdict.contradicted(&error),
             },
             Answer::None(blocked) => {
                 let ids = blocked.iter().map(|index| values.done[*index].id);
-                self.not_sequential(ids.collect(), judgement);
+                self.not_sequential(ids.collect(), verdict);
             }
             Answer::Open(limit) => {
                 let why = format!(
@@ -220,17 +220,17 @@ impl Case<'_> {
                     plural(budget.steps_used(), "step"),
                     limit.flag()
                 );
-                judgement.conclude(Outcome::Unknown, &why);
+                verdict.conclude(Outcome::Unknown, &why);
             }
         }
     }
 
     /// Checks a history whose values do not determine the dependencies, for the reason `why`.
-    fn by_states(&self, partitions: &[Partition<'_>], why: &str, judgement: &mut Judgement) {
+    fn by_states(&self, partitions: &[Partition<'_>], why: &str, verdict: &mut HistoryVerdict) {
         /// Steps for the attempt to linearize: in all, and for each operation.
         const STEPS: [u64; 2] = [1 << 20, 64];
-        if judgement.reads == 0 {
-            return judgement.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
+        if verdict.reads == 0 {
+            return verdict.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
         let mut share = budget.share(STEPS[0] + STEPS[1] * self.operations.len() as u64);
@@ -245,31 +245,31 @@ impl Case<'_> {
                 .iter()
                 .all(|decision| matches!(decision, Decision::Linearizable(_)))
         {
-            judgement.certificates_verified = decisions.len();
-            return judgement.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
+            verdict.certificates_verified = decisions.len();
+            return verdict.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
         }
         match states::search(self.operations, partitions, &mut budget) {
-            Searched::Order => {
-                judgement.conclude(Outcome::Pass, "found a total order that preserves each client's order")
+            SearchResult::Order => {
+                verdict.conclude(Outcome::Pass, "found a total order that preserves each client's order")
             }
-            Searched::None(ids) if self.model == Consistency::Sequential => self.not_sequential(ids, judgement),
-            Searched::None(_) => {
-                judgement.conclude(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
+            SearchResult::None(ids) if self.model == Consistency::Sequential => self.not_sequential(ids, verdict),
+            SearchResult::None(_) => {
+                verdict.conclude(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
             }
-            Searched::Open(limit) => judgement.conclude(Outcome::Unknown, &format!("{why}; raise {}", limit.flag())),
+            SearchResult::Open(limit) => verdict.conclude(Outcome::Unknown, &format!("{why}; raise {}", limit.flag())),
         }
-        judgement.steps += budget.steps_used() + share.steps_used();
+        verdict.steps += budget.steps_used() + share.steps_used();
     }
 
     /// Reports that no order exists, and that the search got stuck at these operations.
-    fn not_sequential(&self, ids: Vec<usize>, judgement: &mut Judgement) {
-        judgement.conclude(Outcome::Fail, "an exhaustive search found no valid order");
+    fn not_sequential(&self, ids: Vec<usize>, verdict: &mut HistoryVerdict) {
+        verdict.conclude(Outcome::Fail, "an exhaustive search found no valid order");
         let sentence = format!(
             "No total order that preserves each client's order explains the results. In every order, at least \
              one of these operations is illegal: {}.",
             ids.iter().map(|id| self.describe(*id)).join("; ")
         );
-        judgement
+        verdict
             .findings
             .push(self.finding(Anomaly::new(AnomalyClass::NotSequential, ids, sentence)));
     }

@@ -1,7 +1,7 @@
 //! Sequential consistency (Lamport, 1979): there is one order of all operations on all keys that preserves the order of
 //! each client.
 //!
-//! This is not a local property, so keys cannot be judged separately, and it is hard in general; the search has a
+//! This is not a local property, so keys cannot be checked separately, and it is hard in general; the search has a
 //! budget. It goes depth first over the positions of all clients. Two rules make it fast on most histories: a read that
 //! fits is linearized at once, since it changes nothing, and a value is not overwritten while there are reads of it to
 //! come, since no value occurs twice.
@@ -27,7 +27,7 @@ pub(super) enum Answer {
 
 /// Operations that must be linearized in order.
 #[derive(Default)]
-struct Lane {
+struct OperationChain {
     operations: Vec<usize>,
     /// The lane waits until another one has reached a position.
     after: Option<(usize, usize)>,
@@ -42,7 +42,7 @@ struct Frame {
 
 struct Search<'a> {
     values: &'a Values,
-    lanes: Vec<Lane>,
+    lanes: Vec<OperationChain>,
     positions: Vec<usize>,
     held: Vec<u32>,
     /// The number of operations yet to observe each value, by key and value.
@@ -102,7 +102,7 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
 
 impl<'a> Search<'a> {
     fn new(values: &'a Values) -> Self {
-        let mut lanes: Vec<Lane> = Vec::new();
+        let mut lanes: Vec<OperationChain> = Vec::new();
         let mut of_process: BTreeMap<ProcessId, usize> = BTreeMap::new();
         let mut readers: Vec<Vec<u32>> = values.values.iter().map(|all| vec![0; all.len()]).collect();
         for (index, done) in values.done.iter().enumerate() {
@@ -110,7 +110,7 @@ impl<'a> Search<'a> {
                 readers[done.key as usize][value as usize] += 1;
             }
             let lane = *of_process.entry(done.process).or_insert_with(|| {
-                lanes.push(Lane::default());
+                lanes.push(OperationChain::default());
                 lanes.len() - 1
             });
             if done.is_certain {
@@ -118,7 +118,7 @@ impl<'a> Search<'a> {
             } else {
                 // Later operations of the client do not wait for an indeterminate one.
                 let after = Some((lane, lanes[lane].operations.len()));
-                lanes.push(Lane {
+                lanes.push(OperationChain {
                     operations: vec![index],
                     after,
                 });

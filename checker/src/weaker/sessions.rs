@@ -1,4 +1,4 @@
-//! The four session guarantees (Terry et al., 1994), each judged separately, key by key.
+//! The four session guarantees (Terry et al., 1994), each checked separately, key by key.
 //!
 //! Each guarantee restricts the order of a key's versions. The version that a client reads is not older than those that
 //! it read before (*monotonic reads*) or wrote before (*read your writes*); the version that it writes is newer than
@@ -19,7 +19,7 @@ use crate::transactions::graph::{Builder, NO_KEY, View, components, kind};
 
 /// The reason why one version is older than another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum OrderReason {
     /// It is the initial version.
     Initial,
     /// This compare-and-set found it and set the other.
@@ -33,18 +33,18 @@ pub(super) struct Cycle {
     /// The key.
     pub key: u32,
     /// Each version, with the reason why it is older than the next.
-    pub steps: Vec<(u32, Why)>,
+    pub steps: Vec<(u32, OrderReason)>,
 }
 
 /// The "older than" relation of a key. Versions come first, then helper nodes, each of which stands for all operations
 /// of a client on the key up to some point, so that the number of edges is linear in the number of operations.
-struct Older {
-    edges: Vec<Vec<(u32, Why)>>,
+struct VersionOrder {
+    edges: Vec<Vec<(u32, OrderReason)>>,
     versions: u32,
 }
 
-impl Older {
-    fn add(&mut self, from: u32, to: u32, why: Why) {
+impl VersionOrder {
+    fn add(&mut self, from: u32, to: u32, why: OrderReason) {
         if from != to {
             self.edges[from as usize].push((to, why));
         }
@@ -82,20 +82,20 @@ struct Session {
 /// Stands for an operation that the other end of an edge through a helper names.
 const ELSEWHERE: usize = usize::MAX;
 
-fn order(values: &Values, guarantee: Consistency) -> Vec<Older> {
-    let of_key = |all: &Vec<tribunal_history::Value>| Older {
+fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
+    let of_key = |all: &Vec<tribunal_history::Value>| VersionOrder {
         edges: vec![Vec::new(); all.len()],
         versions: all.len() as u32,
     };
-    let mut older: Vec<Older> = values.values.iter().map(of_key).collect();
+    let mut older: Vec<VersionOrder> = values.values.iter().map(of_key).collect();
     let mut sessions: BTreeMap<(ProcessId, u32), Session> = BTreeMap::new();
     for done in &values.done {
         let older = &mut older[done.key as usize];
         if let Some(made) = done.action.made() {
-            older.add(0, made, Why::Initial);
+            older.add(0, made, OrderReason::Initial);
         }
         if let Action::Update(from, to) = done.action {
-            older.add(from, to, Why::Swapped(done.id));
+            older.add(from, to, OrderReason::Swapped(done.id));
         }
         let session = sessions.entry((done.process, done.key)).or_default();
         let now = match guarantee {
@@ -121,10 +121,10 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<Older> {
 
 impl Session {
     /// Makes all earlier versions older than `now`.
-    fn lead_to(&self, older: &mut Older, now: u32, id: usize, is_chain: bool) {
+    fn lead_to(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool) {
         let Some((last, by)) = self.before.last() else { return };
         if is_chain {
-            older.add(*last, now, Why::Session(*by, id));
+            older.add(*last, now, OrderReason::Session(*by, id));
             return;
         }
         // If the value itself is among them, one helper covers those before it, and single edges those after it.
@@ -134,14 +134,14 @@ impl Session {
             Some(index) => index.checked_sub(1).and_then(|before| self.helpers.get(before)),
         };
         if let Some(helper) = helper {
-            older.add(*helper, now, Why::Session(ELSEWHERE, id));
+            older.add(*helper, now, OrderReason::Session(ELSEWHERE, id));
         }
         for (value, by) in index.into_iter().flat_map(|index| &self.before[index + 1..]) {
-            older.add(*value, now, Why::Session(*by, id));
+            older.add(*value, now, OrderReason::Session(*by, id));
         }
     }
 
-    fn remember(&mut self, older: &mut Older, value: u32, id: usize, is_chain: bool) {
+    fn remember(&mut self, older: &mut VersionOrder, value: u32, id: usize, is_chain: bool) {
         if is_chain {
             self.before = vec![(value, id)];
             return;
@@ -151,9 +151,9 @@ impl Session {
         }
         let helper = older.helper();
         if let Some(last) = self.helpers.last() {
-            older.add(*last, helper, Why::Session(ELSEWHERE, ELSEWHERE));
+            older.add(*last, helper, OrderReason::Session(ELSEWHERE, ELSEWHERE));
         }
-        older.add(value, helper, Why::Session(id, ELSEWHERE));
+        older.add(value, helper, OrderReason::Session(id, ELSEWHERE));
         self.helpers.push(helper);
         self.indexes.insert(value, self.before.len());
         self.before.push((value, id));
@@ -161,7 +161,7 @@ impl Session {
 }
 
 /// Returns the shortest cycle, searching breadth first from each version that may be in one.
-fn shortest(older: &Older) -> Option<Vec<(u32, Why)>> {
+fn shortest(older: &VersionOrder) -> Option<Vec<(u32, OrderReason)>> {
     let starts = in_cycles(older).into_iter().filter(|start| *start < older.versions);
     let cycles = starts.filter_map(|start| through(older, start)).take(STARTS_MAX);
     // No cycle is shorter than two versions.
@@ -173,7 +173,7 @@ fn shortest(older: &Older) -> Option<Vec<(u32, Why)>> {
 const STARTS_MAX: usize = 256;
 
 /// Returns the nodes that are in cycles.
-fn in_cycles(older: &Older) -> Vec<u32> {
+fn in_cycles(older: &VersionOrder) -> Vec<u32> {
     let mut builder = Builder::new(older.edges.len());
     for (from, edges) in (0..).zip(&older.edges) {
         for (to, _) in edges {
@@ -189,8 +189,8 @@ fn in_cycles(older: &Older) -> Vec<u32> {
 }
 
 /// Returns the shortest cycle through a version, by the number of edges.
-fn through(older: &Older, start: u32) -> Option<Vec<(u32, Why)>> {
-    let mut came: BTreeMap<u32, (u32, Why)> = BTreeMap::new();
+fn through(older: &VersionOrder, start: u32) -> Option<Vec<(u32, OrderReason)>> {
+    let mut came: BTreeMap<u32, (u32, OrderReason)> = BTreeMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
         for (to, why) in &older.edges[node as usize] {
@@ -215,12 +215,14 @@ fn through(older: &Older, start: u32) -> Option<Vec<(u32, Why)>> {
 }
 
 /// Merges edges through helpers: the first one names the older operation, the last one the newer.
-fn without_helpers(older: &Older, steps: Vec<(u32, Why)>) -> Vec<(u32, Why)> {
-    let mut merged: Vec<(u32, Why)> = Vec::new();
+fn without_helpers(older: &VersionOrder, steps: Vec<(u32, OrderReason)>) -> Vec<(u32, OrderReason)> {
+    let mut merged: Vec<(u32, OrderReason)> = Vec::new();
     for (node, why) in steps {
         if node < older.versions {
             merged.push((node, why));
-        } else if let (Some((_, Why::Session(_, newer))), Why::Session(_, to)) = (merged.last_mut(), why) {
+        } else if let (Some((_, OrderReason::Session(_, newer))), OrderReason::Session(_, to)) =
+            (merged.last_mut(), why)
+        {
             *newer = to;
         }
     }

@@ -13,7 +13,7 @@ use crate::spec::erased::{Entry, Partition};
 use crate::spec::{Erased, Spec, fingerprint_of};
 
 /// The result of the search.
-pub(super) enum Searched {
+pub(super) enum SearchResult {
     /// An order explains all operations.
     Order,
     /// No order does. These operations were next for their clients where the search got furthest.
@@ -31,7 +31,7 @@ struct Item<'a> {
 }
 
 /// Searches for an order of all operations that keeps each client's order.
-pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], budget: &mut Budget) -> Searched {
+pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], budget: &mut Budget) -> SearchResult {
     let mut items: Vec<Item<'_>> = Vec::new();
     for (key, partition) in partitions.iter().enumerate() {
         let all = partition.entries.iter().map(|entry| Item {
@@ -68,7 +68,7 @@ pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], bud
     let (mut fingerprint, mut visited, mut from) = (0u128, HashSet::new(), (0, 0));
     while left > 0 {
         if let Some(limit) = budget.reached(32 * visited.len() as u64) {
-            return Searched::Open(limit);
+            return SearchResult::Open(limit);
         }
         let found = ready.range(from..).find_map(|&(_, index)| {
             budget.spend(1);
@@ -97,7 +97,7 @@ pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], bud
             furthest = (left, required.map(|(_, index)| items[*index].entry.id).collect());
         }
         let Some((index, before, earlier)) = taken.pop() else {
-            return Searched::None(furthest.1);
+            return SearchResult::None(furthest.1);
         };
         let item = &items[index];
         (states[item.key], fingerprint) = (before, earlier);
@@ -113,5 +113,5 @@ pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], bud
             (ranks[index], index + 1)
         };
     }
-    Searched::Order
+    SearchResult::Order
 }

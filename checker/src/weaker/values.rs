@@ -40,7 +40,7 @@ impl Action {
 
 /// An operation that took effect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Done {
+pub(super) struct AppliedOperation {
     /// Its index in the recorded operations.
     pub id: usize,
     /// The client.
@@ -57,16 +57,16 @@ pub(super) struct Done {
 #[derive(Default)]
 pub(super) struct Values {
     /// The operations.
-    pub done: Vec<Done>,
+    pub done: Vec<AppliedOperation>,
     /// The keys, for people.
     pub keys: Vec<String>,
     /// The values of each key by their numbers.
     pub values: Vec<Vec<Value>>,
 }
 
-/// The reason why a history cannot be judged by its values, or a violation found in the attempt.
-pub(super) enum Unfit {
-    /// The history cannot be judged, for this reason.
+/// The reason why a history cannot be checked by its values, or a violation found in the attempt.
+pub(super) enum ValuesProblem {
+    /// The history cannot be checked, for this reason.
     Open(String),
     /// A value was read that no operation wrote, or only a failed one.
     Unwritten {
@@ -88,7 +88,7 @@ impl Values {
         reader: &dyn Reader,
         operations: &[Operation],
         partitions: &[Partition<'_>],
-    ) -> Result<Self, Unfit> {
+    ) -> Result<Self, ValuesProblem> {
         let mut all = Self::default();
         for partition in partitions {
             all.partition(reader, operations, partition)?;
@@ -102,13 +102,13 @@ impl Values {
         reader: &dyn Reader,
         operations: &[Operation],
         partition: &Partition<'_>,
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ValuesProblem> {
         let key = self.keys.len() as u32;
         let name = partition.key.clone().unwrap_or_else(|| "the object".to_owned());
         let initial = initial::<Erased>(&partition.entries).value();
         let mut numbers: BTreeMap<Value, u32> = [(initial.clone(), 0)].into();
         let mut values = vec![initial];
-        let open = |why: &str| Err(Unfit::Open(format!("{name}: {why}")));
+        let open = |why: &str| Err(ValuesProblem::Open(format!("{name}: {why}")));
         let mut classes: Vec<(usize, Class)> = Vec::new();
         for entry in &partition.entries {
             match entry.class() {
@@ -131,7 +131,7 @@ impl Values {
             }
             values.push(made.clone());
         }
-        let mut done: Vec<Done> = Vec::new();
+        let mut done: Vec<AppliedOperation> = Vec::new();
         for (id, class) in classes {
             let number = |value: &Value| numbers.get(value).copied();
             let operation = &operations[id];
@@ -144,7 +144,7 @@ impl Values {
                 _ => None,
             };
             match (action, observed) {
-                (Some(action), _) => done.push(Done {
+                (Some(action), _) => done.push(AppliedOperation {
                     id,
                     process: operation.process,
                     key,
@@ -154,7 +154,7 @@ impl Values {
                 (None, Some(value)) if is_certain => {
                     let mut failures = reader.failures(operations, partition);
                     let failed = failures.find(|failure| failure.class().made() == Some(&value));
-                    return Err(Unfit::Unwritten {
+                    return Err(ValuesProblem::Unwritten {
                         reader: id,
                         failed: failed.map(|failure| failure.id),
                         key: name,
@@ -193,7 +193,7 @@ fn without_impossible(operations: &[Operation], initial: &Value, classes: &mut V
 
 /// Removes indeterminate operations whose effect was not seen, directly or through a later compare-and-set.
 /// Indeterminate reads say nothing.
-fn keep_seen(done: &mut Vec<Done>, values: usize) {
+fn keep_seen(done: &mut Vec<AppliedOperation>, values: usize) {
     let mut makers: Vec<Option<Action>> = vec![None; values];
     for operation in done.iter() {
         if let Some(made) = operation.action.made() {

@@ -2,7 +2,7 @@
 //!
 //! `cargo test --release -p tribunal-checker --test every_order engines` tries a hundred thousand small histories of
 //! each kind, or the number in `TRIBUNAL_DIFFERENTIAL`, and different ones for each `TRIBUNAL_DIFFERENTIAL_SLICE`. In
-//! addition, valid histories are changed in one place, and judged again.
+//! addition, valid histories are changed in one place, and checked again.
 
 use std::ops::Deref;
 use std::sync::LazyLock;
@@ -78,8 +78,8 @@ struct Tally {
 }
 
 impl Tally {
-    /// Judges a history by every engine and by trying every order.
-    fn judge<S: Spec + std::fmt::Debug>(&mut self, entries: Vec<Entry<S>>) {
+    /// Checks a history by every engine and by trying every order.
+    fn check<S: Spec + std::fmt::Debug>(&mut self, entries: Vec<Entry<S>>) {
         let expected = brute::try_every_order(&entries);
         let partition = Partition::new(None, &entries);
         let entries = &partition.entries;
@@ -126,7 +126,7 @@ impl Tally {
     }
 }
 
-/// Judges histories of a specification, and each legal one again with one change.
+/// Checks histories of a specification, and each legal one again with one change.
 fn against_every_order<S: Spec + std::fmt::Debug>(kind: u64, mut op: impl FnMut(&mut Draw, usize) -> S::Op) -> Tally {
     let mut draw = first(kind);
     let mut tally = Tally::default();
@@ -134,9 +134,9 @@ fn against_every_order<S: Spec + std::fmt::Debug>(kind: u64, mut op: impl FnMut(
         let odds = Odds::any(&mut draw);
         let entries = small::<S>(&mut draw, 6, odds, &mut op);
         if odds.lies == 0 {
-            tally.judge(mutated(&mut draw, &entries));
+            tally.check(mutated(&mut draw, &entries));
         }
-        tally.judge(entries);
+        tally.check(entries);
     }
     tally.both_kinds();
     tally
@@ -164,7 +164,7 @@ fn mutated<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
     entries
 }
 
-/// Judges longer histories with many indeterminate operations by the searches, and compares them with exact sets of
+/// Checks longer histories with many indeterminate operations by the searches, and compares them with exact sets of
 /// linearized operations: remembered dead ends only matter if configurations have different pasts.
 fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: impl FnMut(&mut Draw, usize) -> S::Op) {
     let mut draw = Draw::new(seed);

@@ -1,13 +1,13 @@
-//! Online checkers agree with the engines that judge a complete history, and report a violation with the event that
+//! Online checkers agree with the engines that check a complete history, and report a violation with the event that
 //! causes it.
 
 use std::io::Cursor;
 use std::path::Path;
 
 use crate::small::{Odds, rounds, small};
-use tribunal_checker::JudgeError;
+use tribunal_checker::CheckError;
+use tribunal_checker::check::entries;
 use tribunal_checker::generate::{self, Draw, Shape, Wrong};
-use tribunal_checker::judge::entries;
 use tribunal_checker::linearizability::{Answer, Entry, brute, zones};
 use tribunal_checker::online::{Follow, Followed, Reason, Violation, Zones, follow, read_ahead};
 use tribunal_checker::spec::register::Op;
@@ -156,7 +156,7 @@ fn long_histories_are_followed_in_little_memory() {
         let mut events = Vec::new();
         let made = generate::stream(&shape, 1, |event| {
             events.push(event.clone());
-            Ok::<_, JudgeError>(())
+            Ok::<_, CheckError>(())
         });
         made.expect("a sink that takes everything");
         let operations = pair(&events).expect("well formed");
@@ -196,13 +196,13 @@ fn streams_of_many_keys_are_followed_and_hold_what_was_planted() {
             all.push(event.clone());
             let violation = zones.event(event)?;
             found = found.take().or(violation);
-            Ok::<_, JudgeError>(())
+            Ok::<_, CheckError>(())
         });
         made.expect("a history of registers");
         assert_eq!(found.is_some(), expected, "{wrong:?}");
         assert_eq!(zones.followed().keys, 20);
-        let judged = tribunal_checker::judge("register", &all, &tribunal_checker::Options::default());
-        let is_violated = judged.expect("a history of registers").outcome == tribunal_history::Outcome::Fail;
+        let checked = tribunal_checker::check("register", &all, &tribunal_checker::Options::default());
+        let is_violated = checked.expect("a history of registers").outcome == tribunal_history::Outcome::Fail;
         assert_eq!(is_violated, expected, "{wrong:?}");
     }
 }
@@ -281,6 +281,6 @@ fn contradictory_events_are_named() {
         cause: None,
     };
     let error = zones.event(&Event::Ok(completion)).expect_err("never invoked");
-    assert!(matches!(error, JudgeError::Pair(PairError::NotInvoked { .. })));
+    assert!(matches!(error, CheckError::Pair(PairError::NotInvoked { .. })));
     assert!(follow("list-append").is_none());
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::small::rounds;
 use crate::worlds::Run;
+use tribunal_checker::check::entries;
 use tribunal_checker::generate::Draw;
-use tribunal_checker::judge::entries;
 use tribunal_checker::linearizability::brute;
 use tribunal_checker::online::{Followed, Violation, follow};
 use tribunal_checker::spec::{
     Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Set, UniqueIds, UnorderedQueue,
 };
-use tribunal_checker::{JudgeError, Options, judge};
+use tribunal_checker::{CheckError, Options, check};
 use tribunal_history::operation::pair;
 use tribunal_history::{Completion, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
@@ -236,10 +236,10 @@ const LONGER: Run = Run {
 };
 
 #[test]
-fn longer_histories_are_followed_as_they_are_judged() {
+fn longer_histories_are_followed_as_they_are_checked() {
     let options = Options {
         findings_max: 0,
-        // Histories that are hard to judge say nothing here.
+        // Histories that are hard to check say nothing here.
         steps: 200_000,
         time: None,
         ..Options::default()
@@ -272,17 +272,17 @@ fn longer_histories_are_followed_as_they_are_judged() {
             let mut events = Vec::new();
             run.events(|event| events.push(event));
             let (violations, followed) = followed(kind, &events);
-            let judgement = judge(kind, &events, &options).expect("a history of this kind");
+            let verdict = check(kind, &events, &options).expect("a history of this kind");
             let is_sure = followed.given_up == 0;
-            match judgement.outcome {
-                Outcome::Fail => assert!(!violations.is_empty() || !is_sure, "{run:?}: {}", judgement.detail),
+            match verdict.outcome {
+                Outcome::Fail => assert!(!violations.is_empty() || !is_sure, "{run:?}: {}", verdict.detail),
                 Outcome::Pass | Outcome::Vacuous => assert_eq!(violations, [], "{run:?}"),
                 _ => undecided += 1,
             }
             reported += u64::from(!violations.is_empty());
             given_up += u64::from(!is_sure);
         }
-        println!("{kind}: of {histories} histories {reported} violated, {given_up} given up, {undecided} not judged");
+        println!("{kind}: of {histories} histories {reported} violated, {given_up} given up, {undecided} not checked");
         assert!(given_up * 100 <= given_up_max * histories, "{kind}: {given_up}");
         reported_of_all += reported;
         undecided_of_all += undecided;
@@ -390,7 +390,7 @@ fn broken(draw: &mut Draw, events: &mut Vec<Event>) {
     }
 }
 
-/// Compares the errors for malformed histories with those of `read`, which the judge calls first.
+/// Compares the errors for malformed histories with those of `read`, which the check calls first.
 fn mistakes_are_named_as<S: Recorded>() {
     let mut draw = Draw::new(5);
     let mut mistakes = 0;
@@ -407,15 +407,15 @@ fn mistakes_are_named_as<S: Recorded>() {
         let mut events = Vec::new();
         run.events(|event| events.push(event));
         broken(&mut draw, &mut events);
-        let read = |events: &[Event]| -> Result<(), JudgeError> {
+        let read = |events: &[Event]| -> Result<(), CheckError> {
             entries::<S>(&pair(events)?)?;
             Ok(())
         };
         let mut follow = follow(S::NAME).expect("every kind is followed");
         let said = events.iter().try_for_each(|event| follow.event(event).map(drop));
         match (&said, read(&events)) {
-            // The judge pairs all events before it parses any.
-            (Err(JudgeError::Parse(_)), Err(JudgeError::Pair(_))) => {}
+            // The check pairs all events before it parses any.
+            (Err(CheckError::Parse(_)), Err(CheckError::Pair(_))) => {}
             (_, expected) => assert_eq!(said, expected, "{run:?}: {}", shown(&events)),
         }
         mistakes += u64::from(said.is_err());
@@ -430,7 +430,7 @@ fn mistakes_are_named_as<S: Recorded>() {
 }
 
 #[test]
-fn mistakes_are_named_as_the_judge_names_them() {
+fn mistakes_are_named_as_the_check_names_them() {
     mistakes_are_named_as::<Kv>();
     mistakes_are_named_as::<MultiRegister>();
     mistakes_are_named_as::<Mutex>();

@@ -9,7 +9,7 @@ use tribunal_checker::generate::Draw;
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::spec::Spec;
 use tribunal_checker::spec::etcd_kv::{Answer, EtcdKv, Op, Request, Txn};
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Value};
 
 /// Number of histories of each kind.
@@ -364,10 +364,10 @@ fn locks_and_leases_of_the_model_are_never_accused() {
         let mut passed = 0;
         for seed in 0..HISTORIES {
             let events = history(specification, &mut Draw::new(seed), 500, None).expect("nothing is wrong");
-            let judgement = judge(specification, &events, &Options::default()).expect("a history");
-            let is_silent = [Outcome::Pass, Outcome::Vacuous].contains(&judgement.outcome);
-            assert!(is_silent, "{specification}, seed {seed}: {}", judgement.detail);
-            passed += u64::from(judgement.outcome == Outcome::Pass);
+            let verdict = check(specification, &events, &Options::default()).expect("a history");
+            let is_silent = [Outcome::Pass, Outcome::Vacuous].contains(&verdict.outcome);
+            assert!(is_silent, "{specification}, seed {seed}: {}", verdict.detail);
+            passed += u64::from(verdict.outcome == Outcome::Pass);
         }
         assert!(
             passed * 10 > HISTORIES * 9,
@@ -401,14 +401,14 @@ fn each_kind_of_impossible_response_is_found() {
             let mut draw = Draw::new(seed);
             let events = (0..1_000).find_map(|_| history(specification, &mut draw, 400, Some(*wrong)));
             let events = events.expect("some history has a place for it");
-            let judgement = judge(specification, &events, &Options::default()).expect("a history");
+            let verdict = check(specification, &events, &Options::default()).expect("a history");
             assert_eq!(
-                judgement.outcome,
+                verdict.outcome,
                 Outcome::Fail,
                 "{specification}, seed {seed}, {wrong:?}"
             );
             assert_ne!(
-                judgement.findings[0].class,
+                verdict.findings[0].class,
                 AnomalyClass::LeaseNeverEnded,
                 "seed {seed}, {wrong:?}"
             );

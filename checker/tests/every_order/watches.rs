@@ -9,7 +9,7 @@ use tribunal_checker::generate::{Draw, Requests, requests_with_model};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::spec::Spec;
 use tribunal_checker::spec::etcd_kv::{Answer, EtcdKv, Op, Range, Request, Txn};
-use tribunal_checker::{Options, judge};
+use tribunal_checker::{Options, check};
 use tribunal_history::{Event, Outcome};
 
 use crate::services::{HISTORIES, events_of};
@@ -258,10 +258,10 @@ fn watches_of_the_model_are_never_accused() {
         let mut draw = Draw::new(seed);
         let shape = shape(&mut draw);
         let events = history(&mut draw, &shape, None).expect("nothing is altered");
-        let judgement = judge("watch", &events, &options()).expect("a history of watches");
-        assert_ne!(judgement.outcome, Outcome::Fail, "seed {seed}: {}", judgement.detail);
-        passed += u64::from(judgement.outcome == Outcome::Pass);
-        open += u64::from(judgement.outcome == Outcome::Unknown);
+        let verdict = check("watch", &events, &options()).expect("a history of watches");
+        assert_ne!(verdict.outcome, Outcome::Fail, "seed {seed}: {}", verdict.detail);
+        passed += u64::from(verdict.outcome == Outcome::Pass);
+        open += u64::from(verdict.outcome == Outcome::Unknown);
     }
     println!("{HISTORIES} histories: {passed} passed, {open} undecided, the others without events");
     assert!(
@@ -283,14 +283,10 @@ fn each_kind_of_impossible_event_is_found() {
                 Some((shape, history(&mut draw, &shape, Some(*wrong))?))
             })
             .expect("some history has a place for it");
-        let judgement = judge("watch", &events, &options()).expect("a history of watches");
-        let is_found = judgement.outcome == Outcome::Fail;
+        let verdict = check("watch", &events, &options()).expect("a history of watches");
+        let is_found = verdict.outcome == Outcome::Fail;
         // If responses were lost, another indeterminate request may explain the altered event.
-        assert!(
-            is_found || shape.lost > 0,
-            "seed {seed}, {wrong:?}: {}",
-            judgement.detail
-        );
+        assert!(is_found || shape.lost > 0, "seed {seed}, {wrong:?}: {}", verdict.detail);
         let count = counts.entry(*wrong).or_default();
         *count = [count[0] + 1, count[1] + u64::from(is_found)];
     }

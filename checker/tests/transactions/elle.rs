@@ -1,6 +1,6 @@
 //! Histories from Elle's documentation and tests: rows of completions without processes or without invocations.
 
-use tribunal_checker::{Consistency, Judgement, Options, judge};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::import::read_any;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Outcome};
@@ -13,23 +13,23 @@ fn imported(name: &str, rows: &str) -> Vec<tribunal_history::Event> {
     imported.expect("rows of transactions").events
 }
 
-fn judged(name: &str, rows: &str, consistency: Consistency) -> Judgement {
+fn checked(name: &str, rows: &str, consistency: Consistency) -> HistoryVerdict {
     let options = Options {
         consistency: Some(consistency),
         ..Options::default()
     };
-    judge("list-append", &imported(name, rows), &options).expect("transactions over lists")
+    check("list-append", &imported(name, rows), &options).expect("transactions over lists")
 }
 
 #[test]
-fn rows_without_processes_are_judged_by_what_they_read() {
+fn rows_without_processes_are_checked_by_what_they_read() {
     // The first one saw a write of the second to y, and the second wrote to x after the first.
     let rows = "{:type :ok, :value [[:append :x 1] [:r :y [1]]]}
         {:type :ok, :value [[:append :x 2] [:append :y 1]]}
         {:type :ok, :value [[:r :x [1 2]]]}";
-    let judgement = judged("serializable", rows, Consistency::Serializable);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    assert_eq!(judgement.findings[0].class, AnomalyClass::G1c, "{}", judgement.detail);
+    let verdict = checked("serializable", rows, Consistency::Serializable);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
+    assert_eq!(verdict.findings[0].class, AnomalyClass::G1c, "{}", verdict.detail);
 }
 
 #[test]
@@ -37,18 +37,18 @@ fn no_order_in_real_time_is_claimed_that_was_not_given() {
     // The second one did not see the first, which ended before it. But the second may have begun before that.
     let rows = "{:type :ok, :value [[:append :x 1]]}
         {:type :ok, :value [[:r :x nil]]}";
-    let judgement = judged("alone", rows, Consistency::StrictSerializable);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = checked("alone", rows, Consistency::StrictSerializable);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
     // The transactions of one process are sequential, so here their order is known.
     let rows = "{:process 0, :type :ok, :value [[:append :x 1]]}
         {:process 0, :type :ok, :value [[:r :x nil]]}";
-    let judgement = judged("in-turn", rows, Consistency::StrictSerializable);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
+    let verdict = checked("in-turn", rows, Consistency::StrictSerializable);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     // This one began before the other process had ended.
     let rows = "{:process 0, :type :ok, :value [[:append :x 1]]}
         {:process 1, :type :ok, :value [[:r :x nil]]}";
-    let judgement = judged("at-once", rows, Consistency::StrictSerializable);
-    assert_eq!(judgement.outcome, Outcome::Pass, "{}", judgement.detail);
+    let verdict = checked("at-once", rows, Consistency::StrictSerializable);
+    assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn what_failed_or_is_indeterminate_stays_so() {
     let operations = pair(&events).expect("pairs");
     assert_eq!(operations.len(), 3);
     assert!(operations.iter().all(|operation| operation.function == "txn"));
-    let judgement = judged("endings-judged", rows, Consistency::StrictSerializable);
+    let verdict = checked("endings-checked", rows, Consistency::StrictSerializable);
     assert_eq!(
-        (judgement.outcome, judgement.indeterminate, judgement.failed),
+        (verdict.outcome, verdict.indeterminate, verdict.failed),
         (Outcome::Pass, 1, 1)
     );
 }

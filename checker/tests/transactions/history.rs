@@ -1,7 +1,7 @@
 //! Histories of transactions in a short notation: `ax=1` appends 1 to x, `wx=1` writes it, `rx=1,2` read x as [1 2],
 //! `rx=` read nothing. If a history appends, its reads return lists, otherwise single values.
 
-use tribunal_checker::{Consistency, Judgement, Options, judge};
+use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::event::{Cause, CauseCode, Completion, Ending, Invocation};
 use tribunal_history::{Event, NodeId, ProcessId, Seq, Value};
 
@@ -119,8 +119,8 @@ fn parse(step: &str, is_list: bool, answered: bool) -> Value {
     Value::List(vec![function.into(), key.into(), value])
 }
 
-/// Returns the judgement under a model.
-pub fn judged(txns: &[Txn], model: Consistency) -> Judgement {
+/// Returns the verdict under a model.
+pub fn checked(txns: &[Txn], model: Consistency) -> HistoryVerdict {
     let writes = txns
         .iter()
         .any(|txn| txn.steps.split(' ').any(|step| step.starts_with('w')));
@@ -129,5 +129,5 @@ pub fn judged(txns: &[Txn], model: Consistency) -> Judgement {
         ..Options::default()
     };
     let specification = if writes { "rw-register" } else { "list-append" };
-    judge(specification, &events(txns), &options).unwrap_or_else(|error| panic!("{txns:?}: {error}"))
+    check(specification, &events(txns), &options).unwrap_or_else(|error| panic!("{txns:?}: {error}"))
 }

@@ -1,10 +1,10 @@
 //! Each class of anomaly in the smallest history that shows it, and correct histories without any.
 
-use tribunal_checker::{Consistency, JudgeError, Options, judge};
+use tribunal_checker::{CheckError, Consistency, Options, check};
 use tribunal_history::event::Invocation;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Outcome, ProcessId, Seq, Value};
 
-use super::history::{Txn, at_once, by_clients, events, in_turn, judged};
+use super::history::{Txn, at_once, by_clients, checked, events, in_turn};
 use Consistency::{
     ReadCommitted, ReadUncommitted, Serializable, SnapshotIsolation, StrictSerializable, StrongSessionSerializable,
     StrongSessionSnapshotIsolation, StrongSnapshotIsolation,
@@ -12,23 +12,23 @@ use Consistency::{
 
 /// Returns the class of the first finding and the number of its transactions, under the strongest model.
 fn first(txns: &[Txn]) -> (AnomalyClass, usize) {
-    let judgement = judged(txns, StrictSerializable);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    let finding = &judgement.findings[0];
+    let result = checked(txns, StrictSerializable);
+    assert_eq!(result.outcome, Outcome::Fail, "{}", result.detail);
+    let finding = &result.findings[0];
     assert!(finding.minimised.proved_again, "{}", finding.sentence);
     (finding.class, finding.operations.len())
 }
 
 /// Returns the strongest models that still hold, as the detail names them.
 fn standing(txns: &[Txn]) -> String {
-    let detail = judged(txns, StrictSerializable).detail;
+    let detail = checked(txns, StrictSerializable).detail;
     let verdict = detail.split("; ").next().expect("the first part");
     let strongest = verdict.split(", but satisfies ").last().unwrap_or_default();
     strongest.replace(" and ", ", ")
 }
 
 fn holds(txns: &[Txn], model: Consistency) -> bool {
-    match judged(txns, model).outcome {
+    match checked(txns, model).outcome {
         Outcome::Pass => true,
         Outcome::Fail => false,
         other => panic!("{other:?}"),
@@ -38,17 +38,17 @@ fn holds(txns: &[Txn], model: Consistency) -> bool {
 #[test]
 fn what_one_order_explains_is_valid() {
     let txns = in_turn(&["ax=1 ay=1", "rx=1 ax=2", "rx=1,2 ry=1", "ry=1 ay=2 ry=1,2", "rz="]);
-    let judgement = judged(&txns, StrictSerializable);
+    let result = checked(&txns, StrictSerializable);
     assert_eq!(
-        (judgement.outcome, judgement.certificates_verified),
+        (result.outcome, result.certificates_verified),
         (Outcome::Pass, 1),
         "{}",
-        judgement.detail
+        result.detail
     );
     assert!(holds(&in_turn(&["wx=1", "rx=1 wx=2", "rx=2 ry="]), StrictSerializable));
     // Nothing is read, so nothing can be wrong.
     assert_eq!(
-        judged(&at_once(&["ax=1", "ax=2"]), StrictSerializable).outcome,
+        checked(&at_once(&["ax=1", "ax=2"]), StrictSerializable).outcome,
         Outcome::Vacuous
     );
 }
@@ -58,7 +58,7 @@ fn g0_two_transactions_overwrite_each_other() {
     let txns = at_once(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
     assert_eq!(first(&txns), (AnomalyClass::G0, 3));
     assert_eq!(standing(&txns), "not even read-uncommitted holds");
-    let sentence = &judged(&txns, ReadUncommitted).findings[0].sentence;
+    let sentence = &checked(&txns, ReadUncommitted).findings[0].sentence;
     for part in [
         "T1 (client 0 on n1 at",
         "T1 must precede T2 (write-write on x): T1 appended 1 to x before T2 appended 2, as shown by a read of [1 2].",
@@ -141,7 +141,7 @@ fn the_order_of_versions_follows_from_everything_together() {
     ];
     assert!(holds(&back, Serializable) && holds(&back, StrongSessionSnapshotIsolation));
     assert!(!holds(&back, StrongSnapshotIsolation));
-    let finding = &judged(&back, StrictSerializable).findings[0];
+    let finding = &checked(&back, StrictSerializable).findings[0];
     assert_eq!(
         (finding.class, finding.operations.len()),
         (AnomalyClass::GSingleRealtime, 5)
@@ -173,12 +173,12 @@ fn the_order_of_versions_follows_from_everything_together() {
 fn a_transaction_appends_in_its_own_order() {
     for read in ["rx=2,1", "rx=2"] {
         let txns = at_once(&["ax=1 ax=2", read]);
-        let judgement = judged(&txns, SnapshotIsolation);
-        let mut classes = judgement.findings.iter().map(|finding| finding.class);
+        let result = checked(&txns, SnapshotIsolation);
+        let mut classes = result.findings.iter().map(|finding| finding.class);
         assert!(
             classes.any(|class| class == AnomalyClass::Internal),
             "{read}: {}",
-            judgement.detail
+            result.detail
         );
     }
     assert!(!holds(&at_once(&["ax=1 ax=2", "rx= rx=1", "rx=1,2"]), ReadCommitted));
@@ -219,8 +219,8 @@ fn internal_a_transaction_contradicts_itself() {
         "rx=1 ax=9 rx=1,9,2",
     ] {
         let txns = at_once(&[steps, "ax=2", if steps.contains("ax=1 ") { "ay=1" } else { "ax=1" }]);
-        let judgement = judged(&txns, Serializable);
-        let classes: Vec<_> = judgement.findings.iter().map(|finding| finding.class).collect();
+        let result = checked(&txns, Serializable);
+        let classes: Vec<_> = result.findings.iter().map(|finding| finding.class).collect();
         assert!(classes.contains(&AnomalyClass::Internal), "{steps}: {classes:?}");
     }
     assert_eq!(first(&at_once(&["wx=1 rx="])), (AnomalyClass::Internal, 1));
@@ -238,8 +238,8 @@ fn what_lists_cannot_hold() {
     assert_eq!(first(&txns), (AnomalyClass::IncompatibleOrder, 2));
     assert_eq!(standing(&txns), "read-uncommitted");
     let txns = at_once(&["fail ax=1", "ax=2", "rx=1,2"]);
-    let judgement = judged(&txns, ReadCommitted);
-    let classes: Vec<_> = judgement.findings.iter().map(|finding| finding.class).collect();
+    let result = checked(&txns, ReadCommitted);
+    let classes: Vec<_> = result.findings.iter().map(|finding| finding.class).collect();
     assert!(classes.contains(&AnomalyClass::DirtyUpdate) && classes.contains(&AnomalyClass::G1a));
 }
 
@@ -249,7 +249,7 @@ fn a_stale_read_is_serializable_and_not_strict_serializable() {
     assert!(holds(&txns, Serializable) && holds(&txns, StrongSessionSerializable));
     assert_eq!(first(&txns), (AnomalyClass::GSingleRealtime, 2));
     assert_eq!(standing(&txns), "strong-session-serializable");
-    let sentence = &judged(&txns, StrictSerializable).findings[0].sentence;
+    let sentence = &checked(&txns, StrictSerializable).findings[0].sentence;
     let said = "Client 1 on n2 read x as [] at 2.501 s, although the append of 1 by client 0 on n1 had completed at \
                 1.000 s. This is a stale read.";
     assert_eq!(sentence, said);
@@ -265,19 +265,19 @@ fn a_client_that_misses_its_own_write_breaks_its_session() {
     let txns = by_clients(&[&["ax=1", "rx="], &["rx=1"]]);
     assert!(holds(&txns, Serializable));
     assert!(!holds(&txns, StrongSessionSnapshotIsolation) && !holds(&txns, StrongSnapshotIsolation));
-    let judgement = judged(&txns, StrongSessionSerializable);
+    let result = checked(&txns, StrongSessionSerializable);
     assert_eq!(
-        judgement.findings[0].class,
+        result.findings[0].class,
         AnomalyClass::GSingleProcess,
         "{}",
-        judgement.detail
+        result.detail
     );
 }
 
 #[test]
 fn every_class_of_cycle_has_its_kind_against_real_time() {
     // The last read shows that the first two transactions, which were sequential, were applied in the wrong order.
-    let found = |txns: &[Txn]| judged(txns, StrictSerializable).findings[0].class;
+    let found = |txns: &[Txn]| checked(txns, StrictSerializable).findings[0].class;
     assert_eq!(found(&in_turn(&["ax=1", "ax=2", "rx=2,1"])), AnomalyClass::G0Realtime);
     assert_eq!(found(&in_turn(&["rx=1", "ax=1"])), AnomalyClass::G1cRealtime);
     // T0 misses T1, T1 misses T2, and T2 had ended before T0 began.
@@ -307,8 +307,8 @@ fn each_part_of_a_history_gets_its_own_shortest_cycle() {
         "av=1 rw=1",
         "aw=1 ru=1 rv=",
     ]);
-    let judgement = judged(&txns, Serializable);
-    let found: Vec<_> = judgement
+    let result = checked(&txns, Serializable);
+    let found: Vec<_> = result
         .findings
         .iter()
         .map(|finding| (finding.class, finding.operations.len()))
@@ -316,7 +316,7 @@ fn each_part_of_a_history_gets_its_own_shortest_cycle() {
     assert_eq!(
         found,
         [(AnomalyClass::GSingle, 2), (AnomalyClass::G1c, 3)],
-        "{judgement:?}"
+        "{result:?}"
     );
 }
 
@@ -331,7 +331,7 @@ fn the_example_of_the_paper_is_read_skew() {
     ]);
     assert_eq!(first(&txns), (AnomalyClass::GSingle, 3));
     assert_eq!(standing(&txns), "read-committed");
-    let sentence = &judged(&txns, Serializable).findings[0].sentence;
+    let sentence = &checked(&txns, Serializable).findings[0].sentence;
     assert!(
         sentence.contains("read \"255\" as [2 3 4 5], without the 8 that"),
         "{sentence}"
@@ -342,7 +342,7 @@ fn the_example_of_the_paper_is_read_skew() {
 /// read when the leader changed, FaunaDB did not see its own append, and Dgraph read one of two values written
 /// together, but not the other.
 #[test]
-fn the_case_studies_of_the_paper_are_judged_as_it_says() {
+fn the_case_studies_of_the_paper_are_checked_as_it_says() {
     let tidb = at_once(&["a34=2", "a34=1", "r34=2,1 a36=5 a34=4", "a34=5", "r34=2,1,5,4"]);
     assert_eq!(first(&tidb).0, AnomalyClass::GSingle);
     let yugabyte = at_once(&["a3=837 r4=", "a4=885 r3=", "r3=837 r4=885"]);
@@ -361,7 +361,7 @@ fn snapshot_isolation_can_be_violated_without_read_skew() {
     assert!(!holds(&txns, StrongSnapshotIsolation));
     assert!(!holds(&txns, Serializable));
     let at_once = at_once(&["a9=2", "a8=1 r9=", "r6= r8= a9=5", "a6=2 r9=2"]);
-    let classes: Vec<_> = judged(&at_once, SnapshotIsolation)
+    let classes: Vec<_> = checked(&at_once, SnapshotIsolation)
         .findings
         .iter()
         .map(|finding| finding.class)
@@ -373,7 +373,7 @@ fn snapshot_isolation_can_be_violated_without_read_skew() {
 fn what_cannot_be_read_is_named() {
     let error = |text: &str| {
         let options = Options::default();
-        judge("list-append", &events(&at_once(&[text])), &options).expect_err("malformed")
+        check("list-append", &events(&at_once(&[text])), &options).expect_err("malformed")
     };
     let said = error("ax=1 ax=1").to_string();
     assert!(said.contains("a value that is written to this key only once"), "{said}");
@@ -384,16 +384,16 @@ fn what_cannot_be_read_is_named() {
         ..Options::default()
     };
     assert!(matches!(
-        judge("list-append", &[], &options),
-        Err(JudgeError::NoSuchConsistency { .. })
+        check("list-append", &[], &options),
+        Err(CheckError::NoSuchConsistency { .. })
     ));
     let options = Options {
         consistency: Some(Serializable),
         ..Options::default()
     };
     assert!(matches!(
-        judge("register", &[], &options),
-        Err(JudgeError::NoSuchConsistency { .. })
+        check("register", &[], &options),
+        Err(CheckError::NoSuchConsistency { .. })
     ));
 }
 

@@ -4,7 +4,7 @@ use itertools::Itertools;
 use tribunal_checker::generate::{Draw, Shape, Wrong, list_transactions};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{ConsistencyModel, Judgement, Options, judge, judge_under};
+use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options, check, check_under};
 use tribunal_history::Outcome;
 
 use super::history::{Txn, events};
@@ -18,7 +18,7 @@ const MODELS: [ConsistencyModel; 4] = [
 ];
 
 /// Checks transactions, each with its client.
-fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> Judgement {
+fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> HistoryVerdict {
     let txn = |(at, (process, steps)): (u64, &(u32, &str))| Txn {
         process: *process,
         began: 2 * at,
@@ -29,7 +29,7 @@ fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> Judgement {
     let appends = steps.iter().any(|(_, steps)| steps.contains('a'));
     let specification = if appends { "list-append" } else { "rw-register" };
     let events = events(&(0..).zip(steps).map(txn).collect_vec());
-    judge_under(specification, model, &events, &Options::default()).unwrap()
+    check_under(specification, model, &events, &Options::default()).unwrap()
 }
 
 #[test]
@@ -77,19 +77,14 @@ fn each_model_forbids_its_anomalies_and_no_others() {
     ];
     for (name, steps, expected) in cases {
         for (model, expected) in MODELS.into_iter().zip(expected.chars()) {
-            let judgement = checked(steps, model);
+            let verdict = checked(steps, model);
             let expected = if expected == 'P' { Outcome::Pass } else { Outcome::Fail };
             assert_eq!(
-                (judgement.outcome, judgement.model()),
+                (verdict.outcome, verdict.model()),
                 (expected, model),
-                "{name}: {judgement:?}"
+                "{name}: {verdict:?}"
             );
-            assert!(
-                judgement
-                    .findings
-                    .iter()
-                    .all(|finding| finding.property == model.name())
-            );
+            assert!(verdict.findings.iter().all(|finding| finding.property == model.name()));
         }
     }
     let sentence = &checked(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
@@ -163,11 +158,11 @@ fn the_verdict_on_registers_is_that_of_trying_every_order() {
                         && read.all(|(.., writer)| writer.is_some_and(|writer| rank[one] <= rank[writer]))
                 })
             });
-            let judgement = checked(&steps, *model);
-            assert_eq!(judgement.outcome != Outcome::Fail, is_legal, "{model}: {steps:?}");
+            let verdict = checked(&steps, *model);
+            assert_eq!(verdict.outcome != Outcome::Fail, is_legal, "{model}: {steps:?}");
             assert!(
-                judgement.findings.iter().all(|finding| finding.minimised.proved_again),
-                "{judgement:?}"
+                verdict.findings.iter().all(|finding| finding.minimised.proved_again),
+                "{verdict:?}"
             );
             outcomes[usize::from(is_legal)] += 1;
         }
@@ -193,8 +188,8 @@ fn a_history_gets_the_same_verdict_event_by_event() {
             let mut long = LongHistory::new("list-append", model).unwrap();
             events.iter().for_each(|event| long.event(event).unwrap());
             let whole = match model {
-                Some(model) => judge_under("list-append", model, &events, &options),
-                None => judge("list-append", &events, &options),
+                Some(model) => check_under("list-append", model, &events, &options),
+                None => check("list-append", &events, &options),
             };
             assert_eq!(long.finish(&[], &options).unwrap().as_ref(), whole.as_ref().ok());
             assert!(wrong != Wrong::Nothing || whole.unwrap().outcome == Outcome::Pass);
@@ -226,8 +221,8 @@ fn a_long_multi_register_with_different_values_needs_no_search() {
         let events = events(&super::history::in_turn(
             &texts.iter().map(String::as_str).collect_vec(),
         ));
-        let judgement = judge("multi-register", &events, &Options::default()).unwrap();
-        assert_eq!(judgement.outcome, outcome);
-        assert_eq!(judgement.engine == "dependencies", outcome == Outcome::Pass);
+        let verdict = check("multi-register", &events, &Options::default()).unwrap();
+        assert_eq!(verdict.outcome, outcome);
+        assert_eq!(verdict.engine == "dependencies", outcome == Outcome::Pass);
     }
 }

@@ -15,8 +15,8 @@ use super::{Frame, Unchanged};
 use crate::linearizability::QuickMap;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
 
-pub use makers::Reach;
-pub use needed::{Aspect, Due, Misfit, Needed};
+pub use makers::WriteFootprint;
+pub use needed::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
 
 /// The state of a key at a revision, as an answer shows it.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ impl<'a> Fact<'a> {
 
 /// A read of an earlier revision than the request's own.
 #[derive(Debug)]
-pub struct Past {
+pub struct HistoricalRead {
     pub revision: u64,
     /// Position of the request in the forced order.
     pub at: u32,
@@ -98,11 +98,11 @@ pub struct Facts<'a> {
     /// For each of those gaps, the keys that may have been changed in it.
     changeable: Vec<Option<BTreeSet<u32>>>,
     /// The values that each key must still reach, by revision.
-    dues: Vec<Vec<Due<'a>>>,
+    dues: Vec<Vec<NextReadValue<'a>>>,
     /// By entry, if there are few keys.
-    pub reach: Vec<[Reach; 2]>,
+    pub reach: Vec<[WriteFootprint; 2]>,
     /// By revision.
-    pub past: Vec<Past>,
+    pub past: Vec<HistoricalRead>,
 }
 
 /// Returns true if a comparison needs more than the value of a key, or its existence.
@@ -175,12 +175,17 @@ impl<'a> Facts<'a> {
             keys.map(|(number, _)| number).collect()
         };
         facts.unchanged = facts.gaps.iter().map(unchanged_in).collect();
-        facts.reach = vec![[Reach::ANY; 2]; frame.entries.len()];
+        facts.reach = vec![[WriteFootprint::ANY; 2]; frame.entries.len()];
         if facts.keys.len() <= FEW_KEYS {
             for &filler in &frame.fillers {
                 facts.reach[filler as usize] = match frame.act(filler) {
                     Some(txn) => facts.reach_of(txn),
-                    None => [Reach { puts: 0, ..Reach::ANY }; 2],
+                    None => {
+                        [WriteFootprint {
+                            puts: 0,
+                            ..WriteFootprint::ANY
+                        }; 2]
+                    }
                 };
             }
         }
@@ -293,7 +298,7 @@ impl<'a> Facts<'a> {
         if self.gaps.is_empty() {
             return;
         }
-        self.past.push(Past {
+        self.past.push(HistoricalRead {
             revision,
             at: self.at,
             op: Op::Txn(Txn::one(request.clone())),

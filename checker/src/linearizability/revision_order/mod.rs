@@ -27,7 +27,7 @@ mod search;
 mod segment;
 
 use facts::Facts;
-use search::{Misfit, Search};
+use search::{Mismatch, Search};
 
 /// The verdict on the revisions of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ pub enum Conflict {
 
 /// A request that was refused, and so changed nothing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Refused<'a> {
+pub(crate) struct RejectedRequest<'a> {
     /// Its index in the list of recorded operations.
     pub id: usize,
     pub txn: &'a Txn,
@@ -250,7 +250,7 @@ pub(crate) fn forced(entries: &[&Entry<EtcdKv>]) -> Option<Result<Vec<u32>, Conf
 /// Does the same with the refused requests. If something does not fit, also returns the reason, for people.
 pub(crate) fn decide_with(
     entries: &[&Entry<EtcdKv>],
-    refused: &mut [Refused<'_>],
+    refused: &mut [RejectedRequest<'_>],
     unchanged: &Unchanged<'_>,
     is_exclusive: bool,
     steps_max: u64,
@@ -320,7 +320,7 @@ fn in_order(forced: &mut Vec<u32>, timings: &[Timing]) {
     let is_by_call = forced.is_sorted_by_key(|index| (of(index).call, *index));
     let slots = forced.iter().map(|index| of(index).slot);
     let first = slots.clone().min().unwrap_or_default();
-    // If one store is judged from its beginning, there are about as many revisions as changes. Then each revision gets
+    // If one store is checked from its beginning, there are about as many revisions as changes. Then each revision gets
     // an index, and no comparisons are needed.
     let span = usize::try_from(slots.max().unwrap_or_default() - first).unwrap_or(usize::MAX);
     if !is_by_call || span > 8 * forced.len() {
@@ -439,7 +439,7 @@ impl Frame<'_> {
     }
 
     /// Determines between which revisions each refused request was evaluated, and sorts the requests by the last one.
-    fn bound_refusals(&self, refused: &mut [Refused<'_>]) {
+    fn bound_refusals(&self, refused: &mut [RejectedRequest<'_>]) {
         if refused.is_empty() {
             return;
         }
@@ -457,7 +457,7 @@ impl Frame<'_> {
     /// Explains the gaps, and replays the whole order.
     fn explain(
         &mut self,
-        refused: &[Refused<'_>],
+        refused: &[RejectedRequest<'_>],
         unchanged: &Unchanged<'_>,
         is_exclusive: bool,
         steps_max: u64,
@@ -480,9 +480,9 @@ impl Frame<'_> {
             search::Outcome::Nothing(failure) => {
                 let failure = failure.expect("what did not fit was noted");
                 let conflict = match failure.what {
-                    Misfit::Entry(entry) => Conflict::Contents { entry },
-                    Misfit::Refusal(refusal) => Conflict::Refused { refusal },
-                    Misfit::Gap(revision) => Conflict::Unmade {
+                    Mismatch::Entry(entry) => Conflict::Contents { entry },
+                    Mismatch::Refusal(refusal) => Conflict::Refused { refusal },
+                    Mismatch::Gap(revision) => Conflict::Unmade {
                         revision,
                         shown_by: self.shown_by(revision),
                     },

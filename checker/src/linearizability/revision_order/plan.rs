@@ -15,7 +15,7 @@ use crate::spec::etcd_kv::Request;
 
 /// An operation that must have taken effect, with the indexes of the first and the last gap that it can fill.
 #[derive(Clone, Copy, Debug)]
-struct Demand {
+struct RequiredOperation {
     filler: u32,
     from: usize,
     to: usize,
@@ -35,7 +35,7 @@ pub fn plan(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
     (0..frame.gaps.len()).map(fill).collect()
 }
 
-fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Demand> {
+fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
     // The operations that can change each key to each value, in order of call.
     let mut makers: QuickMap<(u32, Option<&Value>), Vec<u32>> = QuickMap::default();
     for (filler, txn) in frame.requests() {
@@ -81,7 +81,7 @@ fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Demand> {
             if let Some((filler, from)) = free.filter_map(|filler| Some((filler, in_time(filler)?))).next() {
                 is_taken[filler as usize] = true;
                 let to = gaps.end - 1;
-                demands.push(Demand { filler, from, to });
+                demands.push(RequiredOperation { filler, from, to });
             }
         }
     }

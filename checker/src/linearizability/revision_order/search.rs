@@ -11,8 +11,8 @@ use std::mem;
 use std::ops::Range;
 
 use super::facts::Facts;
-use super::segment::{Attempt, End};
-use super::{Frame, Refused};
+use super::segment::{Attempt, AttemptResult};
+use super::{Frame, RejectedRequest};
 use crate::spec::etcd_kv::{EtcdKv, Op};
 
 /// The result of the search.
@@ -36,14 +36,14 @@ pub struct Failure {
     /// Position in the forced order.
     pub at: usize,
     /// The gap, entry or refusal that did not fit.
-    pub what: Misfit,
+    pub what: Mismatch,
     /// The reason, for people.
     pub why: Option<String>,
 }
 
 /// A gap, entry or refusal that does not fit.
 #[derive(Clone, Copy, Debug)]
-pub enum Misfit {
+pub enum Mismatch {
     /// The revision of a gap that nothing can have filled.
     Gap(u64),
     /// An entry whose answer does not fit.
@@ -61,7 +61,7 @@ pub struct Segment {
 }
 
 /// A segment, given by one of its gaps, that cannot be filled without one of these requests.
-struct Need {
+struct SegmentShortage {
     gap: usize,
     requests: Vec<u32>,
 }
@@ -75,7 +75,7 @@ const TAKEN_MAX: u8 = 4;
 pub struct Search<'a> {
     pub frame: &'a Frame<'a>,
     pub facts: &'a Facts<'a>,
-    pub refused: &'a [Refused<'a>],
+    pub refused: &'a [RejectedRequest<'a>],
     pub steps: u64,
     pub steps_max: u64,
     /// For each gap, the filler that was planned or fitted last. It is tried first.
@@ -88,7 +88,7 @@ pub struct Search<'a> {
     taken: Vec<u8>,
     /// By entry: the need that it is kept for.
     kept: Vec<Option<usize>>,
-    needs: Vec<Need>,
+    needs: Vec<SegmentShortage>,
     segments: Vec<Segment>,
     /// The state after the last segment that was searched, with everything before it.
     state: EtcdKv,
@@ -99,7 +99,7 @@ impl<'a> Search<'a> {
         frame: &'a Frame<'a>,
         facts: &'a Facts<'a>,
         planned: Vec<Option<u32>>,
-        refused: &'a [Refused<'a>],
+        refused: &'a [RejectedRequest<'a>],
         steps_max: u64,
     ) -> Self {
         let entries = frame.entries.len();
@@ -146,7 +146,7 @@ impl<'a> Search<'a> {
         for gap in 0..self.frame.gaps.len() {
             if self.facts.makers[gap].is_some() && !self.reserve(gap, &|_| false, &mut BTreeSet::new()) {
                 let (at, revision) = (self.frame.gaps[gap].at, self.revision(gap));
-                let what = Misfit::Gap(revision);
+                let what = Mismatch::Gap(revision);
                 return Outcome::Nothing(Some(Failure { at, what, why: None }));
             }
         }
@@ -164,7 +164,7 @@ impl<'a> Search<'a> {
             let unfounded: BTreeSet<u32> = (0..self.refused.len() as u32).filter(is_unfounded).collect();
             for refusal in &unfounded {
                 if !self.join(*refusal) {
-                    let what = Misfit::Refusal(*refusal);
+                    let what = Mismatch::Refusal(*refusal);
                     return Outcome::Nothing(Some(Failure { at: 0, what, why: None }));
                 }
             }
@@ -210,12 +210,12 @@ impl<'a> Search<'a> {
         state.revert(begin - 1);
         let mut attempt = Attempt::new(self, segment, state);
         let mut ended = attempt.run(false, ALONE);
-        if ended != End::Found {
+        if ended != AttemptResult::Found {
             ended = attempt.run(true, u64::MAX / 2);
         }
         let (state, fills, wanted, failure) = (attempt.state, attempt.fills, attempt.wanted, attempt.failure);
         match ended {
-            End::Found => {
+            AttemptResult::Found => {
                 match is_next {
                     true => self.state = state,
                     false => self.state.replace(&state, begin..end),
@@ -229,15 +229,15 @@ impl<'a> Search<'a> {
                 }
                 return Ok(());
             }
-            End::TooHard(gap) => return Err(self.too_hard(gap)),
-            End::Nothing if wanted.is_empty() => return Err(Outcome::Nothing(failure)),
-            End::Nothing => {}
+            AttemptResult::TooHard(gap) => return Err(self.too_hard(gap)),
+            AttemptResult::Nothing if wanted.is_empty() => return Err(Outcome::Nothing(failure)),
+            AttemptResult::Nothing => {}
         }
         if is_next {
             self.state = state;
             self.state.revert(begin - 1);
         }
-        self.needs.push(Need {
+        self.needs.push(SegmentShortage {
             gap: gaps.start,
             requests: wanted.into_iter().collect(),
         });
@@ -356,7 +356,7 @@ impl<'a> Search<'a> {
 
     /// Returns true if a request was refused for a reason, in a state with all revisions up to a newest one. `is_used`
     /// tells which requests created one of them.
-    pub fn has_reason(&self, refused: &Refused<'_>, state: &EtcdKv, is_used: &dyn Fn(u32) -> bool) -> bool {
+    pub fn has_reason(&self, refused: &RejectedRequest<'_>, state: &EtcdKv, is_used: &dyn Fn(u32) -> bool) -> bool {
         let newest = refused.last.min(state.revision());
         let may = |revision| state.may_refuse(refused.txn, refused.reason, revision, refused.compacted);
         (refused.first..=newest).any(may)

@@ -10,15 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::Frame;
-use super::facts::{self, Aspect, Due, FEW_KEYS, Facts, Needed, Reach};
-use super::search::{Failure, Misfit, Search, Segment};
+use super::facts::{self, FEW_KEYS, Facts, KeyAspect, NextReadValue, RequiredChanges, WriteFootprint};
+use super::search::{Failure, Mismatch, Search, Segment};
 use crate::random::Draw;
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Op, Request, Txn, TxnRet};
 
 /// The result of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum AttemptResult {
     /// Every gap is filled.
     Found,
     /// No choice fills them, except perhaps with the requests in `wanted`.
@@ -29,9 +29,9 @@ pub enum End {
 
 /// A gap on the path.
 #[derive(Default)]
-struct Level<'a> {
+struct DecisionLevel<'a> {
     /// The changes that it must make to the keys.
-    needed: Needed<'a>,
+    needed: RequiredChanges<'a>,
     /// The operation that is tried first.
     first: Option<u32>,
     /// The next operation to try, counted from an offset `from` among those that can fill the gap.
@@ -39,15 +39,15 @@ struct Level<'a> {
     from: Option<usize>,
     tried: BTreeSet<u32>,
     /// The choices that can help, once something was tried.
-    remedy: Option<Remedy>,
+    alternatives: Option<Alternatives>,
     chosen: Option<u32>,
     /// Gaps that the failures so far depend on.
-    blame: Blame,
+    conflicts: ConflictSet,
 }
 
 /// The other choices in a gap that could resolve a failure.
 #[derive(Clone, Debug, Default)]
-struct Remedy {
+struct Alternatives {
     /// All of them.
     any: bool,
     /// Requests that put one of these keys: a bit for each.
@@ -58,7 +58,7 @@ struct Remedy {
     requests: BTreeSet<u32>,
 }
 
-impl Remedy {
+impl Alternatives {
     const ANY: Self = Self {
         any: true,
         puts: 0,
@@ -75,20 +75,20 @@ impl Remedy {
     }
 
     /// Creates a remedy of everything that changes one of these keys so that it could fit.
-    fn changing(keys: impl Iterator<Item = (u32, Aspect)>, facts: &Facts<'_>) -> Self {
-        let mut remedy = Self {
+    fn changing(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &Facts<'_>) -> Self {
+        let mut alternatives = Self {
             any: facts.keys.len() > FEW_KEYS,
             ..Self::default()
         };
         for (key, aspect) in keys {
             let bit = 1u64.wrapping_shl(key);
-            remedy.puts |= if aspect == Aspect::Gone { 0 } else { bit };
-            remedy.deletes |= if aspect == Aspect::There { 0 } else { bit };
+            alternatives.puts |= if aspect == KeyAspect::Gone { 0 } else { bit };
+            alternatives.deletes |= if aspect == KeyAspect::There { 0 } else { bit };
         }
-        remedy
+        alternatives
     }
 
-    fn has(&self, filler: u32, reach: Reach) -> bool {
+    fn has(&self, filler: u32, reach: WriteFootprint) -> bool {
         self.any || reach.puts & self.puts != 0 || reach.deletes & self.deletes != 0 || self.requests.contains(&filler)
     }
 
@@ -106,20 +106,20 @@ impl Remedy {
 /// The reason why a choice in a gap fails: the gaps that the failure depends on, each with what could be done there
 /// instead. Whatever else is chosen there or elsewhere, it fails too.
 #[derive(Debug, Default)]
-pub(super) struct Blame(BTreeMap<usize, Remedy>);
+pub(super) struct ConflictSet(BTreeMap<usize, Alternatives>);
 
-impl Blame {
+impl ConflictSet {
     fn any(gaps: impl IntoIterator<Item = usize>) -> Self {
-        Self(gaps.into_iter().map(|gap| (gap, Remedy::ANY)).collect())
+        Self(gaps.into_iter().map(|gap| (gap, Alternatives::ANY)).collect())
     }
 
-    fn add(&mut self, gap: usize, remedy: Remedy) {
-        self.0.entry(gap).or_default().add(remedy);
+    fn add(&mut self, gap: usize, alternatives: Alternatives) {
+        self.0.entry(gap).or_default().add(alternatives);
     }
 
     fn extend(&mut self, other: Self) {
-        for (gap, remedy) in other.0 {
-            self.add(gap, remedy);
+        for (gap, alternatives) in other.0 {
+            self.add(gap, alternatives);
         }
     }
 }
@@ -146,11 +146,11 @@ const RECENT: usize = 64;
 /// The number of gaps that a restart goes back from the furthest one.
 const RESTART_BACK: usize = 30;
 
-impl Level<'_> {
+impl DecisionLevel<'_> {
     /// Learns why a choice was wrong.
-    fn learn(&mut self, blame: Blame, remedy: Remedy) {
-        self.blame.extend(blame);
-        if self.remedy.get_or_insert_default().add(remedy) {
+    fn learn(&mut self, conflicts: ConflictSet, alternatives: Alternatives) {
+        self.conflicts.extend(conflicts);
+        if self.alternatives.get_or_insert_default().add(alternatives) {
             self.next = 0;
         }
     }
@@ -167,7 +167,7 @@ pub struct Attempt<'s, 'a> {
     pub failure: Option<Failure>,
     /// True if requests may be taken from other segments.
     takes: bool,
-    path: Vec<Level<'a>>,
+    path: Vec<DecisionLevel<'a>>,
     deepest: usize,
     restarts: Restarts,
 }
@@ -196,7 +196,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Tries everything, beginning with the preferred choices.
-    pub fn run(&mut self, takes: bool, steps: u64) -> End {
+    pub fn run(&mut self, takes: bool, steps: u64) -> AttemptResult {
         self.takes = takes;
         let steps_max = self.search.steps_max.min(self.search.steps + steps);
         self.wanted.clear();
@@ -207,10 +207,10 @@ impl<'s, 'a> Attempt<'s, 'a> {
         loop {
             let gap = self.segment.gaps.start + self.path.len() - 1;
             if gap == self.segment.gaps.end {
-                return End::Found;
+                return AttemptResult::Found;
             }
             if self.search.steps > steps_max {
-                return End::TooHard(self.deepest);
+                return AttemptResult::TooHard(self.deepest);
             }
             if gap > self.deepest {
                 self.deepest = gap;
@@ -220,33 +220,33 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 self.restart();
                 continue;
             }
-            let blame = match self.candidate(gap) {
+            let conflicts = match self.candidate(gap) {
                 Some(filler) => match self.fill(gap, filler) {
                     Ok(()) => {
                         self.descend();
                         continue;
                     }
-                    Err(mut blame) => {
+                    Err(mut conflicts) => {
                         self.take_back(gap);
-                        if let Some(remedy) = blame.0.remove(&gap) {
-                            self.level(gap).learn(blame, remedy);
+                        if let Some(alternatives) = conflicts.0.remove(&gap) {
+                            self.level(gap).learn(conflicts, alternatives);
                             continue;
                         }
                         // No choice here makes a difference.
-                        blame
+                        conflicts
                     }
                 },
-                None => mem::take(&mut self.level(gap).blame),
+                None => mem::take(&mut self.level(gap).conflicts),
             };
             let (at, revision) = (self.search.frame.gaps[gap].at, self.search.revision(gap));
-            self.fail(at, Misfit::Gap(revision), |_| None);
-            if !self.jump(blame) {
-                return End::Nothing;
+            self.fail(at, Mismatch::Gap(revision), |_| None);
+            if !self.backjump(conflicts) {
+                return AttemptResult::Nothing;
             }
         }
     }
 
-    fn level(&mut self, gap: usize) -> &mut Level<'a> {
+    fn level(&mut self, gap: usize) -> &mut DecisionLevel<'a> {
         &mut self.path[gap - self.segment.gaps.start]
     }
 
@@ -257,19 +257,19 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let Restarts { count, since, .. } = self.restarts;
         let is_preferred = |_: &u32| Draw::new(count << 32 | next as u64).below(1 + u64::from(since)) < 2;
         let preferred = self.search.preferred.get(next).copied().flatten().filter(is_preferred);
-        let (mut needed, mut blame) = (Needed::default(), Blame::default());
+        let (mut needed, mut conflicts) = (RequiredChanges::default(), ConflictSet::default());
         if next < self.segment.gaps.end {
             let gap = self.search.frame.gaps[next];
             needed = self.search.facts.needed(&self.state, next, &self.fills);
-            for (key, misfit) in mem::take(&mut needed.keys) {
-                blame.extend(self.blame_for(key, misfit, next, gap.revision - 1, gap.at));
+            for (key, mismatch) in mem::take(&mut needed.keys) {
+                conflicts.extend(self.conflicts_for(key, mismatch, next, gap.revision - 1, gap.at));
             }
         }
-        self.path.push(Level {
+        self.path.push(DecisionLevel {
             needed,
-            blame,
+            conflicts,
             first: preferred.filter(|filler| self.search.fills[*filler as usize].is_none()),
-            ..Level::default()
+            ..DecisionLevel::default()
         });
     }
 
@@ -301,12 +301,12 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Goes back to the last of these gaps; returns false if there is none.
-    fn jump(&mut self, mut blame: Blame) -> bool {
-        let Some((last, remedy)) = blame.0.pop_last() else {
+    fn backjump(&mut self, mut conflicts: ConflictSet) -> bool {
+        let Some((last, alternatives)) = conflicts.0.pop_last() else {
             return false;
         };
         self.take_back(last);
-        self.level(last).learn(blame, remedy);
+        self.level(last).learn(conflicts, alternatives);
         true
     }
 
@@ -321,13 +321,16 @@ impl<'s, 'a> Attempt<'s, 'a> {
             !level.tried.contains(filler)
                 && facts.reach[*filler as usize].iter().any(|reach| {
                     level.needed.is_met_by(*filler, *reach)
-                        && level.remedy.as_ref().is_none_or(|remedy| remedy.has(*filler, *reach))
+                        && level
+                            .alternatives
+                            .as_ref()
+                            .is_none_or(|alternatives| alternatives.has(*filler, *reach))
                 })
                 && facts.can_fill(frame, *filler, gap)
         };
-        let mut found = match &level.remedy {
+        let mut found = match &level.alternatives {
             None => level.first.filter(fits),
-            Some(remedy) => remedy.requests.iter().copied().find(fits),
+            Some(alternatives) => alternatives.requests.iter().copied().find(fits),
         };
         let mut next = level.next;
         while found.is_none() && next < 2 * begun {
@@ -362,7 +365,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Fills a gap with an operation, and replays the entries after it.
-    fn fill(&mut self, gap: usize, filler: u32) -> Result<(), Blame> {
+    fn fill(&mut self, gap: usize, filler: u32) -> Result<(), ConflictSet> {
         self.search.steps += 1;
         let (known, revision) = (self.search.facts, self.search.revision(gap));
         let op = &self.search.frame.acts[&filler];
@@ -377,27 +380,27 @@ impl<'s, 'a> Attempt<'s, 'a> {
             |key: &u32| !known.may_change(*key, gap) && self.state.has_changed(known.keys[*key as usize], revision);
         if self.state.revision() != revision || changed.iter().any(is_kept) {
             let keys = self.decisive(op.txn(), revision - 1, true);
-            let mut blame = self.blame(&keys, gap, revision - 1, at);
-            blame.add(gap, Remedy::ANY);
-            return Err(blame);
+            let mut conflicts = self.conflicts(&keys, gap, revision - 1, at);
+            conflicts.add(gap, Alternatives::ANY);
+            return Err(conflicts);
         }
         match known.keys.len() as u32 {
             all if all as usize <= FEW_KEYS => changed = (0..all).collect(),
             _ => changed.extend(known.pins[gap].iter().map(|(key, _)| *key)),
         }
-        let misfits: Vec<(u32, facts::Misfit)> = changed
+        let mismatches: Vec<(u32, facts::KeyMismatch)> = changed
             .into_iter()
-            .filter_map(|key| Some((key, known.misfit(key, &self.state, gap, &self.fills)?)))
+            .filter_map(|key| Some((key, known.mismatch(key, &self.state, gap, &self.fills)?)))
             .collect();
-        if !misfits.is_empty() {
+        if !mismatches.is_empty() {
             self.level(gap).chosen = Some(filler);
             // One of them is enough.
-            let blames = misfits
+            let conflict_sets = mismatches
                 .into_iter()
-                .map(|(key, misfit)| self.blame_for(key, misfit, gap + 1, revision, at));
-            let blame = blames.min_by_key(|blame| blame.0.len());
+                .map(|(key, mismatch)| self.conflicts_for(key, mismatch, gap + 1, revision, at));
+            let conflicts = conflict_sets.min_by_key(|conflicts| conflicts.0.len());
             self.level(gap).chosen = None;
-            return Err(blame.unwrap_or_default());
+            return Err(conflicts.unwrap_or_default());
         }
         if let Some(&other) = self.fills.get(&filler) {
             // If the search goes back there, another one is tried, and this one is kept for here.
@@ -407,16 +410,16 @@ impl<'s, 'a> Attempt<'s, 'a> {
             if known.makers[other].is_none() {
                 self.search.preferred[other] = None;
             }
-            return Err(Blame::any([other, gap]));
+            return Err(ConflictSet::any([other, gap]));
         }
         if !self.search.may_take(filler, &self.segment, self.takes) {
             self.wanted.insert(filler);
-            return Err(Blame::any([gap]));
+            return Err(ConflictSet::any([gap]));
         }
         let fills = &self.fills;
         if let Err(seen) = self.search.assign(gap, filler, &|other| fills.contains_key(&other)) {
             let blocking = seen.iter().filter_map(|seen| self.fills.get(seen).copied());
-            return Err(Blame::any(blocking.chain([gap])));
+            return Err(ConflictSet::any(blocking.chain([gap])));
         }
         self.level(gap).chosen = Some(filler);
         self.fills.insert(filler, gap);
@@ -424,7 +427,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Replays the forced entries between the gap before `next` and that one.
-    pub fn replay(&mut self, next: usize) -> Result<(), Blame> {
+    pub fn replay(&mut self, next: usize) -> Result<(), ConflictSet> {
         let frame = self.search.frame;
         let from = next.checked_sub(1).map_or(0, |gap| frame.gaps[gap].at);
         let until = frame.gaps.get(next).map_or(frame.forced.len(), |gap| gap.at);
@@ -438,17 +441,17 @@ impl<'s, 'a> Attempt<'s, 'a> {
             let before = frame.at(at).found();
             self.state.revert(before);
             let (keys, oldest) = self.concern(entry.op.txn(), before);
-            self.fail(at, Misfit::Entry(index), |state| {
+            self.fail(at, Mismatch::Entry(index), |state| {
                 state.difference(&entry.op, entry.ret.as_ref()?)
             });
-            return Err(self.blame(&keys, next, oldest, at));
+            return Err(self.conflicts(&keys, next, oldest, at));
         }
         self.look_back(next, until)?;
         self.refusals(next, until)
     }
 
     /// Checks what later requests read of the revisions since the last gap.
-    fn look_back(&mut self, next: usize, until: usize) -> Result<(), Blame> {
+    fn look_back(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let (frame, facts) = (self.search.frame, self.search.facts);
         let begun_by = |revision| facts.past.partition_point(|past| past.revision < revision);
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
@@ -457,17 +460,17 @@ impl<'s, 'a> Attempt<'s, 'a> {
             if !self.state.is_valid_step(&past.op, &past.ret) {
                 let (keys, oldest) = self.concern(past.op.txn(), past.revision);
                 let entry = frame.forced[past.at as usize];
-                self.fail(until, Misfit::Entry(entry), |state| {
+                self.fail(until, Mismatch::Entry(entry), |state| {
                     state.difference(&past.op, &past.ret)
                 });
-                return Err(self.blame(&keys, next, oldest, until));
+                return Err(self.conflicts(&keys, next, oldest, until));
             }
         }
         Ok(())
     }
 
     /// Notes what did not fit, unless something later did not fit either.
-    fn fail(&mut self, at: usize, what: Misfit, why: impl FnOnce(&EtcdKv) -> Option<String>) {
+    fn fail(&mut self, at: usize, what: Mismatch, why: impl FnOnce(&EtcdKv) -> Option<String>) {
         if self.failure.as_ref().is_none_or(|failure| failure.at < at) {
             let why = why(&self.state);
             self.failure = Some(Failure { at, what, why });
@@ -475,7 +478,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Checks that each refusal between the gap before `next` and that one had a reason.
-    fn refusals(&mut self, next: usize, until: usize) -> Result<(), Blame> {
+    fn refusals(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
         let end = self.search.revision(next);
         for &refusal in &self.segment.refusals {
@@ -490,69 +493,85 @@ impl<'s, 'a> Attempt<'s, 'a> {
             {
                 continue;
             }
-            let blame = match refused.last > self.state.revision() {
+            let conflicts = match refused.last > self.state.revision() {
                 // An operation that fills a gap cannot take effect after the last revision.
-                true => Blame::any(self.segment.gaps.start..next),
+                true => ConflictSet::any(self.segment.gaps.start..next),
                 false => {
                     let (keys, oldest) = self.concern(Some(refused.txn), refused.first);
-                    self.blame(&keys, next, oldest, until)
+                    self.conflicts(&keys, next, oldest, until)
                 }
             };
-            self.fail(until, Misfit::Refusal(refusal), |_| None);
-            return Err(blame);
+            self.fail(until, Mismatch::Refusal(refusal), |_| None);
+            return Err(conflicts);
         }
         Ok(())
     }
 
     /// Returns the keys that a transaction concerns, and the oldest revision that it reads, if it finds a state of this
     /// revision. Without a transaction it is the end of a lease, which may concern every key.
-    fn concern(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, Aspect)>, u64) {
+    fn concern(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, KeyAspect)>, u64) {
         let facts = self.search.facts;
         let Some(txn) = txn else {
             return (
-                (0..facts.keys.len() as u32).map(|key| (key, Aspect::Numbers)).collect(),
+                (0..facts.keys.len() as u32)
+                    .map(|key| (key, KeyAspect::Numbers))
+                    .collect(),
                 1,
             );
         };
-        let keys = facts.concerned(txn).into_iter().map(|key| (key, Aspect::Numbers));
+        let keys = facts.concerned(txn).into_iter().map(|key| (key, KeyAspect::Numbers));
         (keys.collect(), txn.oldest().unwrap_or(revision).min(revision))
     }
 
     /// Returns the gaps before `next` that are responsible for what is wrong with a key at a revision.
-    fn blame_for(&mut self, key: u32, misfit: facts::Misfit, next: usize, revision: u64, position: usize) -> Blame {
-        let (created, is_low) = match misfit {
-            facts::Misfit::Key(aspect) => return self.blame(&[(key, aspect)], next, revision, position),
-            facts::Misfit::Source(due) => return self.blame_for_missing(key, due, next, revision, position),
-            facts::Misfit::Count { created, is_low } => (created, is_low),
+    fn conflicts_for(
+        &mut self,
+        key: u32,
+        mismatch: facts::KeyMismatch,
+        next: usize,
+        revision: u64,
+        position: usize,
+    ) -> ConflictSet {
+        let (created, is_low) = match mismatch {
+            facts::KeyMismatch::Key(aspect) => return self.conflicts(&[(key, aspect)], next, revision, position),
+            facts::KeyMismatch::Source(due) => return self.conflicts_for_missing(key, due, next, revision, position),
+            facts::KeyMismatch::Count { created, is_low } => (created, is_low),
         };
         // A version that is too low could be raised where the key was not changed, and one that is too high elsewhere.
         let (search, start) = (&self.search, self.segment.gaps.start);
         let name = search.facts.keys[key as usize];
-        let is_to_blame = |gap: &usize| {
+        let is_conflicting = |gap: &usize| {
             let revision = search.revision(*gap);
             revision > created && search.facts.may_change(key, *gap) && self.state.has_changed(name, revision) != is_low
         };
-        let remedy = match is_low {
-            true => Remedy::changing([(key, Aspect::There)].into_iter(), search.facts),
-            false => Remedy::ANY,
+        let alternatives = match is_low {
+            true => Alternatives::changing([(key, KeyAspect::There)].into_iter(), search.facts),
+            false => Alternatives::ANY,
         };
-        let gaps: Vec<usize> = (start..next).filter(is_to_blame).collect();
-        let mut blame = Blame::default();
+        let gaps: Vec<usize> = (start..next).filter(is_conflicting).collect();
+        let mut conflicts = ConflictSet::default();
         for gap in gaps {
-            blame.add(gap, remedy.clone());
+            conflicts.add(gap, alternatives.clone());
             let chosen = self.path.get(gap - start).and_then(|level| level.chosen);
             let txn = chosen.and_then(|chosen| self.search.frame.act(chosen));
             if let Some(txn) = txn.filter(|txn| !txn.is_unconditional()) {
                 let (before, at) = (self.search.revision(gap) - 1, self.search.frame.gaps[gap].at);
                 let keys = self.decisive(Some(txn), before, true);
-                blame.extend(self.blame(&keys, gap, before, at));
+                conflicts.extend(self.conflicts(&keys, gap, before, at));
             }
         }
-        blame
+        conflicts
     }
 
     /// Does the same for a value that nothing is left to put: the gaps in which another choice could have put it.
-    fn blame_for_missing(&mut self, key: u32, due: &Due<'_>, next: usize, revision: u64, position: usize) -> Blame {
+    fn conflicts_for_missing(
+        &mut self,
+        key: u32,
+        due: &NextReadValue<'_>,
+        next: usize,
+        revision: u64,
+        position: usize,
+    ) -> ConflictSet {
         let (search, start) = (&self.search, self.segment.gaps.start);
         let name = search.facts.keys[key as usize];
         let was_there = self
@@ -568,29 +587,35 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 true => Some(start + self.path.len() - 1),
                 false => self.fills.get(writer).copied(),
             });
-        let mut blame = Blame::any(used);
-        if was_there || !blame.0.is_empty() {
-            blame.extend(self.blame(&[(key, Aspect::Value)], next, revision, position));
-            return blame;
+        let mut conflicts = ConflictSet::any(used);
+        if was_there || !conflicts.0.is_empty() {
+            conflicts.extend(self.conflicts(&[(key, KeyAspect::Value)], next, revision, position));
+            return conflicts;
         }
         for &(writer, last) in &due.writers {
             let gaps = (start..next.min(last + 1)).filter(|gap| search.facts.can_fill(search.frame, writer, *gap));
-            gaps.for_each(|gap| blame.add(gap, Remedy::by(writer)));
+            gaps.for_each(|gap| conflicts.add(gap, Alternatives::by(writer)));
         }
-        blame
+        conflicts
     }
 
     /// Returns the keys that decide what a transaction does at a revision. Without a transaction it is the end of a
     /// lease, which may concern every key. If nothing was changed, they include those that could have been deleted.
-    fn decisive(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, Aspect)> {
+    fn decisive(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, KeyAspect)> {
         let facts = self.search.facts;
         let Some(txn) = txn else {
-            return (0..facts.keys.len() as u32).map(|key| (key, Aspect::Numbers)).collect();
+            return (0..facts.keys.len() as u32)
+                .map(|key| (key, KeyAspect::Numbers))
+                .collect();
         };
         let mut keys = Vec::new();
         self.state
             .decide(txn, revision, has_deletes, &mut |first, end, is_counted| {
-                let aspect = if is_counted { Aspect::Numbers } else { Aspect::Value };
+                let aspect = if is_counted {
+                    KeyAspect::Numbers
+                } else {
+                    KeyAspect::Value
+                };
                 keys.extend(facts.among(vec![(first, end)]).into_iter().map(|key| (key, aspect)));
             });
         keys
@@ -598,23 +623,24 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Returns the gaps of this segment before `next` that affect these keys at a revision, as far as answers before a
     /// position do not determine them. With each key comes the part of its state that matters.
-    fn blame(&mut self, keys: &[(u32, Aspect)], next: usize, revision: u64, position: usize) -> Blame {
+    fn conflicts(&mut self, keys: &[(u32, KeyAspect)], next: usize, revision: u64, position: usize) -> ConflictSet {
         let (frame, facts, start) = (self.search.frame, self.search.facts, self.segment.gaps.start);
         // By key: the last revision at which answers determine it, the one at which it matters, and what of it matters.
-        let mut open: BTreeMap<u32, (u64, u64, Aspect)> = BTreeMap::new();
-        let require = |open: &mut BTreeMap<u32, (u64, u64, Aspect)>, keys: &[(u32, Aspect)], revision, position| {
-            for &(key, aspect) in keys {
-                let settled = facts.settled(key, revision, position, aspect == Aspect::Numbers);
-                let required = open.entry(key).or_insert((settled, revision, aspect));
-                *required = (
-                    required.0.min(settled),
-                    required.1.min(revision),
-                    required.2.max(aspect),
-                );
-            }
-        };
+        let mut open: BTreeMap<u32, (u64, u64, KeyAspect)> = BTreeMap::new();
+        let require =
+            |open: &mut BTreeMap<u32, (u64, u64, KeyAspect)>, keys: &[(u32, KeyAspect)], revision, position| {
+                for &(key, aspect) in keys {
+                    let settled = facts.settled(key, revision, position, aspect == KeyAspect::Numbers);
+                    let required = open.entry(key).or_insert((settled, revision, aspect));
+                    *required = (
+                        required.0.min(settled),
+                        required.1.min(revision),
+                        required.2.max(aspect),
+                    );
+                }
+            };
         require(&mut open, keys, revision, position);
-        let mut blame = Blame::default();
+        let mut conflicts = ConflictSet::default();
         for at in (start..next).rev() {
             let gap = &frame.gaps[at];
             open.retain(|_, (settled, ..)| *settled < gap.revision);
@@ -625,7 +651,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 continue;
             }
             let Some(chosen) = self.path.get(at - start).and_then(|level| level.chosen) else {
-                blame.add(at, Remedy::ANY);
+                conflicts.add(at, Alternatives::ANY);
                 continue;
             };
             let txn = frame.act(chosen);
@@ -633,15 +659,15 @@ impl<'s, 'a> Attempt<'s, 'a> {
             let has_changed = txn.is_none() || changed.any(|key| open.contains_key(&key));
             if !has_changed {
                 let keys = open.iter().map(|(key, (.., aspect))| (*key, *aspect));
-                blame.add(at, Remedy::changing(keys, facts));
+                conflicts.add(at, Alternatives::changing(keys, facts));
                 continue;
             }
-            blame.add(at, Remedy::ANY);
+            conflicts.add(at, Alternatives::ANY);
             match txn.filter(|txn| txn.is_unconditional()) {
                 // A key that it deletes is gone, and one that it puts exists, whatever was there.
                 Some(txn) => open.retain(|key, (_, required, aspect)| {
                     let puts = txn.puts(facts.keys[*key as usize]);
-                    gap.revision > *required || puts.is_none_or(|puts| puts && *aspect == Aspect::Numbers)
+                    gap.revision > *required || puts.is_none_or(|puts| puts && *aspect == KeyAspect::Numbers)
                 }),
                 None => {
                     let keys = self.decisive(txn, gap.revision - 1, false);
@@ -649,8 +675,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 }
             }
         }
-        self.search.steps += blame.0.len() as u64 / 4;
-        blame
+        self.search.steps += conflicts.0.len() as u64 / 4;
+        conflicts
     }
 }
 

@@ -3,7 +3,7 @@
 //! A configuration is (required operations linearized, state) and the number of indeterminate operations used, by
 //! class. When one fails, only the operations that were missed matter: an indeterminate operation that would have led
 //! on, had one of its class been left. So a failure records for each such class *from how many used ones on* it fails,
-//! its [`Lack`]. Another configuration with the same operations linearized and the same state fails too if it has used
+//! its [`MissingOperations`]. Another configuration with the same operations linearized and the same state fails too if it has used
 //! as many of each class in the lack, whatever it has used of the others.
 //!
 //! The proof is an induction over the search. Each alternative of the configuration was refused for a reason that does
@@ -19,9 +19,9 @@ use crate::linearizability::QuickMap;
 
 /// Missed classes, each with the number of used operations from which on it is missed. Sorted by class, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lack(Vec<(u32, u32)>);
+pub struct MissingOperations(Vec<(u32, u32)>);
 
-impl Lack {
+impl MissingOperations {
     /// Adds a reason: `class` was missed, which is so wherever at least `used` of it are used.
     pub fn note(&mut self, class: u32, used: u32) {
         if used == 0 {
@@ -47,13 +47,13 @@ impl Lack {
     }
 }
 
-/// A stored [`Lack`].
-type Condition = Box<[(u32, u32)]>;
+/// A stored [`MissingOperations`].
+type StoredShortage = Box<[(u32, u32)]>;
 
 /// All configurations that failed.
 #[derive(Debug, Default)]
 pub struct Failures {
-    by_key: QuickMap<u128, Vec<Condition>>,
+    by_key: QuickMap<u128, Vec<StoredShortage>>,
     /// Failures that lacked nothing: no indeterminate operation saves them.
     outright: foldhash::HashSet<u128>,
     bytes: u64,
@@ -81,7 +81,7 @@ impl Failures {
     }
 
     /// Remembers a failure, unless a more general one is known.
-    pub fn remember(&mut self, key: u128, lack: &Lack) {
+    pub fn remember(&mut self, key: u128, lack: &MissingOperations) {
         let lack = lack.as_slice();
         if lack.is_empty() {
             self.by_key.remove(&key);
@@ -122,8 +122,8 @@ pub fn is_within(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
 mod tests {
     use super::*;
 
-    fn lack(pairs: &[(u32, u32)]) -> Lack {
-        let mut lack = Lack::default();
+    fn lack(pairs: &[(u32, u32)]) -> MissingOperations {
+        let mut lack = MissingOperations::default();
         for &(class, used) in pairs {
             lack.note(class, used);
         }
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(failures.by_key[&1].len(), 1);
         failures.remember(1, &lack(&[(1, 2), (3, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
-        failures.remember(1, &Lack::default());
+        failures.remember(1, &MissingOperations::default());
         assert_eq!(failures.condemns(1, &[0, 0], &[]), Some(&[][..]));
     }
 

@@ -24,7 +24,7 @@ const LOOKED_AT_MAX: usize = 16;
 
 /// The values that are still to be observed, and the writes that may lead to them.
 #[derive(Debug)]
-pub struct Growth {
+pub struct PendingValues {
     observed: Vec<Observed>,
     /// By index into the partition's entries: the observed values that the value written by the entry may grow to.
     leads: Vec<Arc<[u32]>>,
@@ -44,7 +44,7 @@ struct Observed {
     first_end: u64,
 }
 
-impl Growth {
+impl PendingValues {
     /// Returns `None` if no operation adds to the current value, if the effect of one is not known, or if there is too
     /// much to compare.
     pub fn new<S: Spec>(entries: &[&Entry<S>]) -> Option<Self> {

@@ -40,10 +40,10 @@ mod opens;
 mod prepare;
 mod unobserved;
 
-use failures::{Failures, Lack};
-use growth::Growth;
-use opens::Opens;
-use prepare::{NONE, Prepared, Required};
+use failures::{Failures, MissingOperations};
+use growth::PendingValues;
+use opens::OpenOperations;
+use prepare::{IndexedPartition, NONE, RequiredOperation};
 use unobserved::Unobserved;
 
 /// The number of open operations from which it pays to try first those that make the awaited value. With fewer, the
@@ -57,12 +57,12 @@ const DEAD: u128 = 0x5bd1_e995_9e37_79b9_c2b2_ae3d_27d4_eb4f;
 #[derive(Debug)]
 pub struct Wgl<'a, S: Spec> {
     partition: &'a Partition<'a, S>,
-    prepared: Prepared,
+    prepared: IndexedPartition,
     /// The values that can only be reached by growing, if operations add to the current value.
-    growth: Option<Growth>,
+    growth: Option<PendingValues>,
     /// The states that can still be observed, where that is known.
     unobserved: Option<Unobserved>,
-    opens: Opens,
+    opens: OpenOperations,
     /// The configurations on the path; the last one is being explored.
     path: Vec<Frame<S>>,
     /// Reads that were linearized because they fitted, along the path.
@@ -94,17 +94,17 @@ struct Frame<S> {
     linearized: u128,
     /// The number of reads that the configurations before it have linearized.
     reads_before: usize,
-    tried: Tried,
+    tried: TriedAlternatives,
     /// The indeterminate operations that were missed so far.
-    lack: Lack,
+    lack: MissingOperations,
     /// The operations that led to the next configuration on the path.
-    taken: Option<Taken>,
+    taken: Option<LinearizedStep>,
 }
 
 /// The alternatives of a configuration that were tried. Required operations are numbered and tried in order of their
 /// ends, so one number says which are done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tried {
+enum TriedAlternatives {
     /// None; reads that fit may be left.
     Nothing,
     /// Required operations below this one: first those that make the awaited value, then the others.
@@ -117,7 +117,7 @@ enum Tried {
 
 /// The operations linearized in one step along the path.
 #[derive(Debug)]
-struct Taken {
+struct LinearizedStep {
     /// Classes of indeterminate operations, linearized first.
     indeterminate: Vec<u32>,
     /// The required operation, linearized after them.
@@ -127,7 +127,7 @@ struct Taken {
 impl<'a, S: Spec> Wgl<'a, S> {
     /// Creates a search that has not begun.
     pub fn new(partition: &'a Partition<'a, S>) -> Self {
-        let mut prepared = Prepared::new(partition);
+        let mut prepared = IndexedPartition::new(partition);
         let spans: Vec<(u64, u64)> = prepared
             .required
             .iter()
@@ -141,22 +141,22 @@ impl<'a, S: Spec> Wgl<'a, S> {
             }),
             ..HardSpot::default()
         };
-        let opens = Opens::new(spans, std::mem::take(&mut prepared.by_call));
+        let opens = OpenOperations::new(spans, std::mem::take(&mut prepared.by_call));
         Self {
             partition,
             unobserved: (prepared
                 .grows
                 .then(|| Unobserved::new(partition, &prepared.required, &opens)))
             .flatten(),
-            growth: (prepared.grows.then(|| Growth::new(&partition.entries))).flatten(),
+            growth: (prepared.grows.then(|| PendingValues::new(&partition.entries))).flatten(),
             opens,
             path: vec![Frame {
                 state: initial(&partition.entries),
                 value: prepared.values.as_ref().map_or(NONE, |values| values.initial),
                 linearized: 0,
                 reads_before: 0,
-                tried: Tried::Nothing,
-                lack: Lack::default(),
+                tried: TriedAlternatives::Nothing,
+                lack: MissingOperations::default(),
                 taken: None,
             }],
             reads: Vec::new(),
@@ -179,7 +179,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.partition.entries[self.required(r).entry as usize]
     }
 
-    fn required(&self, r: u32) -> &Required {
+    fn required(&self, r: u32) -> &RequiredOperation {
         &self.prepared.required[r as usize]
     }
 
@@ -208,31 +208,31 @@ impl<'a, S: Spec> Wgl<'a, S> {
     fn go_on(&mut self) -> bool {
         let top = self.path.len() - 1;
         match self.path[top].tried {
-            Tried::All { .. } => return false,
-            Tried::Nothing => {
+            TriedAlternatives::All { .. } => return false,
+            TriedAlternatives::Nothing => {
                 self.steps += 1;
                 if self.linearize_reads() {
                     return true;
                 }
                 if self.is_known_to_fail() {
-                    self.path[top].tried = Tried::All { is_known: true };
+                    self.path[top].tried = TriedAlternatives::All { is_known: true };
                     return false;
                 }
-                self.path[top].tried = Tried::Directly {
+                self.path[top].tried = TriedAlternatives::Directly {
                     leading: true,
                     below: 0,
                 };
             }
-            Tried::Directly { .. } | Tried::Indeterminate { .. } => {}
+            TriedAlternatives::Directly { .. } | TriedAlternatives::Indeterminate { .. } => {}
         }
-        if let Tried::Directly { leading, below } = self.path[top].tried {
+        if let TriedAlternatives::Directly { leading, below } = self.path[top].tried {
             if self.go_on_directly(leading, below) {
                 return true;
             }
             // Node 0 of the closure is the configuration itself.
-            self.path[top].tried = Tried::Indeterminate { node: 1, below: 0 };
+            self.path[top].tried = TriedAlternatives::Indeterminate { node: 1, below: 0 };
         }
-        if let Tried::Indeterminate { node, below } = self.path[top].tried
+        if let TriedAlternatives::Indeterminate { node, below } = self.path[top].tried
             && !self.prepared.unknown.is_empty()
         {
             let deadline = self.look_around();
@@ -243,7 +243,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                 return true;
             }
         }
-        self.path[top].tried = Tried::All { is_known: false };
+        self.path[top].tried = TriedAlternatives::All { is_known: false };
         false
     }
 
@@ -263,7 +263,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                     continue;
                 }
                 if let Some((state, value)) = self.try_next(&base, value, &[], r) {
-                    self.path[top].tried = Tried::Directly { leading, below: r + 1 };
+                    self.path[top].tried = TriedAlternatives::Directly { leading, below: r + 1 };
                     self.go_to(Vec::new(), r, state, value);
                     return true;
                 }
@@ -290,7 +290,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                     continue;
                 }
                 if let Some((state, value)) = self.try_next(&from.state, from.value, &from.classes, r) {
-                    self.path[top].tried = Tried::Indeterminate {
+                    self.path[top].tried = TriedAlternatives::Indeterminate {
                         node: index,
                         below: r + 1,
                     };
@@ -374,7 +374,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if !self.entry(r).step(&mut next) {
             return None;
         }
-        let Required {
+        let RequiredOperation {
             entry, observes, makes, ..
         } = *self.required(r);
         if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.lost(&next, Some(entry))) {
@@ -455,7 +455,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.opens.linearize(r);
         let top = self.path.len() - 1;
         let linearized = self.path[top].linearized ^ self.required(r).number();
-        self.path[top].taken = Some(Taken {
+        self.path[top].taken = Some(LinearizedStep {
             indeterminate,
             required: r,
         });
@@ -464,8 +464,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             value,
             linearized,
             reads_before: self.reads.len(),
-            tried: Tried::Nothing,
-            lack: Lack::default(),
+            tried: TriedAlternatives::Nothing,
+            lack: MissingOperations::default(),
             taken: None,
         });
     }
@@ -497,7 +497,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     fn back_up(&mut self) -> bool {
         self.note_dead_end();
         let Some(frame) = self.path.pop() else { return false };
-        if frame.tried != (Tried::All { is_known: true }) {
+        if frame.tried != (TriedAlternatives::All { is_known: true }) {
             let key = frame.linearized ^ self.number_of(&frame.state, None);
             self.failures.remember(key, &frame.lack);
         }
@@ -607,7 +607,7 @@ impl<S: Spec> Search for Wgl<'_, S> {
             return u64::MAX;
         }
         let frames = self.path.capacity() * size_of::<Frame<S>>();
-        let operations = self.prepared.required.len() * size_of::<Required>();
+        let operations = self.prepared.required.len() * size_of::<RequiredOperation>();
         self.failures.memory_bytes() + (frames + operations + self.opens.memory_bytes()) as u64
     }
 

@@ -7,7 +7,7 @@
 
 /// The lists, one after the other. Operations are numbered in order of their ends.
 #[derive(Debug, Default)]
-pub struct Opens {
+pub struct OpenOperations {
     /// Operations in order of their calls.
     by_call: Vec<u32>,
     /// By operation: call and end.
@@ -17,7 +17,7 @@ pub struct Opens {
     begins: Vec<(usize, usize)>,
 }
 
-impl Opens {
+impl OpenOperations {
     /// Creates the list of the configuration in which nothing is linearized, given calls and ends in order of the ends,
     /// and the operations in order of their calls.
     pub fn new(spans: Vec<(u64, u64)>, by_call: Vec<u32>) -> Self {

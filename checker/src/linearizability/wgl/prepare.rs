@@ -15,9 +15,9 @@ pub const NONE: u32 = u32::MAX;
 
 /// An indexed partition.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct IndexedPartition {
     /// The required entries, numbered in order of their ends: of two numbers the lower one ends first.
-    pub required: Vec<Required>,
+    pub required: Vec<RequiredOperation>,
     /// Their numbers, in order of their calls.
     pub by_call: Vec<u32>,
     /// The indeterminate entries, with equal operations grouped.
@@ -30,7 +30,7 @@ pub struct Prepared {
 
 /// An operation that must be linearized.
 #[derive(Clone, Copy, Debug)]
-pub struct Required {
+pub struct RequiredOperation {
     /// Index into the partition's entries.
     pub entry: u32,
     /// Position of its completion.
@@ -47,7 +47,7 @@ pub struct Required {
     pub makes: u32,
 }
 
-impl Required {
+impl RequiredOperation {
     /// Returns the number that stands for the operation in the number of a set: two outputs of splitmix64 (Steele, Lea
     /// and Flood 2014), the same in every run. Computing it costs less than looking it up.
     pub fn number(&self) -> u128 {
@@ -103,10 +103,10 @@ impl Values {
     }
 }
 
-impl Prepared {
+impl IndexedPartition {
     /// Indexes a partition.
     pub fn new<S: Spec>(partition: &Partition<'_, S>) -> Self {
-        let mut numbers = Numbers::default();
+        let mut numbers = ValueNumbering::default();
         let initial = numbers.of(&initial::<S>(&partition.entries).value());
         let mut known = true;
         let (mut any_but_one, mut grows) = (false, false);
@@ -114,7 +114,7 @@ impl Prepared {
         let mut unknown: Vec<Unknown> = Vec::new();
         let mut compared: Vec<u32> = Vec::new();
         // The properties of each pair of an operation and a result that do not depend on its position.
-        let mut kinds: Vec<Required> = Vec::new();
+        let mut kinds: Vec<RequiredOperation> = Vec::new();
         let mut twins: QuickMap<(&S::Op, &Option<S::Ret>), u32> = QuickMap::default();
         let mut classes: QuickMap<&S::Op, usize> = QuickMap::default();
         for (index, entry) in partition.entries.iter().enumerate() {
@@ -123,7 +123,7 @@ impl Prepared {
                 known &= !class.hides_values();
                 any_but_one |= matches!(class, Class::Differs(_));
                 grows |= matches!(class, Class::Grow(_));
-                kinds.push(Required {
+                kinds.push(RequiredOperation {
                     entry: NONE,
                     end: 0,
                     twin: kinds.len() as u32,
@@ -139,7 +139,7 @@ impl Prepared {
                 // Without a result it is open whether the comparison held, and so is the value that it makes.
                 known &= entry.ret.is_some() || kind.observes == NONE || kind.makes == NONE;
                 let entry = index as u32;
-                required.push(Required { entry, end, ..kind });
+                required.push(RequiredOperation { entry, end, ..kind });
             } else if !kind.reads {
                 // An indeterminate read changes nothing and says nothing.
                 let class = *classes.entry(&entry.op).or_insert_with(|| {
@@ -198,9 +198,9 @@ impl Prepared {
 
 /// Assigns a number to each value.
 #[derive(Default)]
-struct Numbers(BTreeMap<Value, u32>);
+struct ValueNumbering(BTreeMap<Value, u32>);
 
-impl Numbers {
+impl ValueNumbering {
     fn of(&mut self, value: &Value) -> u32 {
         if let Some(number) = self.0.get(value) {
             return *number;

@@ -17,8 +17,8 @@
 //!
 //! The search is correct without this, but takes 43 times as long on Porcupine's `c50-ok`.
 
-use super::opens::Opens;
-use super::prepare::Required;
+use super::opens::OpenOperations;
+use super::prepare::RequiredOperation;
 use crate::linearizability::Partition;
 use crate::spec::{Class, Spec};
 use tribunal_history::Value;
@@ -46,7 +46,11 @@ struct Kind {
 
 impl Unobserved {
     /// Returns `None` if it cannot be told which states are dead.
-    pub fn new<S: Spec>(partition: &Partition<'_, S>, required: &[Required], opens: &Opens) -> Option<Self> {
+    pub fn new<S: Spec>(
+        partition: &Partition<'_, S>,
+        required: &[RequiredOperation],
+        opens: &OpenOperations,
+    ) -> Option<Self> {
         let mut grows = false;
         let mut overwrites = false;
         for entry in &partition.entries {
@@ -61,7 +65,7 @@ impl Unobserved {
         if !grows || !overwrites {
             return None;
         }
-        let kind = |operation: &Required| {
+        let kind = |operation: &RequiredOperation| {
             let observes = partition.entries[operation.entry as usize].class().observed().cloned();
             let closes = observes.is_some() || operation.overwrites;
             let end = if closes { operation.end } else { u64::MAX };
@@ -80,7 +84,7 @@ impl Unobserved {
 
     /// Returns true if nothing will observe `state` or what grows out of it, if the operations in the last list of
     /// `opens` are left, except for `linearized`.
-    pub fn is_dead<S: Spec>(&self, state: &S, opens: &Opens, linearized: Option<u32>) -> bool {
+    pub fn is_dead<S: Spec>(&self, state: &S, opens: &OpenOperations, linearized: Option<u32>) -> bool {
         let open = || opens.last().iter().filter(|&&r| Some(r) != linearized);
         let observes = |r: &u32| self.kinds[*r as usize].observes.as_ref();
         let can_be_seen = |r: &u32| observes(r).is_some_and(|value| state.may_grow_to(value));

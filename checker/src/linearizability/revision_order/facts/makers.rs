@@ -11,13 +11,13 @@ use crate::spec::etcd_kv::{Request, Txn};
 
 /// The keys that a request may put, those that it may delete, and those that it puts in any case: a bit for each.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Reach {
+pub struct WriteFootprint {
     pub puts: u64,
     pub deletes: u64,
     pub(super) certain: u64,
 }
 
-impl Reach {
+impl WriteFootprint {
     pub(super) const ANY: Self = Self {
         puts: u64::MAX,
         deletes: u64::MAX,
@@ -196,16 +196,16 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the keys that a transaction reaches if its comparisons hold, and if they do not.
-    pub(super) fn reach_of(&self, txn: &Txn) -> [Reach; 2] {
+    pub(super) fn reach_of(&self, txn: &Txn) -> [WriteFootprint; 2] {
         [true, txn.compares.is_empty()].map(|held| self.reach_of_branch(txn.branch(held)))
     }
 
-    fn reach_of_branch(&self, requests: &[Request]) -> Reach {
+    fn reach_of_branch(&self, requests: &[Request]) -> WriteFootprint {
         let txn = Txn {
             then: requests.to_vec().into(),
             ..Txn::default()
         };
-        let mut reach = Reach::default();
+        let mut reach = WriteFootprint::default();
         txn.each(&mut |request| {
             let bits = |(first, end)| self.in_range(first, end).fold(0, |bits, key| bits | 1 << key);
             match request {

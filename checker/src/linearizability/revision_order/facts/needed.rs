@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use super::{FEW_KEYS, Fact, Facts, KeyState, Reach};
+use super::{FEW_KEYS, Fact, Facts, KeyState, WriteFootprint};
 use crate::linearizability::revision_order::Frame;
 use crate::spec::etcd_kv::{EtcdKv, Kv};
 
 /// The value that a key is read with next.
 #[derive(Debug)]
-pub struct Due<'a> {
+pub struct NextReadValue<'a> {
     /// This applies to revisions after `after`, up to `until`.
     after: u64,
     until: u64,
@@ -21,18 +21,18 @@ pub struct Due<'a> {
 
 /// The reason why a key does not fit.
 #[derive(Clone, Copy, Debug)]
-pub enum Misfit<'f> {
+pub enum KeyMismatch<'f> {
     /// No operation is left that puts the value that it is read with next.
-    Source(&'f Due<'f>),
+    Source(&'f NextReadValue<'f>),
     /// It was changed too few or too many times since it was created.
     Count { created: u64, is_low: bool },
     /// This part of its state is wrong.
-    Key(Aspect),
+    Key(KeyAspect),
 }
 
 /// The part of a key's state that matters, from the least to all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Aspect {
+pub enum KeyAspect {
     /// It exists, and must not.
     Gone,
     /// It does not exist, and must.
@@ -44,7 +44,7 @@ pub enum Aspect {
 }
 
 /// An existing key, up to the next read that shows its version.
-struct Count {
+struct VersionCount {
     created: u64,
     /// The version that it is read with.
     version: u64,
@@ -56,19 +56,19 @@ struct Count {
 
 /// The changes that a gap must make to the keys as they are before it, since no later gap can.
 #[derive(Clone, Debug, Default)]
-pub struct Needed<'f> {
+pub struct RequiredChanges<'f> {
     puts: u64,
     deletes: u64,
     kept: u64,
     /// Values that it must put.
-    dues: Vec<&'f Due<'f>>,
+    dues: Vec<&'f NextReadValue<'f>>,
     /// The reasons, by key.
-    pub keys: Vec<(u32, Misfit<'f>)>,
+    pub keys: Vec<(u32, KeyMismatch<'f>)>,
 }
 
-impl Needed<'_> {
-    pub fn is_met_by(&self, filler: u32, reach: Reach) -> bool {
-        let puts = |due: &&Due<'_>| due.writers.iter().any(|(writer, _)| *writer == filler);
+impl RequiredChanges<'_> {
+    pub fn is_met_by(&self, filler: u32, reach: WriteFootprint) -> bool {
+        let puts = |due: &&NextReadValue<'_>| due.writers.iter().any(|(writer, _)| *writer == filler);
         self.dues.iter().all(puts)
             && self.puts & !reach.puts == 0
             && self.deletes & !reach.deletes == 0
@@ -79,7 +79,7 @@ impl Needed<'_> {
 
 impl<'a> Facts<'a> {
     /// Finds for all gaps the value that each key is read with next, unless a known change comes before that.
-    pub(super) fn find_dues(&self, frame: &Frame<'a>) -> Vec<Vec<Due<'a>>> {
+    pub(super) fn find_dues(&self, frame: &Frame<'a>) -> Vec<Vec<NextReadValue<'a>>> {
         let writers = self.writers(frame);
         let behind = |revision: u64| self.gaps.partition_point(|gap| *gap <= revision);
         let of_key = |(key, of): (u32, &Vec<Fact<'a>>)| {
@@ -109,7 +109,7 @@ impl<'a> Facts<'a> {
                     Some((*writer, fitting.next()?))
                 };
                 let writers = writers.get(&(key, Some(value))).map_or(&[][..], Vec::as_slice);
-                dues.push(Due {
+                dues.push(NextReadValue {
                     after,
                     until: fact.revision,
                     value,
@@ -123,7 +123,13 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the value that a key is read with next, if the key lacks it here and no operation is left to put it.
-    fn missing(&self, key: u32, now: Option<&Kv>, gap: usize, used: &BTreeMap<u32, usize>) -> Option<&Due<'a>> {
+    fn missing(
+        &self,
+        key: u32,
+        now: Option<&Kv>,
+        gap: usize,
+        used: &BTreeMap<u32, usize>,
+    ) -> Option<&NextReadValue<'a>> {
         let (revision, dues) = (self.gaps[gap], &self.dues[key as usize]);
         let due = dues.get(dues.partition_point(|due| due.until < revision))?;
         let is_left = |(writer, last): &(u32, usize)| *last > gap && !used.contains_key(writer);
@@ -132,8 +138,8 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the changes that a gap must make to the keys. If there are many keys, nothing is known.
-    pub fn needed(&self, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> Needed<'_> {
-        let mut needed = Needed::default();
+    pub fn needed(&self, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> RequiredChanges<'_> {
+        let mut needed = RequiredChanges::default();
         if self.keys.len() > FEW_KEYS {
             return needed;
         }
@@ -146,7 +152,7 @@ impl<'a> Facts<'a> {
             let now = state.kv(self.keys[key as usize]);
             if let Some(due) = self.missing(key, now.as_ref(), gap, used) {
                 needed.dues.push(due);
-                needed.keys.push((key, Misfit::Source(due)));
+                needed.keys.push((key, KeyMismatch::Source(due)));
             }
             if let Some(count) = self.tally(key, revision - 1)
                 && let Some(version) = now.as_ref().and_then(|now| now.version)
@@ -155,26 +161,26 @@ impl<'a> Facts<'a> {
                 let (created, least) = (count.created, version + count.certain);
                 if least + count.possible.len() as u64 == count.version {
                     needed.puts |= 1 << key;
-                    needed.keys.push((key, Misfit::Count { created, is_low: true }));
+                    needed.keys.push((key, KeyMismatch::Count { created, is_low: true }));
                 } else if least == count.version {
                     needed.kept |= 1 << key;
-                    needed.keys.push((key, Misfit::Count { created, is_low: false }));
+                    needed.keys.push((key, KeyMismatch::Count { created, is_low: false }));
                 }
             }
             let Some(fact) = self.next(key, revision).filter(|fact| self.is_last(key, gap, fact)) else {
                 continue;
             };
             let (field, aspect) = match fact.what {
-                KeyState::Absent if now.is_some() => (&mut needed.deletes, Aspect::Gone),
+                KeyState::Absent if now.is_some() => (&mut needed.deletes, KeyAspect::Gone),
                 KeyState::Here(..) | KeyState::Kept
                     if now.is_none() && fact.modified().is_none_or(|modified| modified == revision) =>
                 {
-                    (&mut needed.puts, Aspect::There)
+                    (&mut needed.puts, KeyAspect::There)
                 }
                 _ => continue,
             };
             *field |= 1 << key;
-            needed.keys.push((key, Misfit::Key(aspect)));
+            needed.keys.push((key, KeyMismatch::Key(aspect)));
         }
         needed
     }
@@ -189,21 +195,27 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns why a key does not fit in a state whose newest revision is that of a gap; `None` if it fits.
-    pub fn misfit(&self, key: u32, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> Option<Misfit<'_>> {
+    pub fn mismatch(
+        &self,
+        key: u32,
+        state: &EtcdKv,
+        gap: usize,
+        used: &BTreeMap<u32, usize>,
+    ) -> Option<KeyMismatch<'_>> {
         let revision = state.revision();
         let fact = self.next(key, revision)?;
         let now = state.kv(self.keys[key as usize]);
         if let Some(due) = self.missing(key, now.as_ref(), gap, used) {
-            return Some(Misfit::Source(due));
+            return Some(KeyMismatch::Source(due));
         }
         let miscount = self.miscount(key, now.as_ref(), revision);
         if miscount.is_some() {
             return miscount;
         }
         let aspect = match (fact.what, &now) {
-            (KeyState::Absent, _) => Aspect::Gone,
-            (_, None) => Aspect::There,
-            _ => Aspect::Value,
+            (KeyState::Absent, _) => KeyAspect::Gone,
+            (_, None) => KeyAspect::There,
+            _ => KeyAspect::Value,
         };
         let is_last = self.is_last(key, gap, fact);
         let agrees = match fact.what {
@@ -212,29 +224,29 @@ impl<'a> Facts<'a> {
             KeyState::Absent => now.is_none() || !is_last,
             KeyState::Here(value, kv) => match kv.and_then(|kv| Some((kv, kv.modified?))) {
                 Some((kv, modified)) if modified <= revision => {
-                    return (!now.is_some_and(|now| now.shows(kv))).then_some(Misfit::Key(Aspect::Numbers));
+                    return (!now.is_some_and(|now| now.shows(kv))).then_some(KeyMismatch::Key(KeyAspect::Numbers));
                 }
                 Some(_) => true,
                 None => !is_last || now.is_some_and(|now| value.is_none() || now.value.as_ref() == value),
             },
         };
-        (!agrees).then_some(Misfit::Key(aspect))
+        (!agrees).then_some(KeyMismatch::Key(aspect))
     }
 
     /// Returns a misfit if too few or too many revisions are left for the version that a key is read with next.
-    fn miscount(&self, key: u32, now: Option<&Kv>, revision: u64) -> Option<Misfit<'_>> {
+    fn miscount(&self, key: u32, now: Option<&Kv>, revision: u64) -> Option<KeyMismatch<'_>> {
         let count = self.tally(key, revision)?;
         let created = count.created;
         let Some(now) = now.filter(|now| now.created == Some(created)) else {
-            return Some(Misfit::Key(Aspect::Numbers));
+            return Some(KeyMismatch::Key(KeyAspect::Numbers));
         };
         let least = now.version.unwrap_or(count.version) + count.certain;
         let is_low = least + (count.possible.len() as u64) < count.version;
-        (is_low || least > count.version).then_some(Misfit::Count { created, is_low })
+        (is_low || least > count.version).then_some(KeyMismatch::Count { created, is_low })
     }
 
     /// Determines how an existing key gets from a revision to the version that it is read with next.
-    fn tally(&self, key: u32, revision: u64) -> Option<Count> {
+    fn tally(&self, key: u32, revision: u64) -> Option<VersionCount> {
         // Otherwise every gap would scan the rest of a history that shows no versions.
         if !self.has_numbers {
             return None;
@@ -257,7 +269,7 @@ impl<'a> Facts<'a> {
                     let until = |revision| self.gaps.partition_point(|gap| *gap <= revision);
                     let left = (until(revision)..until(modified)).filter(|gap| self.may_change(key, *gap));
                     let (certain, possible): (Vec<usize>, Vec<usize>) = left.partition(|gap| self.is_pinned(key, *gap));
-                    return Some(Count {
+                    return Some(VersionCount {
                         created,
                         version,
                         certain: known + certain.len() as u64,

@@ -1,22 +1,22 @@
-//! Judgements as callers see them: outcomes, names, sentences, errors.
+//! Verdicts as callers see them: outcomes, names, sentences, errors.
 
 use crate::support::{History, cas, differs, read, swapped, write};
-use tribunal_checker::{JudgeError, Judgement, Options, judge};
+use tribunal_checker::{CheckError, HistoryVerdict, Options, check};
 use tribunal_history::operation::PairError;
 use tribunal_history::{
     AnomalyClass, Direction, Event, Fault, FaultKind, Finding, LeaderEvent, NemesisAction, NemesisEvent, NodeId,
     Outcome, ProcessId, Select, Seq, Term, Value,
 };
 
-fn judged(history: &History) -> Judgement {
-    judge("register", &history.events, &Options::default()).expect("a history of registers")
+fn checked(history: &History) -> HistoryVerdict {
+    check("register", &history.events, &Options::default()).expect("a history of registers")
 }
 
 fn only_finding(history: &History) -> Finding {
-    let mut judgement = judged(history);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    assert_eq!(judgement.findings.len(), 1, "{:#?}", judgement.findings);
-    judgement.findings.pop().expect("counted")
+    let mut verdict = checked(history);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
+    assert_eq!(verdict.findings.len(), 1, "{:#?}", verdict.findings);
+    verdict.findings.pop().expect("counted")
 }
 
 #[test]
@@ -28,10 +28,10 @@ fn a_good_history_holds_and_says_what_was_counted() {
         .cas(0, "a", 1, 2, swapped())
         .cas(1, "a", 1, 3, differs(2))
         .read(1, "b", Value::Null);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Pass);
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Pass);
     assert_eq!(
-        judgement.detail,
+        verdict.detail,
         "5 operations on 2 keys (4 observed a value, 0 indeterminate, 0 failed); 2 linearizations verified by replay"
     );
 }
@@ -40,8 +40,8 @@ fn a_good_history_holds_and_says_what_was_counted() {
 fn a_history_that_observes_nothing_is_vacuous() {
     let mut history = History::default();
     history.write(0, "a", 1);
-    assert_eq!(judged(&history).outcome, Outcome::Vacuous);
-    assert_eq!(judged(&History::default()).outcome, Outcome::Vacuous);
+    assert_eq!(checked(&history).outcome, Outcome::Vacuous);
+    assert_eq!(checked(&History::default()).outcome, Outcome::Vacuous);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn an_indeterminate_operation_may_take_effect_late_or_never() {
             .info(1)
             .read(0, "a", 1)
             .read(0, "a", seen);
-        assert_eq!(judged(&history).outcome, Outcome::Pass, "{seen}");
+        assert_eq!(checked(&history).outcome, Outcome::Pass, "{seen}");
     }
 }
 
@@ -199,8 +199,8 @@ fn what_a_value_was_made_from_is_named() {
     let mut history = History::default();
     history.invoke(0, "cas", cas).info(0);
     history.invoke(1, "read", Value::Null).ok(1, "10".into());
-    let judgement = judge("cas-register", &history.events, &Options::default()).expect("operations of a register");
-    let sentence = &judgement.findings[0].sentence;
+    let verdict = check("cas-register", &history.events, &Options::default()).expect("operations of a register");
+    let sentence = &verdict.findings[0].sentence;
     let said = "which can only derive from \"1\", but no client ever tried to write \"1\"";
     assert!(sentence.contains(said), "{sentence}");
 }
@@ -229,16 +229,16 @@ fn a_definite_failure_that_took_effect_is_named() {
         .invoke(1, "write", write("a", 2))
         .fail(1)
         .read(0, "a", 1);
-    assert_eq!(judged(&history).outcome, Outcome::Pass);
+    assert_eq!(checked(&history).outcome, Outcome::Pass);
 }
 
 #[test]
 fn an_illegal_key_is_found_beside_a_hard_one() {
     let mut history = hard();
     history.write(100, "b", 1).read(100, "b", Value::Null);
-    let judgement = judged(&history);
-    assert_eq!(judgement.outcome, Outcome::Fail, "{}", judgement.detail);
-    assert_eq!(judgement.findings[0].key.as_deref(), Some("b"));
+    let verdict = checked(&history);
+    assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
+    assert_eq!(verdict.findings[0].key.as_deref(), Some("b"));
 }
 
 /// Builds the hardest kind of history: many indeterminate compare-and-sets over few values, and reads that only some
@@ -263,14 +263,14 @@ fn a_budget_that_runs_out_is_unknown_and_says_what_to_raise() {
         steps: 50,
         ..Options::default()
     };
-    let judgement = judge("register", &hard().events, &options).expect("a history of registers");
-    assert_eq!(judgement.outcome, Outcome::Unknown);
-    assert!(judgement.detail.contains("a is undecided"), "{}", judgement.detail);
-    assert!(judgement.detail.contains("raise --check-steps"), "{}", judgement.detail);
+    let verdict = check("register", &hard().events, &options).expect("a history of registers");
+    assert_eq!(verdict.outcome, Outcome::Unknown);
+    assert!(verdict.detail.contains("a is undecided"), "{}", verdict.detail);
+    assert!(verdict.detail.contains("raise --check-steps"), "{}", verdict.detail);
 }
 
-fn error(history: &History) -> JudgeError {
-    judge("register", &history.events, &Options::default()).expect_err("a history that contradicts itself")
+fn error(history: &History) -> CheckError {
+    check("register", &history.events, &Options::default()).expect_err("a history that contradicts itself")
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn contradictions_are_named_by_event() {
     history.invoke(3, "read", read("a")).invoke(3, "read", read("a"));
     assert_eq!(
         error(&history),
-        JudgeError::Pair(PairError::StillOpen {
+        CheckError::Pair(PairError::StillOpen {
             seq: Seq(1),
             process: ProcessId(3),
             open: Seq(0)
@@ -315,7 +315,7 @@ fn what_is_no_operation_of_a_register_is_named_with_what_was_expected() {
 
 #[test]
 fn an_unknown_specification_is_rejected() {
-    let error = judge("stack", &[], &Options::default()).expect_err("no such specification");
+    let error = check("stack", &[], &Options::default()).expect_err("no such specification");
     assert_eq!(
         error.to_string(),
         "unknown specification \"stack\"; see `tribunal list specifications`"
