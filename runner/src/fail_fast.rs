@@ -43,7 +43,6 @@ impl PeriodicCheck {
     }
 
     /// Starts a check if one is due, and returns a description of the violation if the last one found any.
-    #[expect(clippy::disallowed_methods, reason = "only runs on real processes use this")]
     pub(crate) fn poll(&mut self, elapsed: Duration) -> Option<String> {
         let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
         if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
@@ -58,7 +57,9 @@ impl PeriodicCheck {
             };
             // The check at the end reports a history that cannot be read.
             let check = move || violation(&specification, &jsonl::read(&history).ok()?, &options);
-            self.running = Some(std::thread::spawn(check));
+            self.running = tribunal_world_process::Harness::current()
+                .spawn_thread("the periodic check", check)
+                .ok();
         }
         None
     }

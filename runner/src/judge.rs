@@ -72,6 +72,17 @@ pub struct Observed {
     pub is_cut_short: bool,
 }
 
+impl Observed {
+    /// Adds failures of Tribunal's own parts, and drops the observations that they could explain. Nodes that a broken
+    /// switch separates make no progress and do not converge, however correct they are.
+    pub(crate) fn add_harness_errors(&mut self, errors: Vec<String>) {
+        if !errors.is_empty() {
+            (self.progress, self.holdings) = (None, None);
+        }
+        self.harness_errors.extend(errors);
+    }
+}
+
 /// A task of the system under test that panicked or acted after its node's death.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyCode {

@@ -16,6 +16,7 @@ use super::judge::Observed;
 use super::recorder::Recorder;
 use super::{Progress, Stage, Test};
 use tribunal_world::{TaskLost, World};
+use tribunal_world_process::Harness;
 use tribunal_world_simulation::swarm;
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
@@ -47,7 +48,7 @@ impl<W: World> Phases<'_, W> {
         let (profile, bound) = (self.test.workload.profile(), self.test.plan.liveness_bound);
         if profile.checks_liveness {
             self.shown.stage(Stage::Liveness);
-            self.recorder.phase(Phase::Liveness);
+            self.begin(Phase::Liveness);
             let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
                 let (worker, generator) = state.work();
                 tribunal_workload::liveness(worker, generator, bound).await
@@ -64,7 +65,7 @@ impl<W: World> Phases<'_, W> {
             return;
         }
         self.shown.stage(Stage::FinalReads);
-        self.recorder.phase(Phase::FinalReads);
+        self.begin(Phase::FinalReads);
         let first = self.test.plan.clients + self.test.nodes_max();
         let reads = self.on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
@@ -96,7 +97,7 @@ impl<W: World> Phases<'_, W> {
         let mut clients: Vec<_> = (0..self.test.plan.clients).map(of_client).collect();
         self.start_clients(&mut clients).await;
         self.shown.stage(Stage::Safety);
-        self.recorder.phase(Phase::Safety);
+        self.begin(Phase::Safety);
         if let Some(first) = clients.first_mut() {
             self.set_up(first, seen).await;
         }
@@ -124,7 +125,7 @@ impl<W: World> Phases<'_, W> {
         }
         // No fault is active between two faults of the schedule, so the heal is short unless the run was cut short.
         self.shown.stage(Stage::Heal);
-        self.recorder.phase(Phase::Heal);
+        self.begin(Phase::Heal);
         if let Err(error) = driven.healed {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));
@@ -243,6 +244,11 @@ impl<W: World> Phases<'_, W> {
             kept: self.test.kept_of(number),
             generator: self.test.generator(settings, lane),
         }
+    }
+
+    fn begin(&self, phase: Phase) {
+        Harness::current().log(|| tracing::info!(?phase, "phase started"));
+        self.recorder.phase(phase);
     }
 
     fn stopped(&self) -> bool {

@@ -36,7 +36,8 @@ use super::{Backend, BoxClient, ClientContext, Node, Progress, RunError, Stage, 
 pub use crate::compat::run;
 use tribunal_world_process::logs::{LogCapture, LogFeed};
 use tribunal_world_process::{
-    Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, ToolRuntime, UnexpectedExit,
+    Cluster, ClusterConfig, ClusterTarget, Harness, LOG_FILE, ProcessWorld, System, ToolEnv, ToolRuntime,
+    UnexpectedExit,
 };
 
 /// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
@@ -72,8 +73,11 @@ async fn run_test(
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), test.client_count())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
     files::write_origin(&dir, recorder.elapsed())?;
+    let harness = Harness::logging_to(dir.path()).map_err(RunError::write(dir.path().join(LOG_FILE)))?;
     let history_clock = recorder.clone();
-    let logs = LogCapture::start(dir.path(), move || history_clock.elapsed());
+    let logs = harness.enter("the run", || {
+        LogCapture::start(dir.path(), move || history_clock.elapsed())
+    });
     // Online checkers decide linearizability, which would accuse a system that guarantees less.
     let is_linearizable = plan
         .check
@@ -123,10 +127,11 @@ async fn run_test(
             Backend::Simulation(_) => panic!("a simulation does not run on processes"),
         }
     };
-    let mut seen = supervise(test, clock, (&recorder, &stop), periodic, shown, running).await;
-    if let Err(error) = logs.finish() {
-        shown.notice(&format!("the report may lack log lines: {error}"));
-    }
+    let mut seen = harness
+        .scope(supervise(test, clock, (&recorder, &stop), periodic, shown, running))
+        .await;
+    drop(logs);
+    seen.add_harness_errors(harness.errors());
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if let Some(system) = test.backend.system().filter(|_| !seen.interrupted) {
@@ -210,7 +215,7 @@ async fn run_cluster(
                 shown,
             };
             match prepare(test).await {
-                Ok(()) => while_in_control(&cluster, stop, phases.run(schedule, &mut seen)).await,
+                Ok(()) => phases.run(schedule, &mut seen).await,
                 Err(error) => {
                     seen.harness_errors.push(error);
                     stop.store(true, Ordering::SeqCst);
@@ -221,7 +226,6 @@ async fn run_cluster(
             if !stop.load(Ordering::SeqCst) {
                 seen.holdings = Holdings::at_rest(&cluster, plan.liveness_bound).await;
             }
-            seen.harness_errors.extend(cluster.lost_host());
             seen.troubles = cluster.troubles().all();
             seen.unexpected_exits = cluster.unexpected_exits().iter().map(exit_sentence).collect();
             if let Err(error) = cluster.shutdown().await {
@@ -242,16 +246,6 @@ async fn run_cluster(
         None => {}
     }
     seen
-}
-
-/// Runs the phases, and stops them early if a host is lost. They would take its silence for a failure of the system.
-async fn while_in_control(cluster: &Cluster, stop: &AtomicBool, phases: impl Future<Output = ()>) {
-    let mut phases = std::pin::pin!(phases);
-    while within(TICK, phases.as_mut()).await.is_none() {
-        if cluster.lost_host().is_some() {
-            stop.store(true, Ordering::SeqCst);
-        }
-    }
 }
 
 /// Lets the workload prepare the run, on a thread on which it may block.
@@ -346,14 +340,16 @@ async fn supervise(
     running: impl Future<Output = Observed>,
 ) -> Observed {
     let mut running = std::pin::pin!(running);
-    let (mut stall_max, mut write_error) = (Duration::ZERO, None);
+    let (harness, mut stall_max) = (Harness::current(), Duration::ZERO);
     loop {
         let before = clock.monotonic();
         let done = within(TICK, running.as_mut()).await;
         let late = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
         stall_max = stall_max.max(late);
         if let Err(error) = recorder.flush() {
-            write_error.get_or_insert_with(|| format!("cannot write the history: {error}; is the disk full?"));
+            harness.report(format_args!("cannot write the history: {error}; is the disk full?"));
+        }
+        if harness.has_failed() {
             stop.store(true, Ordering::SeqCst);
         }
         for violation in recorder.violations() {
@@ -369,7 +365,6 @@ async fn supervise(
         }
         if let Some(mut seen) = done {
             seen.stall_max = stall_max;
-            seen.harness_errors.extend(write_error);
             return seen;
         }
         shown.counts(recorder.elapsed(), &recorder.counts());

@@ -15,6 +15,7 @@ mod cluster;
 mod compose;
 mod composed_faults;
 mod extensions;
+mod harness_errors;
 mod images;
 mod lifecycle;
 mod maelstrom;

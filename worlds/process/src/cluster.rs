@@ -45,6 +45,7 @@ use tribunal_history::NodeId;
 
 use super::client::ClientCuts;
 use super::error::WorldError;
+use super::harness::Harness;
 use super::messages::{MessageClient, Troubles};
 use super::network::NetworkMode;
 use super::system::{DiskMode, Snapshots, System};
@@ -175,9 +176,11 @@ impl Cluster {
         }
         let timeout = config.start_timeout;
         // Setting up a network or a container engine blocks.
-        let shared = tokio::task::spawn_blocking(move || Shared::new(config, mode, recorder)).await;
+        let harness = Harness::current();
+        let shared = harness.spawn_blocking("the cluster's start", move || Shared::new(config, mode, recorder));
+        let shared = shared.await;
         let shared = Arc::new(shared.unwrap_or(Err(WorldError::Closed))?);
-        let monitor = tokio::spawn(monitor(Arc::clone(&shared)));
+        let monitor = harness.spawn("the cluster's monitor", monitor(Arc::clone(&shared)));
         // From here on, dropping this kills what was started.
         let operator = Operator::new(ProcessAdmin::new(Arc::clone(&shared)));
         let cluster = Self {
@@ -288,10 +291,14 @@ impl Cluster {
         self.shared.unexpected_exits()
     }
 
-    /// Returns the reason if Tribunal has lost control of a node, as when an SSH connection breaks. That says nothing
-    /// about the system, and the run cannot continue.
+    /// Returns the first failure of Tribunal's own parts, such as a broken SSH connection or a disk server that has
+    /// died. It says nothing about the system, and the run cannot continue.
     pub fn lost_host(&self) -> Option<String> {
-        self.hosts().into_iter().find_map(|node| self.shared.host(node).loss())
+        self.harness().errors().into_iter().next()
+    }
+
+    pub(crate) fn harness(&self) -> &Harness {
+        &self.shared.harness
     }
 
     /// Waits until all nodes answer and agree on a leader, for example after a heal.

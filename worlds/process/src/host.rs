@@ -21,6 +21,9 @@ use crate::children::{Ending, Process};
 use crate::error::WorldError;
 
 /// The place where one node runs. It outlasts the node's restarts. Dropping it stops everything that runs there.
+///
+/// A host that loses control of its node reports that to the [`Harness`](crate::Harness), before the program counts as
+/// exited.
 pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// Starts the node's program. Its output is appended to the job's log.
     fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError>;
@@ -38,11 +41,6 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// Returns the path under which the node's commands find a path of the run directory or the system's directory.
     fn locate(&self, path: &Path) -> PathBuf {
         path.to_owned()
-    }
-
-    /// Returns the reason if Tribunal has lost control of the host. Its program then counts as killed.
-    fn loss(&self) -> Option<String> {
-        None
     }
 
     /// Stops everything that runs here, and waits for that. Nothing can be started afterwards.

@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod compose;
 pub mod env;
 pub mod error;
+mod harness;
 pub mod helper;
 mod host;
 pub mod link;
@@ -38,6 +39,8 @@ pub use client::TonicClient;
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
 pub use env::{ToolClock, ToolEnv, ToolRuntime};
 pub use error::WorldError;
+#[doc(hidden)]
+pub use harness::{Harness, LOG_FILE};
 pub use link::{Blocked, LinkEnd, Links, Terms};
 pub use messages::{MessageClient, Troubles};
 pub use network::NetworkMode;

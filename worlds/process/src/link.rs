@@ -30,17 +30,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use tokio::sync::oneshot;
 use tribunal_history::NodeId;
 
+use super::harness::Harness;
 use super::procfs::Process;
 pub use gate::Blocked;
 use gate::{Gates, Route};
 pub use terms::Terms;
 
 pub use tribunal_nemesis::links::Pair;
+
+/// The name of the proxy in harness errors.
+const PROXY: &str = "the proxy";
 
 /// The two ends of the link to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,20 +97,21 @@ impl Links {
         });
         let (stop, stopped) = oneshot::channel::<()>();
         let of_thread = Arc::clone(&shared);
-        let thread = thread::Builder::new()
-            .name("tribunal-links".to_owned())
-            .spawn(move || {
-                runtime.block_on(async {
-                    let (desk, questions) = dialler::Desk::new();
-                    tokio::spawn(dialler::answer(Arc::clone(&of_thread), questions));
-                    for (end, listener) in listeners {
-                        tokio::spawn(connection::serve(Arc::clone(&of_thread), desk.clone(), end, listener));
-                    }
-                    // Returns when `Links` is dropped.
-                    let _ = stopped.await;
-                });
-                // Dropping the runtime drops its tasks and their sockets.
-            })?;
+        let thread = Harness::current().spawn_thread(PROXY, move || {
+            runtime.block_on(async {
+                let (harness, (desk, questions)) = (Harness::current(), dialler::Desk::new());
+                harness.spawn(PROXY, dialler::answer(Arc::clone(&of_thread), questions));
+                for (end, listener) in listeners {
+                    harness.spawn(
+                        PROXY,
+                        connection::serve(Arc::clone(&of_thread), desk.clone(), end, listener),
+                    );
+                }
+                // Returns when `Links` is dropped.
+                let _ = stopped.await;
+            });
+            // Dropping the runtime drops its tasks and their sockets.
+        })?;
         Ok(Self {
             shared,
             stop: Some(stop),
@@ -174,7 +179,7 @@ impl Drop for Links {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It ends soon, since none of its tasks blocks. If it panicked, the message has already been printed.
+            // It ends soon, since none of its tasks blocks. A panic has been reported.
             let _ = thread.join();
         }
     }

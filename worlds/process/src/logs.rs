@@ -19,6 +19,8 @@ use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask, Watches};
 use tribunal_history::log::{LINE_BYTES_MAX, LogLine, STAMPED_SUFFIX, node_of};
 use tribunal_history::{NodeId, file};
 
+use crate::harness::Harness;
+
 /// Interval at which logs are read without inotify.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -86,7 +88,13 @@ impl LogCapture {
             logs: BTreeMap::new(),
         };
         let stopped = Arc::clone(&stop);
-        let thread = Some(thread::spawn(move || follower.run(&stopped)));
+        let follow = move || {
+            // Triggers and checks depend on the lines.
+            let report =
+                |error: &io::Error| Harness::current().report(format_args!("cannot copy the nodes' logs: {error}"));
+            follower.run(&stopped).inspect_err(report)
+        };
+        let thread = Harness::current().spawn_thread("the reader of the logs", follow).ok();
         Self {
             feed,
             stop,
@@ -124,6 +132,7 @@ impl LogCapture {
 
 impl Drop for LogCapture {
     fn drop(&mut self) {
+        // The harness has the error.
         let _ = self.join();
     }
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tribunal_history::FaultKind;
 pub use tribunal_switch::{SetupError, Step};
 
-pub(crate) use self::dialer::{Dialer, forward};
+pub(crate) use self::dialer::{Dialer, accept, forward};
 pub use self::private::try_private_network;
 pub(crate) use self::private::{PrivateNetwork, Rule, Site};
 use crate::system::System;

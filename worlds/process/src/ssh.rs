@@ -16,6 +16,7 @@ use tribunal_history::{FaultKind, NodeId};
 use self::install::Login;
 pub(crate) use self::session::Remote;
 use self::session::{Abilities, try_abilities};
+use crate::harness::Harness;
 use crate::network::{NetworkMode, PRIVATE_FAULTS};
 use crate::system::System;
 use crate::system::file::SshHosts;
@@ -151,8 +152,10 @@ pub(crate) fn concurrently<T: Sync, R: Send>(
     items: &[T],
     each: impl Fn(&T) -> Result<R, SshError> + Sync,
 ) -> Result<Vec<R>, SshError> {
+    let (harness, each) = (&Harness::current(), &each);
     thread::scope(|scope| {
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| each(item))).collect();
+        let spawn = |item| scope.spawn(move || harness.enter("the connection to an SSH host", || each(item)));
+        let threads: Vec<_> = items.iter().map(spawn).collect();
         let results = threads.into_iter().map(|thread| thread.join().expect("no panic"));
         results.collect::<Vec<_>>().into_iter().collect()
     })

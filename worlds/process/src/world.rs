@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use tribunal_env::AsyncRuntime as _;
 use tribunal_history::NodeId;
 use tribunal_workload::{Call, Client, Failure, Liar, Lie, Response, Served, Service};
 
 use super::client::TonicClient;
 use super::cluster::{Cluster, ClusterTarget};
-use super::env::{ToolEnv, ToolRuntime};
+use super::env::ToolEnv;
 use super::messages::MessageClient;
 use tribunal_world::{TaskLost, World};
 
@@ -144,7 +143,7 @@ impl World for ProcessWorld<'_> {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        let handle = ToolRuntime::spawn(task);
+        let handle = self.cluster.harness().spawn("a client", task);
         async move { handle.await.map_err(|_| TaskLost) }
     }
 }

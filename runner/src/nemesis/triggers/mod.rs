@@ -165,10 +165,6 @@ pub(crate) struct RunningTriggers {
 
 impl RunningTriggers {
     /// Starts to observe the cluster, if the test has triggers. `may_hit` tells whether a fault may hit a node.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "events must be seen while the runtime is busy with a fault"
-    )]
     pub fn start(
         test: &Test,
         cluster: &Cluster,
@@ -214,11 +210,14 @@ impl RunningTriggers {
             None => ControlFlow::Break(()),
         });
         let ((alive, dropped), polled) = (mpsc::channel(), Arc::clone(&engine));
-        std::thread::spawn(move || {
+        let poll = move || {
             while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 polled.poll();
             }
-        });
+        };
+        tribunal_world_process::Harness::current()
+            .spawn_thread("the trigger engine", poll)
+            .ok()?;
         Some(Self { engine, _alive: alive })
     }
 

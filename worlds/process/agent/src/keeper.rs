@@ -3,10 +3,14 @@
 //! A keeper is a subreaper (prctl(2), `PR_SET_CHILD_SUBREAPER`), so a daemon stays its descendant. It kills all of its
 //! descendants when the program exits, when its own parent dies, and on [`SWEEP`]. It exits like the program did, but
 //! only when no descendant is left.
+//!
+//! An exit status therefore does not show whether the program ended, or the keeper or the disk server above it. So each
+//! of these two writes a receipt once the program has ended, to a pipe that the agent passes as its standard input.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
@@ -37,6 +41,12 @@ pub const NOT_FOUND: u8 = 127;
 
 /// The signal that makes a keeper kill its descendants.
 pub(crate) const SWEEP: Signal = Signal::SIGUSR1;
+
+/// The receipt of the keeper that is the program's parent.
+pub(crate) const KEEPER_RECEIPT: u8 = b'k';
+
+/// The receipt of the disk server.
+pub(crate) const DISK_RECEIPT: u8 = b'd';
 
 /// The environment variable with a keeper's [`Assignment`]. On the command line it would make `pgrep -f` in a user's
 /// command find the keeper in place of the program.
@@ -76,7 +86,7 @@ impl Assignment {
 /// Runs a program as its keeper, and returns the exit code. If a signal ended the program, it ends this process too.
 /// `parent` is the pid of the process that started this one.
 pub fn keep(parent: u32, words: &[OsString]) -> u8 {
-    exit_code(keep_command(parent, program(words), Leftovers::Killed))
+    exit_code(keep_command(parent, program(words), Leftovers::Killed).map(exit_like))
 }
 
 /// Runs the keeper of a job.
@@ -87,9 +97,11 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
         user::hand_over_data(job, assignment.is_node)?;
     }
     if job.disk_control.is_some() {
-        return keep_command(parent, assignment.command("disk")?, Leftovers::Killed);
+        return keep_command(parent, assignment.command("disk")?, Leftovers::Killed).map(exit_like);
     }
+    let receipts = io::stdin().as_fd().try_clone_to_owned()?;
     let mut command = program(&job.words);
+    command.stdin(File::open("/dev/null")?);
     mounts::mount_data(job)?;
     if let Some(image) = &job.image {
         root::enter(Path::new(image), job)?;
@@ -106,7 +118,9 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
         (false, true) => Leftovers::Released,
         (false, false) => Leftovers::Killed,
     };
-    keep_command(parent, command, leftovers)
+    let status = keep_command(parent, command, leftovers)?;
+    write_receipt(receipts, KEEPER_RECEIPT);
+    Ok(exit_like(status))
 }
 
 /// Serves a job's volatile disk for as long as the job's second keeper runs.
@@ -117,8 +131,14 @@ pub(crate) fn serve_disk() -> io::Result<u8> {
     };
     set_pdeathsig(Signal::SIGKILL)?;
     let mut keeper = assignment.command("keep")?;
-    let status = tribunal_disk::run(Path::new(&data), Control::new(control), &mut keeper);
-    Ok(exit_like(status.map_err(io::Error::other)?))
+    let status = tribunal_disk::run(Path::new(&data), Control::new(control), &mut keeper).map_err(io::Error::other)?;
+    write_receipt(io::stdin(), DISK_RECEIPT);
+    Ok(exit_like(status))
+}
+
+fn write_receipt(pipe: impl AsFd, receipt: u8) {
+    // Only a node's program has the pipe, and only while its agent lives.
+    let _ = nix::unistd::write(pipe, &[receipt]);
 }
 
 /// What happens to the processes that are left when the program exits.
@@ -142,7 +162,7 @@ fn program(words: &[OsString]) -> Command {
     command
 }
 
-fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::Result<u8> {
+fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::Result<ExitStatus> {
     let (mut wakeups, is_swept) = watch_signals()?;
     set_child_subreaper(true).map_err(cannot("become a subreaper"))?;
     set_pdeathsig(SWEEP).map_err(cannot("request a death signal"))?;
@@ -161,7 +181,7 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
                 command.get_program()
             );
             let is_missing = error.kind() == io::ErrorKind::NotFound;
-            return Ok(if is_missing { NOT_FOUND } else { CANNOT_EXECUTE });
+            return Ok(exited_with(if is_missing { NOT_FOUND } else { CANNOT_EXECUTE }));
         }
     };
     // The other side of a pipe must notice when the program closes it.
@@ -199,7 +219,11 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
             status = Some(ended);
         }
     }
-    Ok(status.map_or(FAILED, exit_like))
+    Ok(status.unwrap_or(exited_with(FAILED)))
+}
+
+fn exited_with(code: u8) -> ExitStatus {
+    ExitStatus::from_raw(i32::from(code) << 8)
 }
 
 /// Returns a socket that becomes readable on SIGCHLD and [`SWEEP`], and a flag that the latter sets.

@@ -65,6 +65,11 @@ const FAILED: u8 = 125;
 ///
 /// The calling process must have no other threads, and must call this function whenever it is started with [`VERB`].
 pub fn main(words: &[OsString]) -> u8 {
+    // Tribunal notices a process that has exited, but not one that has lost a thread.
+    std::panic::set_hook(Box::new(|panic| {
+        let message = panic.to_string().replace('\n', " ");
+        std::process::exit(exit_code(Err(io::Error::other(message))).into())
+    }));
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let result = match words[..] {
         ["serve"] => serve::serve(enclosure::prepare()),

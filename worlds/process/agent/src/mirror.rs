@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::path::PathBuf;
+
+use crate::cannot;
 
 /// Maximum number of files; a disk has six.
 const FILES_MAX: usize = 64;
@@ -29,39 +32,75 @@ impl Mirror {
     }
 
     /// Returns the changes on this side since the last call.
-    pub fn changes(&mut self) -> Changes {
-        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        let read = |name: String| Some((name.clone(), fs::read(self.directory.join(name)).ok()?));
-        let now: BTreeMap<_, _> = names.filter(|name| is_mirrored(name)).filter_map(read).collect();
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be read. The next call then finds the same changes.
+    pub fn read_changes(&mut self) -> io::Result<Changes> {
+        let now = self.read_files().map_err(cannot("read the controls of the disk"))?;
         let removed = self.known.keys().filter(|name| !now.contains_key(*name));
         let mut changes: Changes = removed.map(|name| (name.clone(), None)).collect();
         let changed = now.iter().filter(|(name, now)| self.known.get(*name) != Some(now));
         changes.extend(changed.map(|(name, now)| (name.clone(), Some(now.clone()))));
         self.known = now;
-        changes
+        Ok(changes)
+    }
+
+    fn read_files(&self) -> io::Result<BTreeMap<String, Vec<u8>>> {
+        let mut files = BTreeMap::new();
+        for entry in if_exists(fs::read_dir(&self.directory))?.into_iter().flatten() {
+            if let Some(name) = entry?.file_name().to_str().filter(|name| is_mirrored(name))
+                && let Some(contents) = if_exists(fs::read(self.directory.join(name)))?
+            {
+                files.insert(name.to_owned(), contents);
+            }
+        }
+        Ok(files)
     }
 
     /// Applies the changes of the other side. Each file is replaced atomically.
-    pub fn apply(&mut self, changes: Changes) {
-        for (name, contents) in changes.into_iter().filter(|(name, _)| is_mirrored(name)) {
-            let (path, unfinished) = (self.directory.join(&name), self.directory.join("mirrored.new"));
-            match contents {
-                Some(_) if self.known.len() >= FILES_MAX => {}
-                Some(contents) => {
-                    if fs::write(&unfinished, &contents)
-                        .and_then(|()| fs::rename(&unfinished, path))
-                        .is_ok()
-                    {
-                        self.known.insert(name, contents);
-                    }
-                }
-                None => {
-                    let _ = fs::remove_file(path);
-                    self.known.remove(&name);
-                }
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be written. The other side does not send a change twice, so the directories
+    /// differ from then on.
+    pub fn write_changes(&mut self, changes: Changes) -> io::Result<()> {
+        let mut changes = changes.into_iter().filter(|(name, _)| is_mirrored(name));
+        let written = changes.try_for_each(|(name, contents)| self.write_file(name, contents));
+        written.map_err(cannot("write the controls of the disk"))
+    }
+
+    fn write_file(&mut self, name: String, contents: Option<Vec<u8>>) -> io::Result<()> {
+        let (path, unfinished) = (self.directory.join(&name), self.directory.join("mirrored.new"));
+        match contents {
+            Some(_) if self.known.len() >= FILES_MAX => return Err(io::Error::other("there are too many files")),
+            Some(contents) => {
+                fs::write(&unfinished, &contents)?;
+                fs::rename(&unfinished, path)?;
+                self.known.insert(name, contents);
+            }
+            None => {
+                if_exists(fs::remove_file(path))?;
+                self.known.remove(&name);
             }
         }
+        Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn changes(&mut self) -> Changes {
+        self.read_changes().unwrap_or_default()
+    }
+
+    #[doc(hidden)]
+    pub fn apply(&mut self, changes: Changes) {
+        // The released signature cannot return the error.
+        let _ = self.write_changes(changes);
+    }
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -94,5 +133,17 @@ mod tests {
 
         near.apply(vec![("../outside".to_owned(), Some(Vec::new()))]);
         assert!(!top.path().join("outside").exists());
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_or_written_is_an_error_and_not_a_deletion() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (path, mut mirror) = (directory.path().join("traps"), Mirror::new(directory.path().into()));
+        let change = || vec![("traps".to_owned(), Some(b"[]".to_vec()))];
+        mirror.write_changes(change()).expect("written");
+        fs::remove_file(&path)
+            .and_then(|()| fs::create_dir(&path))
+            .expect("replaced");
+        assert!(mirror.read_changes().is_err() && mirror.write_changes(change()).is_err());
     }
 }

@@ -151,7 +151,10 @@ fn send_frames(mut device: &File, replies: &SyncSender<(Id, Reply)>) {
             // A full connection loses packets, as a full link does.
             Ok(length) => drop(replies.try_send((0, Reply::Frame(frame[..length].to_vec())))),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(_) => return,
+            Err(error) => {
+                let reason = format!("cannot read from the node's network device: {error}");
+                return drop(replies.send((0, Reply::Failed(reason))));
+            }
         }
     }
 }

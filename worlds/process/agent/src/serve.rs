@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{self, ChildStdout, Command, Stdio};
+use std::process::{self, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -166,8 +166,8 @@ impl Agent {
             }
             Order::Mirror(changes) => {
                 let mirror = &mut self.remote()?.mirror;
-                mirror.apply(changes);
-                Ok(Some(Reply::Mirror(mirror.changes())))
+                mirror.write_changes(changes)?;
+                Ok(Some(Reply::Mirror(mirror.read_changes()?)))
             }
             Order::Open(_) | Order::Ping | Order::Frame(_) => Err(io::Error::other("unexpected order")),
         }
@@ -181,14 +181,24 @@ impl Agent {
 
     fn start(&mut self, id: Id, job: Job) -> io::Result<()> {
         let (log, logged) = self.open_log(id, &job)?;
-        let mut tree = self.spawn(job, log, true)?;
+        let (mut receipts, writer) = io::pipe()?;
+        fcntl(&receipts, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        let mut tree = self.spawn(job, log, Some(writer))?;
         let (root, pid) = (tree.root(), tree.first().pid);
         lock(&self.jobs).insert(id, tree);
         let _ = self.replies.send((id, Reply::Started { root: root.pid, pid }));
+        let replies = self.replies.clone();
         self.watch(id, logged, move |jobs| {
             loop {
                 let _ = waitid(WaitId::Pid(root.id()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
                 if let Some(status) = poll(jobs, id) {
+                    let mut written = Vec::new();
+                    drain(&mut receipts, &mut written, usize::MAX);
+                    let helper = lock(jobs).get(&id).and_then(|tree| tree.dead_helper(&written));
+                    if let Some(helper) = helper {
+                        let reason = format!("the node's {helper} failed ({})", ExitStatus::from_raw(status));
+                        let _ = replies.send((0, Reply::Failed(reason)));
+                    }
                     return (Some(status), Vec::new());
                 }
                 thread::sleep(LOOK);
@@ -198,7 +208,7 @@ impl Agent {
 
     fn run(&mut self, id: Id, job: Job, within: Duration, output_max: usize) -> io::Result<()> {
         let (log, logged) = self.open_log(id, &job)?;
-        let mut tree = self.spawn(job, log, false)?;
+        let mut tree = self.spawn(job, log, None)?;
         let (_, pipe) = tree.take_pipes();
         lock(&self.jobs).insert(id, tree);
         let mut pipe = pipe.ok_or_else(|| io::Error::other("the command has no pipe"))?;
@@ -259,7 +269,9 @@ impl Agent {
         Ok((log.into(), logged))
     }
 
-    fn spawn(&mut self, job: Job, log: OwnedFd, is_node: bool) -> io::Result<Tree> {
+    /// Starts a job. A node's program comes with the pipe for the receipts of its helpers, and a command without one.
+    fn spawn(&mut self, job: Job, log: OwnedFd, receipts: Option<PipeWriter>) -> io::Result<Tree> {
+        let is_node = receipts.is_some();
         let enclosure = match &mut self.enclosure {
             Some(enclosure) => enclosure,
             empty => empty.insert(match self.means {
@@ -293,7 +305,9 @@ impl Agent {
             true => log.try_clone()?.into(),
             false => Stdio::piped(),
         };
-        command.stdin(Stdio::null()).stdout(output).stderr(log).process_group(0);
+        let receipts = receipts.filter(|_| matches!(self.means, Means::Keepers(_)));
+        command.stdin(receipts.map_or_else(Stdio::null, Stdio::from));
+        command.stdout(output).stderr(log).process_group(0);
         Tree::new(enclosure.spawn(command)?, shape)
     }
 
@@ -351,7 +365,7 @@ fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
 }
 
 /// Appends what a pipe holds to `output`, up to a total of `output_max` bytes. Returns whether it held anything.
-fn drain(pipe: &mut ChildStdout, output: &mut Vec<u8>, output_max: usize) -> bool {
+fn drain(pipe: &mut impl Read, output: &mut Vec<u8>, output_max: usize) -> bool {
     // A pipe holds at most a mebibyte, and the limit keeps a command that never stops printing from blocking us.
     let mut read = Vec::new();
     let _ = pipe.take(1 << 20).read_to_end(&mut read);

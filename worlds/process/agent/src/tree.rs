@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 
-use crate::keeper::SWEEP;
+use crate::keeper::{DISK_RECEIPT, KEEPER_RECEIPT, SWEEP};
 use crate::process::{Process, ProcessState};
 
 /// Time for a keeper to start its program.
@@ -43,6 +43,7 @@ pub struct Tree {
     /// The program's first process, once it has been seen.
     first: Option<Process>,
     is_paused: bool,
+    is_killed: bool,
     status: Option<ExitStatus>,
 }
 
@@ -62,6 +63,7 @@ impl Tree {
             shape,
             first: None,
             is_paused: false,
+            is_killed: false,
             status: None,
         })
     }
@@ -155,6 +157,16 @@ impl Tree {
         self.is_paused
     }
 
+    /// Returns the helper that died although nobody killed the tree, given the receipts that the helpers left.
+    pub(crate) fn dead_helper(&self, receipts: &[u8]) -> Option<&'static str> {
+        match self.shape {
+            _ if self.is_killed => None,
+            Shape::KeptOnDisk if !receipts.contains(&DISK_RECEIPT) => Some("volatile disk"),
+            Shape::Kept | Shape::KeptOnDisk if !receipts.contains(&KEEPER_RECEIPT) => Some("keeper process"),
+            _ => None,
+        }
+    }
+
     /// Returns the processes of the program, parents first.
     pub(crate) fn programs(&self) -> Vec<Process> {
         if self.status.is_some() {
@@ -169,6 +181,8 @@ impl Tree {
 
     /// Kills all processes at once, as a power failure does: none of them sees another one exit.
     fn kill(&mut self) -> io::Result<()> {
+        self.is_killed = true;
+        // The kill follows even if a process cannot be stopped, and returns the same error.
         let _ = self.stop();
         let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helpers()).collect();
         let _ = self.send(helpers.clone(), Signal::SIGSTOP);

@@ -107,7 +107,7 @@ impl Network {
 pub enum Reply {
     /// The order was carried out.
     Done,
-    /// The order failed, for this reason.
+    /// The order failed, for this reason. With the id 0, a part of the agent failed, and the run cannot continue.
     Failed(String),
     /// The program runs.
     Started {

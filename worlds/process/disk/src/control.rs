@@ -93,11 +93,18 @@ impl Control {
     }
 
     /// Replaces a file atomically.
-    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+    fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let path = self.0.join(name);
         let unfinished = path.with_extension("new");
         fs::write(&unfinished, serde_json::to_vec(value)?)?;
         fs::rename(unfinished, path)
+    }
+
+    /// Writes a file from the disk's side. The run depends on it, so an error is a failure of the disk.
+    pub(crate) fn publish(&self, name: &str, value: &impl Serialize) {
+        if let Err(error) = self.write(name, value) {
+            crate::host::fail(format_args!("cannot write the disk's {name}: {error}"));
+        }
     }
 
     pub(crate) fn remove(&self, name: &str) {

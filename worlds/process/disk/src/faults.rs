@@ -136,8 +136,7 @@ impl Misbehaviour {
 
     fn count(&mut self, which: impl FnOnce(&mut Counts) -> &mut u64) {
         *which(&mut self.counts) += 1;
-        // If this fails, the fault is reported as one without effect.
-        let _ = self.control.write(COUNTS, &self.counts);
+        self.control.publish(COUNTS, &self.counts);
     }
 }
 

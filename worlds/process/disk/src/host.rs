@@ -1,13 +1,13 @@
 //! Runs a program on its own disk.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::IntoRawFd as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -26,6 +26,22 @@ const OPEN_FILES_MAX: u64 = 1 << 16;
 
 /// Interval between checks for [`Control::request_sync`].
 const SYNC_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Exit code of a process whose disk has failed.
+const FAILED: i32 = 125;
+
+/// True once [`run`] has taken over this process.
+static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
+
+/// Ends the process of [`run`] because the disk itself has failed. If the disk went on, the program would get errors
+/// that no fault asked for, and would be blamed for the result. A process that only uses [`Mounted`] continues.
+pub(crate) fn fail(cause: impl std::fmt::Display) {
+    if OWNS_PROCESS.load(Ordering::Relaxed) {
+        // The exit code still shows the failure if the log cannot be written.
+        let _ = writeln!(io::stderr(), "tribunal: {cause}");
+        std::process::exit(FAILED);
+    }
+}
 
 /// Error returned by [`run`].
 #[derive(Debug, thiserror::Error)]
@@ -82,13 +98,20 @@ impl Mounted {
             MountOption::DefaultPermissions,
         ];
         let session = Session::new(disk.clone(), data, &config).map_err(unmounted)?;
-        std::mem::forget(session.spawn().map_err(unmounted)?);
+        let session = session.spawn().map_err(unmounted)?;
+        thread::spawn(move || match session.join() {
+            Ok(()) => fail("the disk was unmounted"),
+            Err(error) => fail(format_args!("the disk stopped serving requests: {error}")),
+        });
         let served = disk.clone();
         thread::spawn(move || {
             loop {
                 thread::sleep(SYNC_REQUEST_INTERVAL);
-                if control.is_sync_pending() && served.sync_all().is_ok() {
-                    control.remove(SYNC_REQUEST);
+                if control.is_sync_pending() {
+                    match served.sync_all() {
+                        Ok(()) => control.remove(SYNC_REQUEST),
+                        Err(error) => fail(format_args!("cannot sync the disk: {error}")),
+                    }
                 }
             }
         });
@@ -108,11 +131,12 @@ impl Mounted {
 /// this process is killed together with it, and kept otherwise. `control` sets the faults of the disk.
 ///
 /// The calling process must have no other threads. It moves to a new mount namespace and ignores SIGTERM, SIGINT and
-/// SIGHUP, which are meant for the program.
+/// SIGHUP, which are meant for the program. It exits with code 125 if the disk itself fails.
 ///
 /// # Errors
 /// If the disk cannot be set up, the program does not start, or its unsynced writes cannot be kept.
 pub fn run(data: &Path, control: Control, program: &mut Command) -> Result<ExitStatus, DiskError> {
+    OWNS_PROCESS.store(true, Ordering::Relaxed);
     for signal in [SIGTERM, SIGINT, SIGHUP] {
         // A program inherits blocked and ignored signals, but not handlers.
         let seen = Arc::new(AtomicBool::new(false));

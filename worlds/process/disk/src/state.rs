@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fuser::{Errno, FileAttr, FileType, INodeNo, Owner, RenameFlags, TimeOrNow};
 use nix::fcntl::{AT_FDCWD, FallocateFlags};
+use nix::libc::{EDQUOT, EIO, EMFILE, ENFILE, ENOMEM, ENOSPC};
 use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
@@ -357,8 +358,14 @@ fn is_last_link(metadata: &Metadata) -> bool {
     metadata.is_dir() || metadata.nlink() <= 1
 }
 
+/// Converts an error of the underlying directory into the program's error, unless it is a failure of the machine.
 pub(crate) fn errno(error: impl Into<io::Error>) -> Errno {
-    error.into().raw_os_error().map_or(Errno::EIO, Errno::from_i32)
+    let error = error.into();
+    let code = error.raw_os_error().unwrap_or(EIO);
+    if [EIO, ENOSPC, EDQUOT, EMFILE, ENFILE, ENOMEM].contains(&code) {
+        crate::host::fail(format_args!("cannot use the directory below the disk: {error}"));
+    }
+    Errno::from_i32(code)
 }
 
 fn of_metadata(number: INodeNo, metadata: &Metadata) -> Result<FileAttr, Errno> {

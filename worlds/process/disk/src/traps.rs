@@ -140,8 +140,7 @@ impl Traps {
             *self.points.entry(point.clone()).or_default() += 1;
         }
         if (is_new && is_counted) || !sprung.is_empty() || self.flushed.elapsed() >= FLUSH_INTERVAL {
-            // The counts only inform the order of crash points and the report.
-            let _ = self.control.write(POINTS, &self.points);
+            self.control.publish(POINTS, &self.points);
             self.flushed = Instant::now();
         }
         for trap in sprung {
@@ -153,7 +152,7 @@ impl Traps {
             };
             if self.hold(&held) {
                 held.damage = Some(cut_power());
-                let _ = self.control.write(HELD, &held);
+                self.control.publish(HELD, &held);
                 // The files no longer match what is in memory, so the program must not continue.
                 thread::sleep(HOLD_MAX * 6);
                 std::process::abort();
@@ -163,9 +162,7 @@ impl Traps {
 
     /// Waits until the trap is removed. Returns true if the power is to be cut instead.
     fn hold(&mut self, held: &Held) -> bool {
-        if self.control.write(HELD, held).is_err() {
-            return false;
-        }
+        self.control.publish(HELD, held);
         let deadline = Instant::now() + HOLD_MAX;
         while Instant::now() < deadline {
             match self.traps.get().into_iter().flatten().find(|trap| trap.id == held.trap) {

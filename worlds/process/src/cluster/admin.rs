@@ -89,7 +89,7 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(ToolRuntime::spawn(task));
+        self.shared.harness.spawn("the operator", task);
     }
 
     fn is_closed(&self) -> bool {

@@ -50,7 +50,10 @@ impl Shared {
             return Ok(());
         };
         let within = self.details.timeouts.build;
-        let started = tokio::task::spawn_blocking(move || project.up(within)).await;
+        let started = self
+            .harness
+            .spawn_blocking("the start of the containers", move || project.up(within))
+            .await;
         started.unwrap_or(Err(WorldError::Closed))
     }
 }

@@ -157,7 +157,11 @@ pub(super) async fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> 
             None => return effect,
         }
     };
-    let Ok(sockets) = tokio::task::spawn_blocking(move || bypass::sockets(&processes)).await else {
+    let Ok(sockets) = shared
+        .harness
+        .spawn_blocking("the scan of sockets", move || bypass::sockets(&processes))
+        .await
+    else {
         return unverified("cannot read the sockets of the nodes");
     };
     let at = &shared.addresses;

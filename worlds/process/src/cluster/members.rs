@@ -64,7 +64,7 @@ impl MemberChanges {
         }
         shared.membership.set_changing(node, true);
         let shared = Arc::clone(shared);
-        tokio::spawn(async move {
+        shared.harness.clone().spawn("a membership change", async move {
             let _turn = shared.member_changes.turn.lock().await;
             if let (Some(file), Some(commands)) = (shared.config.system.file(), &shared.details.membership) {
                 let task = Task {

@@ -49,6 +49,7 @@ pub(super) fn open_hosts(
             let open = |node: &NodeId| -> Box<dyn Host> {
                 let agents = Arc::new(agents.on_host(dialer.ticket(Site::Node(*node))));
                 Box::new(Local::new(
+                    *node,
                     agents,
                     config.trampoline.clone(),
                     directory(node).join("log"),

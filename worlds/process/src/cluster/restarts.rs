@@ -66,7 +66,7 @@ pub(super) fn slow(shared: &Arc<Shared>, fault: &Fault, percent: u32, nodes: &[N
         nodes: nodes.to_vec(),
         stops,
         _until: until,
-        task: tokio::spawn(rhythm),
+        task: shared.harness.spawn("the slow-process fault", rhythm),
     });
 }
 

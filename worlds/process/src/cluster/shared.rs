@@ -37,6 +37,7 @@ use crate::children::Spawner;
 use crate::client::ClientCuts;
 use crate::compose::Project;
 use crate::error::WorldError;
+use crate::harness::Harness;
 use crate::host::{Host, Job, Running};
 use crate::link::Links;
 use crate::messages::Troubles;
@@ -56,6 +57,7 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Shared {
     pub(super) config: ClusterConfig,
+    pub(super) harness: Harness,
     /// The further settings of the system's file; the defaults if it has none.
     pub(super) details: Details,
     pub(super) addresses: Addresses,
@@ -158,6 +160,7 @@ impl Shared {
             details: config.system.details_for(config.nodes)?,
             spawner: Arc::new(Spawner::of_trees(config.trampoline.clone())?),
             hosts: open_hosts(&config, &ids, &dialer, project.as_ref())?,
+            harness: Harness::current(),
             troubles: Troubles::default(),
             member_changes: MemberChanges::default(),
             probes: Probes::default(),
@@ -219,9 +222,11 @@ impl Shared {
     fn close_evidence(&self, node: NodeId, incarnation: Incarnation) {
         if self.config.system.writes_evidence()
             && let Ok(mut file) = File::create_new(self.evidence(node, incarnation))
-        {
             // An empty file would be read as a truncated one.
-            let _ = file.write_all(&MAGIC);
+            && let Err(error) = file.write_all(&MAGIC)
+        {
+            self.harness
+                .report(format_args!("cannot write the evidence of {node}: {error}"));
         }
     }
 
@@ -350,6 +355,8 @@ impl Shared {
             .host(id)
             .start(job.env("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions))?;
         let (pid, root) = (child.pid(), child.root());
+        self.harness
+            .log(|| tracing::info!(node = %id, %incarnation, pid, "node started"));
         node.incarnation = incarnation;
         node.lifecycle = Lifecycle::Up(Up {
             child,
@@ -419,12 +426,14 @@ impl Shared {
             };
             let Some(ending) = up.child.poll() else { continue };
             let pid = up.child.pid();
+            self.harness
+                .log(|| tracing::info!(node = %node.id, pid, status = %ending, "node exited"));
             self.close_evidence(node.id, node.incarnation);
             // Exiting is correct for a node whose disk fails.
             let by_disk = state.disk_faults.iter().any(|fault| fault.may_end(node.id));
             let by_us = state.closed
                 || by_disk
-                || self.host(node.id).loss().is_some()
+                || self.harness.has_failed()
                 || up.asked_to_end
                 || up.killed && ending.signal() == Some(Signal::SIGKILL as i32);
             if let Some(links) = &state.links {

@@ -267,6 +267,9 @@ impl Target for ClusterTarget {
     }
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        self.shared
+            .harness
+            .log(|| tracing::info!(kind = %fault.kind(), ?nodes, "starting a fault"));
         if self.shared.is_commanded(fault) {
             return self.shared.start_commanded(fault, nodes).await;
         }
@@ -343,6 +346,9 @@ impl Target for ClusterTarget {
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        self.shared
+            .harness
+            .log(|| tracing::info!(kind = %fault.kind(), ?nodes, "ending a fault"));
         if self.shared.is_commanded(fault) {
             return self.shared.stop_commanded(fault, nodes).await;
         }

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -24,6 +23,7 @@ use super::{ClockChange, Job, Limits, Output, ProcessState, Running};
 use crate::children::{Ending, Process};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
+use crate::harness::Harness;
 
 /// Time for an agent to reply to an order that takes milliseconds, on a machine that is overloaded.
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
@@ -39,6 +39,9 @@ const FRAMES_MAX: usize = 512;
 
 /// Size of the largest Ethernet frame.
 const FRAME_BYTES_MAX: usize = 1 << 16;
+
+/// The name of the connection's threads in harness errors.
+const NAME: &str = "the connection to an agent";
 
 /// Receives the replies to one order, and returns whether more will follow.
 type Listener = Box<dyn FnMut(Reply) -> bool + Send>;
@@ -60,6 +63,8 @@ struct State {
     log: PathBuf,
     /// The reason why the connection ended before it was closed.
     loss: Option<String>,
+    /// The receiver of failures, and the name of the other side in their messages.
+    harness: Option<(Harness, String)>,
     /// The time of the last reply.
     heard: Instant,
     /// For an agent on another machine: the controls of its disk, and the socket for its packets.
@@ -88,6 +93,7 @@ impl Connection {
                 last_id: 0,
                 log: log.to_owned(),
                 loss: None,
+                harness: None,
                 heard: Instant::now(),
                 mirror: None,
                 tunnel: None,
@@ -95,9 +101,16 @@ impl Connection {
             frames: Arc::default(),
         };
         let (frames, reader) = (Arc::clone(&connection.frames), connection.clone());
-        named("agent-orders").spawn(move || write_orders(&outbox, input, &frames))?;
-        named("agent-replies").spawn(move || reader.receive(output))?;
+        // If a write fails, the agent has gone, and the reader finds out why.
+        Harness::current().spawn_thread(NAME, move || write_orders(&outbox, input, &frames))?;
+        Harness::current().spawn_thread(NAME, move || reader.receive(output))?;
         Ok(connection)
+    }
+
+    /// Reports failures from now on as harness errors. `peer` names the other side, such as `SSH host db1`. A connection
+    /// that only probes a host reports nothing.
+    pub(crate) fn report_to(&self, harness: Harness, peer: String) {
+        self.lock().harness = Some((harness, peer));
     }
 
     /// Closes the agent's input, after the orders so far. The agent then kills everything that it started.
@@ -121,7 +134,10 @@ impl Connection {
                 // An agent takes its node with it.
                 _ => Some(Signal::SIGKILL as i32),
             };
-            let _ = status.map(|status| ended.set(Ending::from_raw(status)));
+            if let Some(status) = status {
+                ended.get_or_init(|| Ending::from_raw(status));
+            }
+            // Only the first reply is awaited.
             let _ = started.send(reply);
             status.is_none()
         });
@@ -211,22 +227,27 @@ impl Connection {
             loop {
                 let received = socket.recv(&mut frame);
                 let state = connection.lock();
-                let Some(orders) = &state.orders else { return };
-                if let Ok(length) = received
-                    && connection.frames.load(Ordering::Relaxed) < FRAMES_MAX
-                {
-                    connection.frames.fetch_add(1, Ordering::Relaxed);
-                    let _ = orders.send((0, Order::Frame(frame[..length].to_vec())));
+                match received {
+                    _ if state.orders.is_none() => return,
+                    Ok(length) if connection.frames.load(Ordering::Relaxed) < FRAMES_MAX => {
+                        connection.frames.fetch_add(1, Ordering::Relaxed);
+                        state.post(0, Order::Frame(frame[..length].to_vec()));
+                    }
+                    Err(error) if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
+                        return state.report(format_args!("cannot read from the tunnel: {error}"));
+                    }
+                    Ok(_) | Err(_) => {}
                 }
             }
         };
-        named("agent-tunnel").spawn(carry).map(drop)
+        Harness::current().spawn_thread(NAME, carry).map(drop)
     }
 
     /// Sends an order and blocks until its reply arrives.
     pub(crate) fn call(&self, order: Order) -> Option<Reply> {
         let (sender, reply) = mpsc::channel();
         self.send(order, move |reply| {
+            // The caller may have timed out.
             let _ = sender.send(reply);
             false
         });
@@ -238,6 +259,7 @@ impl Connection {
         let (sender, reply) = oneshot::channel();
         let mut sender = Some(sender);
         let id = self.send(order, move |reply| {
+            // The caller may have timed out.
             let _ = sender.take().map(|sender| sender.send(reply));
             false
         });
@@ -249,15 +271,18 @@ impl Connection {
         let mut listener: Listener = match &order {
             Order::Start(job) | Order::Run { job, .. } => {
                 state.flush();
-                Box::new(logging(job.log().to_owned(), listener))
+                Box::new(logging(
+                    job.log().to_owned(),
+                    state.harness.clone().unwrap_or_default().0,
+                    listener,
+                ))
             }
             _ => Box::new(listener),
         };
         state.last_id += 1;
         let id = state.last_id;
-        if let Some(orders) = &state.orders {
-            // If the writer has ended, the reader is about to, and then fails all listeners.
-            let _ = orders.send((id, order));
+        if state.orders.is_some() {
+            state.post(id, order);
             state.listeners.insert(id, listener);
         } else {
             listener(Reply::Failed(
@@ -270,9 +295,7 @@ impl Connection {
     fn signal(&self, job: Id, signal: Signal) {
         let mut state = self.lock();
         state.flush();
-        if let Some(orders) = &state.orders {
-            let _ = orders.send((0, Order::Signal(job, signal as i32)));
-        }
+        state.post(0, Order::Signal(job, signal as i32));
     }
 
     fn receive(&self, output: impl Read) {
@@ -311,9 +334,16 @@ impl State {
         self.heard = Instant::now();
         match (reply, &self.tunnel, &mut self.mirror) {
             (Reply::Frame(frame), Some(tunnel), _) => {
+                // A full buffer loses the packet, as a full link does.
                 let _ = SockRef::from(tunnel).send_with_flags(&frame, nix::libc::MSG_DONTWAIT);
             }
-            (Reply::Mirror(changes), _, Some(mirror)) => mirror.apply(changes),
+            (Reply::Mirror(changes), _, Some(mirror)) => {
+                mirror.write_changes(changes).unwrap_or_else(|error| self.report(error));
+            }
+            (Reply::Failed(reason), ..) if id == 0 => match log_tail(&self.log, 1).strip_prefix("tribunal: ") {
+                Some(cause) => self.report(format_args!("{reason}: {cause}")),
+                None => self.report(reason),
+            },
             (reply, ..) => {
                 if self.listeners.get_mut(&id).is_some_and(|listener| !listener(reply)) {
                     self.listeners.remove(&id);
@@ -324,8 +354,23 @@ impl State {
 
     /// Sends the changes to the controls of the disk, and so asks for those on the other side.
     fn flush(&mut self) {
-        if let (Some(orders), Some(mirror)) = (&self.orders, &mut self.mirror) {
-            let _ = orders.send((0, Order::Mirror(mirror.changes())));
+        match self.mirror.as_mut().map(Mirror::read_changes) {
+            Some(Ok(changes)) => self.post(0, Order::Mirror(changes)),
+            Some(Err(error)) => self.report(error),
+            None => {}
+        }
+    }
+
+    /// Queues an order, unless the connection has ended.
+    fn post(&self, id: Id, order: Order) {
+        // If the writer has ended, the reader is about to, and then fails all listeners.
+        let _ = self.orders.as_ref().map(|orders| orders.send((id, order)));
+    }
+
+    /// Reports a harness error, unless the connection is closed: the agent is then stopping its processes.
+    fn report(&self, error: impl fmt::Display) {
+        if let (Some((harness, peer)), Some(_)) = (&self.harness, &self.orders) {
+            harness.report(format_args!("{peer}: {error}"));
         }
     }
 
@@ -333,6 +378,9 @@ impl State {
     fn end(&mut self, reason: String) {
         if self.orders.take().is_some() {
             self.loss = Some(reason.clone());
+            if let Some((harness, peer)) = &self.harness {
+                harness.report(format_args!("lost the connection to {peer}: {reason}"));
+            }
         }
         for mut listener in std::mem::take(&mut self.listeners).into_values() {
             listener(Reply::Failed(reason.clone()));
@@ -364,20 +412,22 @@ fn write_orders(orders: &mpsc::Receiver<(Id, Order)>, mut input: impl Write, fra
 }
 
 /// Returns a listener that appends a job's output to its log, and passes all other replies on.
-fn logging(log: PathBuf, mut listener: impl FnMut(Reply) -> bool) -> impl FnMut(Reply) -> bool {
+fn logging(log: PathBuf, harness: Harness, mut listener: impl FnMut(Reply) -> bool) -> impl FnMut(Reply) -> bool {
     let mut file = None;
     move |reply| {
         let Reply::Log(bytes) = reply else {
             return listener(reply);
         };
         let file = file.get_or_insert_with(|| File::options().create(true).append(true).open(&log));
-        let _ = file.as_mut().map(|file| file.write_all(&bytes));
+        if let Ok(Err(error)) | Err(error) = &file
+            .as_mut()
+            .map(|file| file.write_all(&bytes))
+            .map_err(|error| error.kind().into())
+        {
+            harness.report(format_args!("cannot write {log:?}: {error}"));
+        }
         true
     }
-}
-
-fn named(name: &str) -> thread::Builder {
-    thread::Builder::new().name(name.to_owned())
 }
 
 /// Kills a command when it is dropped. The agent ignores this if the command has exited.

@@ -7,12 +7,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tribunal_history::FaultKind;
+use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
 use super::{Host, Job, Limits, Output, Running};
 use crate::children::{Child, Launch, Spawner, Surroundings, own_executable};
 use crate::error::WorldError;
+use crate::harness::Harness;
 use crate::helper;
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
@@ -21,6 +22,8 @@ const EXIT_WITHIN: Duration = Duration::from_secs(12);
 /// A node on this machine. Its agent starts with the first job.
 #[derive(Debug)]
 pub(crate) struct Local {
+    node: NodeId,
+    harness: Harness,
     spawner: Arc<Spawner>,
     helper: PathBuf,
     log: PathBuf,
@@ -40,8 +43,16 @@ enum Agent {
 
 impl Local {
     /// Creates a host whose agent starts through `spawner`, which has this `helper`, and appends its errors to `log`.
-    pub(crate) fn new(spawner: Arc<Spawner>, helper: PathBuf, log: PathBuf, has_namespaces: bool) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        spawner: Arc<Spawner>,
+        helper: PathBuf,
+        log: PathBuf,
+        has_namespaces: bool,
+    ) -> Self {
         Self {
+            node,
+            harness: Harness::current(),
             spawner,
             helper,
             log,
@@ -57,6 +68,9 @@ impl Local {
                 true => self.start_process()?,
                 false => self.start_thread().map_err(|source| self.failure(source))?,
             };
+            if let Agent::Process(connection, _) | Agent::Thread(connection, _) = &*agent {
+                connection.report_to(self.harness.clone(), format!("the agent of {}", self.node));
+            }
         }
         match &*agent {
             Agent::Process(connection, _) | Agent::Thread(connection, _) => Ok(connection.clone()),
@@ -89,7 +103,7 @@ impl Local {
         let ((orders, input), (output, replies)) = (io::pipe()?, io::pipe()?);
         let setpriv = self.helper.clone();
         let serve = move || tribunal_agent::serve_embedded(setpriv, orders, replies);
-        let thread = thread::Builder::new().name("tribunal-agent".to_owned()).spawn(serve)?;
+        let thread = self.harness.spawn_thread("a node's agent", serve)?;
         Ok(Agent::Thread(Connection::new(input, output, &self.log)?, thread))
     }
 
@@ -118,13 +132,6 @@ impl Host for Local {
         (fault.group() == "clock" && !tribunal_agent::CAN_SKEW_CLOCKS).then(|| "an x86-64 machine".to_owned())
     }
 
-    fn loss(&self) -> Option<String> {
-        match &*self.agent.lock().unwrap_or_else(PoisonError::into_inner) {
-            Agent::Process(connection, _) | Agent::Thread(connection, _) => connection.loss(),
-            Agent::NotStarted | Agent::Closed => None,
-        }
-    }
-
     fn close(&self) {
         let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut *agent, Agent::Closed) {
@@ -138,6 +145,7 @@ impl Host for Local {
             }
             Agent::Thread(connection, thread) => {
                 connection.close();
+                // The connection has reported an early end, and the harness a panic.
                 let _ = thread.join();
             }
             Agent::NotStarted | Agent::Closed => {}

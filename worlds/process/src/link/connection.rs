@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -14,24 +13,18 @@ use tokio::sync::watch;
 use super::dialler::Desk;
 use super::gate::{Gates, Route, Rules};
 use super::late::Late;
-use super::{LinkEnd, Shared};
+use super::{LinkEnd, PROXY, Shared};
+use crate::harness::Harness;
+use crate::network::accept;
 
 /// Size of one read, and so the maximum that is held in one direction of a connection: a few batches of a busy leader,
 /// but small enough for hundreds of connections.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
-/// Pause after a failed accept. It fails when there are no free descriptors, which become available as connections end.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-
 /// Accepts connections until it is aborted.
 pub(super) async fn serve(shared: Arc<Shared>, desk: Desk, end: LinkEnd, listener: TcpListener) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, source)) => {
-                tokio::spawn(carry(Arc::clone(&shared), desk.clone(), end, stream, source));
-            }
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-        }
+    while let Some((stream, source)) = accept(&listener, PROXY).await {
+        Harness::current().spawn(PROXY, carry(Arc::clone(&shared), desk.clone(), end, stream, source));
     }
 }
 

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tribunal_history::NodeId;
 
-use super::Shared;
+use super::{PROXY, Shared};
+use crate::harness::Harness;
 use crate::procfs::{Process, followers, socket_inodes};
 
 /// The two ends of a connection: the dialler's address, and the dialled one.
@@ -57,11 +58,11 @@ pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedRe
     while questions.recv_many(&mut waiting, usize::MAX).await > 0 {
         let ends: BTreeSet<Ends> = waiting.iter().map(|question| question.ends).collect();
         let of_look = Arc::clone(&shared);
-        let look = tokio::task::spawn_blocking(move || {
+        let look = Harness::current().spawn_blocking(PROXY, move || {
             let processes = of_look.processes().clone();
             (diallers(&ends, &processes, &mut known), known)
         });
-        // If the scan panicked, no dialler is identified.
+        // A panic of the scan has been reported.
         let found;
         (found, known) = look.await.unwrap_or_default();
         for Question { ends, answer } in waiting.drain(..) {

@@ -1,10 +1,9 @@
 //! Connections to the client ports of nodes from outside the private network.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -12,9 +11,10 @@ use tribunal_history::NodeId;
 
 use super::private::{PrivateNetwork, Site};
 use crate::addresses::Addresses;
+use crate::harness::Harness;
 
-/// Pause after a failed accept, which means that there are no free descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+/// The name of the forwarder in harness errors.
+const FORWARDER: &str = "the forwarder into the private network";
 
 /// Connects Tribunal's own clients to nodes. The default is for nodes on this machine's network.
 #[derive(Clone, Debug, Default)]
@@ -63,18 +63,30 @@ pub(crate) fn forward(
         let listener = TcpListener::bind(addresses.local(node))?;
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        tasks.spawn(accept(listener, Arc::downgrade(network), node));
+        tasks.spawn(Harness::current().supervised(FORWARDER, serve(listener, Arc::downgrade(network), node)));
     }
     Ok(tasks)
 }
 
-async fn accept(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: NodeId) {
+async fn serve(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: NodeId) {
     let mut connections = JoinSet::new();
-    loop {
+    while let Some((stream, _)) = accept(&listener, FORWARDER).await {
         while connections.try_join_next().is_some() {}
+        connections.spawn(Harness::current().supervised(FORWARDER, carry(stream, network.clone(), to)));
+    }
+}
+
+/// Accepts the next connection. If the listener cannot, it reports a harness error of the component `name`, because
+/// the node behind it would appear unreachable.
+pub(crate) async fn accept(listener: &tokio::net::TcpListener, name: &str) -> Option<(TcpStream, SocketAddr)> {
+    loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(connections.spawn(carry(stream, network.clone(), to))),
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            Ok(accepted) => return Some(accepted),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                Harness::current().report(format_args!("{name} cannot accept a connection: {error}"));
+                return None;
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step,
 
 use crate::addresses::{private_address, private_client};
 use crate::compose::Project;
+use crate::harness::Harness;
 use crate::helper;
 use crate::link::Blocked;
 
@@ -56,6 +57,7 @@ pub(crate) struct PrivateNetwork {
     switch: Switch,
     sites: BTreeMap<Site, Host>,
     hosts: Hosts,
+    harness: Harness,
     /// The nodes that run on other machines.
     tunneled: Mutex<BTreeSet<NodeId>>,
     /// The addresses of the hosts and the client port, if a Compose project has chosen them.
@@ -71,7 +73,7 @@ impl PrivateNetwork {
         let all: Vec<Site> = nodes.iter().copied().map(Site::Node).chain([Site::Clients]).collect();
         let names: Vec<_> = all.iter().map(|site| (site.address(), site.name())).collect();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
-        let switch = Switch::new(seed).map_err(|error| SetupError::new(Step::Helper, error))?;
+        let switch = start_switch(seed)?;
         let mut sites = BTreeMap::new();
         for site in all {
             let (host, device) = hosts.create(&site.name(), site.address())?;
@@ -82,6 +84,7 @@ impl PrivateNetwork {
             switch,
             sites,
             hosts,
+            harness: Harness::current(),
             chosen: None,
             tunneled: Mutex::default(),
         })
@@ -107,7 +110,7 @@ impl PrivateNetwork {
         let (clients, addresses) = (Site::Clients, project.addresses().clone());
         let names = [project.names(), &[(addresses[&clients], clients.name())]].concat();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
-        let switch = Switch::new(seed).map_err(|error| SetupError::new(Step::Helper, error))?;
+        let switch = start_switch(seed)?;
         let peers: Vec<Ipv4Addr> = addresses.values().copied().collect();
         let (host, device) = hosts.create_routed(&clients.name(), addresses[&clients], &peers)?;
         switch.plug(addresses[&clients], device);
@@ -115,6 +118,7 @@ impl PrivateNetwork {
             switch,
             sites: [(clients, host)].into(),
             hosts,
+            harness: Harness::current(),
             tunneled: Mutex::default(),
             chosen: Some((addresses, project.port())),
         })
@@ -184,11 +188,21 @@ impl PrivateNetwork {
     /// Opens a connection from a host to the client port of a node.
     pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: NodeId) -> io::Result<TcpStream> {
         let network = network.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
-        let to = network.client_address(to);
-        let socket = tokio::task::spawn_blocking(move || network.socket(from)).await?;
-        let socket = socket.map_err(io::Error::other)?;
+        let (to, harness) = (network.client_address(to), network.harness.clone());
+        let socket = harness.spawn_blocking("the private network", move || network.socket(from));
+        let socket = socket.await?.map_err(|error| {
+            // The caller would take this for a node that does not accept connections.
+            harness.report(format_args!("cannot open a socket on the private network: {error}"));
+            io::Error::other(error)
+        })?;
         TcpSocket::from_std_stream(socket.into()).connect(to).await
     }
+}
+
+fn start_switch(seed: u64) -> Result<Switch, SetupError> {
+    let harness = Harness::current();
+    let report = move |error| harness.report(format_args!("the packet switch failed: {error}"));
+    Switch::with_error_handler(seed, report).map_err(|error| SetupError::new(Step::Helper, error))
 }
 
 fn network_command(helper: &Path) -> Command {

@@ -21,6 +21,7 @@ use super::{SshError, Survey};
 use crate::children::{Child, Spawner};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
+use crate::harness::Harness;
 use crate::helper;
 use crate::host::{Connection, Host, Job, Limits, Output, Running, reason};
 use crate::network::{NetworkMode, PrivateNetwork, Site};
@@ -185,6 +186,7 @@ impl Remote {
         setup.network = network.map(|_| place(node, nodes));
         let session = Session::open(login, setup, &directory.join("ssh.log")).map_err(&failed)?;
         let connection = &session.connection;
+        connection.report_to(Harness::current(), format!("SSH host {}", login.destination));
         if let Some(network) = network {
             network.tunnel(node, tunnel(connection).map_err(local)?);
         }
@@ -200,9 +202,8 @@ impl Remote {
                 thread::sleep(interval);
             }
         };
-        thread::Builder::new()
-            .name("ssh-watch".to_owned())
-            .spawn(watch)
+        Harness::current()
+            .spawn_thread("the watchdog of an SSH host", watch)
             .map_err(local)?;
         Ok(Self {
             session,
@@ -268,12 +269,6 @@ impl Host for Remote {
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {
         self.survey.lacks(fault, self.network)
-    }
-
-    fn loss(&self) -> Option<String> {
-        let destination = &self.survey.login(self.node).destination;
-        let reason = self.session.connection.loss()?;
-        Some(format!("lost the connection to SSH host {destination}: {reason}"))
     }
 
     fn close(&self) {

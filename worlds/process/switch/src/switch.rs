@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -53,6 +54,15 @@ impl Switch {
     /// # Errors
     /// Returns an error if the process has no free file descriptor or thread.
     pub fn new(seed: u64) -> io::Result<Self> {
+        Self::with_error_handler(seed, drop)
+    }
+
+    /// Like [`Switch::new`], and calls `on_error` when the switch stops forwarding for a host or for all of them. To the
+    /// hosts, that looks like a partition.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Switch::new`].
+    pub fn with_error_handler(seed: u64, on_error: impl Fn(io::Error) + Send + 'static) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
                 fabric: Fabric::new(seed),
@@ -65,7 +75,7 @@ impl Switch {
         });
         let for_thread = Arc::clone(&shared);
         let thread = thread::Builder::new().name("tribunal-switch".to_owned());
-        let thread = Some(thread.spawn(move || for_thread.run())?);
+        let thread = Some(thread.spawn(move || for_thread.run(&on_error))?);
         Ok(Self { shared, thread })
     }
 
@@ -112,7 +122,7 @@ impl Drop for Switch {
     fn drop(&mut self) {
         self.change(|state| state.is_stopped = true);
         if let Some(thread) = self.thread.take() {
-            // A panic has already been printed.
+            // The error handler has received its panic.
             let _ = thread.join();
         }
     }
@@ -123,14 +133,21 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self) {
+    fn run(&self, on_error: &dyn Fn(io::Error)) {
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         while !self.lock().is_stopped {
-            self.forward_until_woken(&mut buffer);
+            match catch_unwind(AssertUnwindSafe(|| self.forward_until_woken(&mut buffer))) {
+                Ok(result) => result.unwrap_or_else(on_error),
+                Err(panic) => {
+                    let message = panic.downcast_ref::<String>().map(String::as_str);
+                    let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+                    return on_error(io::Error::other(format!("its thread panicked: {message}")));
+                }
+            }
         }
     }
 
-    fn forward_until_woken(&self, buffer: &mut [u8]) {
+    fn forward_until_woken(&self, buffer: &mut [u8]) -> io::Result<()> {
         let ports = self.lock().ports.clone();
         let mut polled: Vec<_> = ports.values().map(|port| PollFd::new(port, PollFlags::IN)).collect();
         polled.push(PollFd::new(&self.wake, PollFlags::IN));
@@ -138,20 +155,23 @@ impl Shared {
             let mut state = self.lock();
             let now = self.started.elapsed();
             for ((host, device), polled) in ports.iter().zip(&polled) {
-                if !polled.revents().is_empty() && state.receive(*host, &ports, buffer, now).is_err() {
+                if !polled.revents().is_empty()
+                    && let Err(error) = state.receive(*host, &ports, buffer, now)
+                {
                     // The device was deleted or closed, and would be reported as ready forever.
                     state.ports.retain(|_, current| !Arc::ptr_eq(current, device));
-                    return;
+                    return Err(io::Error::other(format!(
+                        "cannot read from the device of {host}: {error}"
+                    )));
                 }
             }
             let next = state.with_fabric(|fabric, deliver| fabric.release(now, deliver));
             drop(state);
             let wait = next.and_then(|due| Timespec::try_from(due.saturating_sub(self.started.elapsed())).ok());
-            // After an interruption, the loop reads devices that have nothing, and polls again.
-            let _ = poll(&mut polled, wait.as_ref());
+            rustix::io::retry_on_intr(|| poll(&mut polled, wait.as_ref()))?;
             if polled.last().is_some_and(|wake| !wake.revents().is_empty()) {
-                let _ = read(&self.wake, &mut [0; 8]);
-                return;
+                read(&self.wake, &mut [0; 8])?;
+                return Ok(());
             }
         }
     }
