@@ -263,8 +263,17 @@ fn gives_time(operation: &Operation) -> Option<u64> {
 
 /// Returns when leaders or nodes started, or nodes resumed: then leases may get their full time again, or end late.
 fn beginnings(events: &[Event]) -> Vec<u64> {
+    let mut leader = None;
     let began = events.iter().filter_map(|event| match event {
-        Event::Leader(event) => Some(event.time_ns),
+        // The same leader in the same term has not started anew, unless a fault may have stalled it in between.
+        Event::Leader(event) => {
+            let noted = Some((event.node, event.term));
+            (std::mem::replace(&mut leader, noted) != noted).then_some(event.time_ns)
+        }
+        Event::Nemesis(_) => {
+            leader = None;
+            None
+        }
         Event::Node(event) if [NodeState::Started, NodeState::Ready, NodeState::Resumed].contains(&event.state) => {
             Some(event.time_ns)
         }
@@ -428,8 +437,9 @@ impl<'a> Lease<'a> {
     /// Finds the first answer that the lease exists long after it had to end.
     fn never_ended(&self, began: &[u64]) -> Option<LeaseViolation> {
         self.those(Self::is_there).find_map(|(index, there)| {
-            // A request that timed out may have arrived late and renewed the lease for the last time.
-            let others = self.those(|other| other.function != "look" && other.invoked < there.invoked);
+            // A request that timed out may have arrived late and renewed the lease. One that failed had no effect.
+            let may_renew = |other: &Operation| other.function != "look" && other.ending != Ending::Fail;
+            let others = self.those(|other| may_renew(other) && other.invoked < there.invoked);
             let ends = others.map(|(_, other)| other.completed_ns.unwrap_or(other.invoked_ns));
             let renewed = ends.max()?;
             let until = began.partition_point(|time| *time < there.invoked_ns.saturating_add(NOTED_WITHIN_NS));
@@ -481,13 +491,23 @@ mod tests {
         let mut events = Vec::new();
         for (index, (begin, end, function, input, output)) in steps.iter().enumerate() {
             let seq = index * 2;
+            if *function == "leader" {
+                let time = begin * 1_000_000;
+                let line = format!(r#"{{"type":"leader","seq":{seq},"time_ns":{time},"node":"n1","term":{input}}}"#);
+                events.push(serde_json::from_str(&line).expect("an event"));
+                continue;
+            }
+            let completion = match *output {
+                "fail" | "info" => format!(r#""{output}","cause":{{"code":"unknown","text":"no response"}}"#),
+                _ => format!(r#""ok","output":{output}"#),
+            };
             let lines = [
                 format!(
                     r#"{{"type":"invoke","seq":{seq},"time_ns":{},"process":0,"node":"n2","function":"{function}","input":{input}}}"#,
                     begin * 1_000_000
                 ),
                 format!(
-                    r#"{{"type":"ok","seq":{},"time_ns":{},"process":0,"output":{output}}}"#,
+                    r#"{{"type":{completion},"seq":{},"time_ns":{},"process":0}}"#,
                     seq + 1,
                     end * 1_000_000
                 ),
@@ -544,6 +564,21 @@ mod tests {
             checked(&[GRANT, renewed, (600, 610, "look", LOOK, "false")]).outcome,
             Outcome::Pass
         );
+    }
+
+    #[test]
+    fn only_a_possible_renewal_or_a_new_leader_extends_a_lease() {
+        for (ending, term, is_violated) in [("fail", "2", true), ("info", "2", false), ("fail", "3", false)] {
+            let verdict = checked(&[
+                (0, 0, "leader", "2", ""),
+                GRANT,
+                ATTACH,
+                (29_000, 29_010, "renew", RENEW, ending),
+                (30_000, 30_010, "look", LOOK, "true"),
+                (30_020, 0, "leader", term, ""),
+            ]);
+            assert_eq!(verdict.outcome == Outcome::Fail, is_violated, "{ending} {term}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Specifications for Jepsen's common workloads: objects under keys, and invariants of a whole workload.
 
 use tribunal_checker::{HistoryVerdict, Options, check};
-use tribunal_history::{AnomalyClass, Outcome, Value};
+use tribunal_history::{AnomalyClass, Event, NodeId, Outcome, Value};
 
 use crate::support::History;
 
@@ -176,4 +176,34 @@ fn inserts_are_not_seen_without_those_before_them() {
         assert_eq!(checked("causal-reverse", &history).outcome, reverse, "{values:?}");
         assert_eq!(checked("set", &history).outcome, set, "{values:?}");
     }
+}
+
+#[test]
+fn a_value_leaves_the_queue_only_after_its_enqueue_began() {
+    for overlaps in [true, false] {
+        let mut history = History::default();
+        history.invoke(0, "dequeue", Value::Null);
+        if overlaps {
+            history.invoke(1, "enqueue", value(1)).ok(0, 1.into());
+        } else {
+            history.ok(0, 1.into()).invoke(1, "enqueue", value(1));
+        }
+        history.info(1).invoke(0, "drain", Value::Null).ok(0, list(&[]));
+        let verdict = checked("total-queue", &history);
+        assert_eq!(verdict.outcome == Outcome::Fail, !overlaps, "{}", verdict.detail);
+    }
+}
+
+#[test]
+fn an_imported_read_of_a_bank_needs_its_balances() {
+    let mut history = History::default();
+    history.invoke(0, "read", Value::Null).ok(0, Value::Null);
+    history.invoke(0, "read", Value::Null).ok(0, list(&[45, 55]));
+    for event in &mut history.events {
+        if let Event::Invoke(invocation) = event {
+            invocation.node = NodeId::UNKNOWN;
+        }
+    }
+    let error = check("bank", &history.events, &Options::default()).expect_err("null is no balance");
+    assert!(error.to_string().contains("the balances of all accounts"), "{error}");
 }

@@ -51,6 +51,13 @@ impl Invariant for Bank {
             .map(|amount| i128::from(amount).abs())
             .sum();
         if first.node == NodeId::UNKNOWN || accounts.total > moved {
+            // Funded accounts exist from the start, so null is a result that the test did not record.
+            if let Some((read, _)) = reads
+                .iter()
+                .find(|(read, _)| read.output.is_null() && read.node == NodeId::UNKNOWN)
+            {
+                return Err(Fields::named(Self::NAME, read).wrong_output(EXPECTED));
+            }
             check_funded(&reads, found);
         } else {
             check_empty(&reads, found);

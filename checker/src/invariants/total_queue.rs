@@ -83,15 +83,15 @@ impl Invariant for TotalQueue {
         let is_unused = first.is_none() && values.values().all(|known| known.outs.is_empty());
         for (value, known) in values {
             let ValueOperations { ins, outs } = &known;
-            if let Some(out) = outs
-                .first()
-                .filter(|_| ins.iter().all(|one| one.ending == Ending::Fail))
-            {
+            let first_in = ins.iter().find(|one| one.ending != Ending::Fail);
+            let first_out = outs.iter().min_by_key(|out| ended(out));
+            if let Some(out) = first_out.filter(|out| first_in.is_none_or(|one| one.invoked > ended(out))) {
                 let (class, why) = match ins.first() {
-                    Some(_) => (
+                    Some(first) if first.invoked < ended(out) => (
                         AnomalyClass::FailedTookEffect,
                         "although its enqueue had definitely failed",
                     ),
+                    Some(_) => (AnomalyClass::PhantomValue, "before any client had begun to enqueue it"),
                     None => (AnomalyClass::PhantomValue, "but no client enqueued it"),
                 };
                 let shown: Vec<&'a Operation> = ins.first().into_iter().chain([out]).copied().collect();

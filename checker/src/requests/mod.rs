@@ -188,6 +188,21 @@ impl Decision {
     }
 }
 
+/// Returns why an error about the form of a request cannot apply to this one. Source: `checkPutRequest` and its
+/// neighbors in etcd's `server/etcdserver/api/v3rpc/key.go`.
+fn refute_validation_error(txn: &Txn, message: &str) -> Option<&'static str> {
+    let keeps_value = |request: &Request| matches!(request, Request::Edit { value: None, .. });
+    let keeps_lease = |request: &Request| matches!(request, Request::Edit { lease: None, .. });
+    match message.rsplit_once("etcdserver: ")?.1 {
+        "key is not provided" if txn.spans().iter().all(|(key, _)| !key.is_empty()) => {
+            Some("no key in the request is empty")
+        }
+        "value is provided" if !txn.has(keeps_value) => Some("the request does not set ignore_value"),
+        "lease is provided" if !txn.has(keeps_lease) => Some("the request does not set ignore_lease"),
+        _ => None,
+    }
+}
+
 /// A refused request on keys.
 struct RefusedTxn {
     id: usize,
@@ -311,6 +326,10 @@ impl<'a> History<'a> {
         }
         let mut refused = Vec::new();
         for one in &self.refused {
+            let cause = self.operations[one.id].cause.as_ref();
+            if let Some(why) = cause.and_then(|cause| refute_validation_error(&one.txn, &cause.text)) {
+                return wrong(self.wrong_answer(one.id, why));
+            }
             let Some(reason) = one.reason else { continue };
             if reason == Refusal::Twice {
                 if !one.txn.changes_twice()

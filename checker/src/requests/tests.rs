@@ -298,3 +298,21 @@ fn a_store_that_accepts_no_write_was_not_tested() {
     ));
     assert_eq!(checked(&steps).outcome, Outcome::Vacuous);
 }
+
+#[test]
+fn a_validation_error_must_apply_to_the_request() {
+    for (message, malformed) in [
+        ("key is not provided", r#"{"key":"","value":"2"}"#),
+        ("value is provided", r#"{"key":"k1","value":"2","ignore_value":true}"#),
+        ("lease is provided", r#"{"key":"k1","lease":7,"ignore_lease":true}"#),
+    ] {
+        let end = format!(r#""fail","cause":{{"code":"unknown","text":"INVALID_ARGUMENT: etcdserver: {message}"}}"#);
+        let (class, _) = found(&[PUT, ("n1", "put", r#"{"key":"k1","value":"2"}"#, &end)]);
+        assert_eq!(class, AnomalyClass::WrongAnswer, "{message}");
+        assert_eq!(
+            checked(&[PUT, ("n1", "put", malformed, &end)]).findings,
+            [],
+            "{message}"
+        );
+    }
+}

@@ -1,4 +1,5 @@
-//! Atomic: the changes of one revision arrive together, in one response or in the fragments of one.
+//! Atomic: the changes of one revision arrive together, in one response, or in the fragments of one if the watch
+//! requested fragments.
 //!
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Atomic". Evidence: the events of one
 //! watch, and any write, read or other watch that shows a change of the same revision.

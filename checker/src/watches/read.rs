@@ -228,6 +228,8 @@ pub struct Watch {
     pub is_cut: bool,
     /// True if the watch was cancelled, so that progress notifications do not concern it.
     pub is_over: bool,
+    /// The first event that arrived after the watch was cancelled.
+    pub after_cancel: Option<WatchEvent>,
 }
 
 impl Watch {
@@ -420,21 +422,27 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             }
             continue;
         };
+        let was_over = watch.is_over;
         watch.is_over |= response.get("canceled").is_some() || compacted > 0;
         if compacted > 0 {
             watch.responses.push(Response::Compacted(compacted));
         } else if let Some(events) = response.get("events") {
             let mut events: Vec<WatchEvent> = list(events)?.iter().map(event).collect::<Option<_>>()?;
+            if was_over && watch.after_cancel.is_none() {
+                watch.after_cancel = events.first().cloned();
+            }
             // Etcd reads the revision for its answer after it has started the watch, so "now" may be earlier.
             if let (0, [], Some(event)) = (number(input, "revision"), &watch.responses[..], events.first()) {
                 // The first change of a store has revision 2.
                 watch.first = watch.first.min(event.revision.max(2));
             }
+            // A client that did not request fragments takes each one for a whole response.
+            let joins_fragments = input.get("fragment").and_then(Value::as_bool) == Some(true);
             match watch.responses.last_mut() {
                 Some(Response::Events(before)) if watch.is_cut => before.append(&mut events),
                 _ => watch.responses.push(Response::Events(events)),
             }
-            watch.is_cut = response.get("fragment").is_some();
+            watch.is_cut = joins_fragments && response.get("fragment").is_some();
         } else if !watch.is_over && response.get("created").is_none() {
             watch.responses.push(Response::Progress(revision));
         }
@@ -464,6 +472,7 @@ fn created(input: &Value, (operation, id): (usize, i64), revision: i64) -> Optio
         responses: Vec::new(),
         is_cut: false,
         is_over: false,
+        after_cancel: None,
     })
 }
 

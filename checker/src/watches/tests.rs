@@ -115,12 +115,27 @@ fn atomic() {
     let half = [events(&[E3, put, E5])];
     assert_eq!(class(3, &half), Some(AnomalyClass::WatchSplitRevision));
     let fragment = events(&[E3, put]).replace("\"events\"", "\"fragment\":true,\"events\"");
-    assert_eq!(
-        class(3, &[fragment.clone(), events(&[&deleted, E5])]),
-        None,
-        "fragments of one"
-    );
-    assert_eq!(class(3, &[fragment]), None, "the rest was on its way");
+    let allowed = r#"{"key":"k0","end":"l","revision":3,"prev":true,"fragment":true}"#;
+    // In the second case, the rest was still on its way.
+    for responses in [&[fragment.clone(), events(&[&deleted, E5])][..], &[fragment]] {
+        assert_eq!(checked(&[watch(allowed, responses)]).findings, []);
+        assert_eq!(
+            class(3, responses),
+            Some(AnomalyClass::WatchSplitRevision),
+            "not requested"
+        );
+    }
+}
+
+#[test]
+fn no_event_follows_a_cancellation() {
+    let canceled = r#"{"watch":1,"revision":6,"canceled":true}"#.to_owned();
+    let sentence = found(2, &[events(&[E2]), canceled.clone(), events(&[E3])])
+        .expect("a violation")
+        .1;
+    assert!(sentence.contains("after the server had confirmed"), "{sentence}");
+    let before = found(2, &[events(&[E2]), events(&[E3]), canceled]);
+    assert!(before.is_none_or(|(_, sentence)| !sentence.contains("after the server had confirmed")));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! An event shows the change that was made, and is one that the watch requested.
+//! An event shows the change that was made, and is one that the watch requested and has not canceled.
 //!
 //! Source: `WatchCreateRequest` in etcd's `api/etcdserverpb/rpc.proto`, which holds the keys and the filters of a
 //! watch. Evidence: any write, read or other watch that shows the change, and all changes by the request that made the
@@ -8,6 +8,10 @@ use super::read::{Changes, Watch};
 use super::{GuaranteeViolation, change};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+    if let Some(event) = &watch.after_cancel {
+        let what = format!("received {event} after the server had confirmed that the watch was canceled");
+        return Some(GuaranteeViolation::new(event.revision, what));
+    }
     for event in watch.events() {
         let (key, revision) = (event.key.as_str(), event.revision);
         let received = format!("received {event}");

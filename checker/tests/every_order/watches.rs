@@ -114,6 +114,7 @@ fn watch(draw: &mut Draw, changes: &[Vec<(String, Json)>], opened: u64, closed: 
         input["revision"] = first.into();
     }
     let (wants_previous, without) = (draw.percent(50), ["put", "delete"].get(draw.below(12) as usize));
+    input["fragment"] = true.into();
     if wants_previous {
         input["prev"] = true.into();
     }
