@@ -78,6 +78,11 @@ impl Budget {
         self.steps_left
     }
 
+    /// Returns the memory limit in bytes.
+    pub(crate) fn memory_limit(&self) -> u64 {
+        self.memory_bytes_max
+    }
+
     /// Returns the number of steps taken.
     pub fn steps_used(&self) -> u64 {
         self.steps_used

@@ -21,7 +21,7 @@ use super::{Entry, initial};
 use crate::spec::{Class, Spec};
 
 /// Maximum number of choices that can be undone. An earlier mistake needs a search that remembers failures.
-const BACK_MAX: usize = 128;
+const UNDO_MAX: usize = 128;
 
 /// Maximum number of open operations that are considered, those that end first.
 const OPEN_MAX: usize = 128;
@@ -31,13 +31,13 @@ const OPEN_MAX: usize = 128;
 pub const STEPS_EACH: usize = 8;
 
 /// The number of operations that the walk is expected to linearize when it has not begun.
-const BEGUN: usize = 128;
+const INITIAL_PROGRESS: usize = 128;
 
 /// Maximum number of operations that the walk remembers to have been stuck at.
 const STUCK_MAX: usize = 16;
 
 /// Steps without progress after which the walk checks whether the history can be explained at all.
-const PATIENCE: u64 = 128;
+const STALLED_STEPS: u64 = 128;
 
 /// The reason why the walk found no order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,22 +59,22 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
         state: initial(entries),
         open: Vec::new(),
         indeterminate: Vec::new(),
-        let_in: 0,
+        admitted: 0,
         order: Vec::with_capacity(entries.len()),
-        back: VecDeque::new(),
+        choices: VecDeque::new(),
         stuck_at: Vec::new(),
-        is_picky: true,
+        is_guided: true,
         grows: None,
         checked_until: 0,
         conflicts: Conflicts::new(entries),
         refuted_at: None,
         steps: 0,
     };
-    walk.let_in();
-    let result = match walk.go() {
+    walk.admit();
+    let result = match walk.run() {
         true => Ok(walk.order),
         false => Err(Stuck {
-            is_refuted: walk.is_lost(),
+            is_refuted: walk.finds_conflict(),
             grows: walk.grows == Some(true),
             blocked: walk.refuted_at.or(walk.blocked()),
         }),
@@ -92,14 +92,14 @@ struct Walk<'a, S: Spec> {
     /// Indeterminate operations that have begun and are not linearized, in order of calls. No reads.
     indeterminate: Vec<u32>,
     /// The number of entries that were added to one or the other.
-    let_in: usize,
+    admitted: usize,
     order: Vec<u32>,
     /// The last choices, with what it takes to undo them.
-    back: VecDeque<ChoicePoint<S>>,
+    choices: VecDeque<ChoicePoint<S>>,
     /// Operations that could not be linearized since the walk last made progress, and the values that they observe.
     stuck_at: Vec<(u32, Option<Value>)>,
     /// True while an alternative is tried only if it leads to where the walk was stuck.
-    is_picky: bool,
+    is_guided: bool,
     /// True if some operation adds to the current value; known once the walk was stuck.
     grows: Option<bool>,
     /// The history was checked for contradictions up to this entry.
@@ -138,7 +138,7 @@ impl EntrySummary {
 /// A choice among several operations, with the state before it.
 struct ChoicePoint<S> {
     state: S,
-    let_in: usize,
+    admitted: usize,
     /// The number of operations linearized before it.
     before: usize,
     /// The alternatives that were tried, including the last one.
@@ -147,7 +147,7 @@ struct ChoicePoint<S> {
 
 /// The open operation to linearize next, by its index in that list.
 enum NextOperation<S> {
-    /// A read, which is no choice: wherever else it may stand, it can stand where it fits first.
+    /// A read. It needs no backtracking, since any legal order stays legal if the read moves to where it first fits.
     Read { index: usize },
     /// An operation with alternatives, and the state after it.
     Choice { index: usize, state: S },
@@ -163,27 +163,28 @@ struct TriedAlternatives {
 }
 
 impl<S: Spec> Walk<'_, S> {
-    fn go(&mut self) -> bool {
+    fn run(&mut self) -> bool {
         let (mut furthest, mut steps_there) = (0, 0);
         let mut tried = TriedAlternatives::default();
         while !self.open.is_empty() {
             let is_alone = self.open.len() == 1 && tried == TriedAlternatives::default();
-            if is_alone && self.go_on_alone() || self.go_on(tried) {
+            if is_alone && self.advance_alone() || self.advance(tried) {
                 tried = TriedAlternatives::default();
                 if self.order.len() > furthest {
                     (furthest, steps_there) = (self.order.len(), self.steps);
                     self.stuck_at.clear();
-                    self.is_picky = true;
+                    self.is_guided = true;
                 }
                 continue;
             }
-            if self.steps > self.allowed(furthest) || self.steps > steps_there + PATIENCE && self.is_lost() {
+            if self.steps > self.allowed(furthest) || self.steps > steps_there + STALLED_STEPS && self.finds_conflict()
+            {
                 return false;
             }
-            tried = match self.go_back() {
+            tried = match self.backtrack() {
                 Some(before) => before,
                 // Try once more from here, with all alternatives.
-                None if std::mem::take(&mut self.is_picky) => TriedAlternatives::default(),
+                None if std::mem::take(&mut self.is_guided) => TriedAlternatives::default(),
                 None => return false,
             };
         }
@@ -196,7 +197,7 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Returns true if operations around the hard spot contradict each other. Checks each part of the history once.
-    fn is_lost(&mut self) -> bool {
+    fn finds_conflict(&mut self) -> bool {
         if let Some(blocked) = self.blocked().filter(|blocked| *blocked as usize >= self.checked_until) {
             self.checked_until = blocked as usize + prefix_conflict::AROUND;
             if self.grows == Some(true) {
@@ -209,13 +210,13 @@ impl<S: Spec> Walk<'_, S> {
     /// Returns the steps that may be taken before the walk gets further than `furthest`. They grow with the progress
     /// made, so hopeless starts end early.
     fn allowed(&self, furthest: usize) -> u64 {
-        let likely = self.entries.len().min(STEPS_EACH * furthest + BEGUN);
+        let likely = self.entries.len().min(STEPS_EACH * furthest + INITIAL_PROGRESS);
         (STEPS_EACH * (likely + furthest)) as u64
     }
 
     /// Linearizes the only operation that may come next, and those after it as long as each of them is alone and fits.
     /// Returns whether any did. If nothing is indeterminate either, there is no choice to undo.
-    fn go_on_alone(&mut self) -> bool {
+    fn advance_alone(&mut self) -> bool {
         let begun = self.order.len();
         let Some(mut index) = self.open.pop() else {
             return false;
@@ -234,11 +235,11 @@ impl<S: Spec> Walk<'_, S> {
             }
             self.order.push(index);
             if !self.is_next_alone() {
-                self.let_in();
+                self.admit();
                 break;
             }
-            index = self.let_in as u32;
-            self.let_in += 1;
+            index = self.admitted as u32;
+            self.admitted += 1;
         }
         self.order.len() > begun
     }
@@ -262,7 +263,7 @@ impl<S: Spec> Walk<'_, S> {
 
     /// Returns true if the next operation ends before another one begins.
     fn is_next_alone(&self) -> bool {
-        match &self.summaries[self.let_in..] {
+        match &self.summaries[self.admitted..] {
             [next, other, ..] => next.end.is_some_and(|end| other.call > end),
             [next] => next.end.is_some(),
             [] => false,
@@ -270,13 +271,13 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Linearizes one more operation that was not tried yet; returns false if there is none.
-    fn go_on(&mut self, mut tried: TriedAlternatives) -> bool {
+    fn advance(&mut self, mut tried: TriedAlternatives) -> bool {
         if tried.indeterminate.is_none() {
             match self.next_open(tried.open) {
                 Some(NextOperation::Read { index }) => {
                     let entry = self.open.remove(index);
                     self.order.push(entry);
-                    self.let_in();
+                    self.admit();
                     return true;
                 }
                 Some(NextOperation::Choice { index, state }) => {
@@ -296,8 +297,9 @@ impl<S: Spec> Walk<'_, S> {
             self.steps += 1;
             let mut next = self.state.clone();
             next.invoke(op(index));
+            // Equal indeterminate operations are interchangeable, so only the last of them is tried.
             let is_new = |index: usize| (index + 1..self.indeterminate.len()).all(|other| op(other) != op(index));
-            if next != self.state && self.leads_on(&next) && is_new(index) {
+            if next != self.state && self.unblocks(&next) && is_new(index) {
                 tried.indeterminate = Some(index);
                 let entry = self.indeterminate.remove(index);
                 self.linearize(entry, tried, next);
@@ -312,7 +314,7 @@ impl<S: Spec> Walk<'_, S> {
     fn next_open(&mut self, tried: u128) -> Option<NextOperation<S>> {
         let is_stuck = !self.stuck_at.is_empty();
         let mut found = None;
-        let mut leads_on = false;
+        let mut unblocks = false;
         for index in 0..self.open.len().min(OPEN_MAX) {
             if tried >> index & 1 == 1 {
                 continue;
@@ -336,10 +338,10 @@ impl<S: Spec> Walk<'_, S> {
                     false => NextOperation::Choice { index, state },
                 });
             }
-            if is_stuck && !leads_on && self.leads_on(&state) {
-                leads_on = true;
+            if is_stuck && !unblocks && self.unblocks(&state) {
+                unblocks = true;
                 found = Some(NextOperation::Choice { index, state });
-            } else if found.is_none() && (tried == 0 || self.may_lead_on(index, &state)) {
+            } else if found.is_none() && (tried == 0 || self.may_unblock(index, &state)) {
                 found = Some(NextOperation::Choice { index, state });
             }
         }
@@ -347,15 +349,15 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Returns true if another open operation leads on after the one at `index` led to `state`. If the walk is not
-    /// picky, or knows too little to be, any operation will do.
-    fn may_lead_on(&mut self, index: usize, state: &S) -> bool {
-        if !self.is_picky || self.grows != Some(true) {
+    /// guided, or knows too little to be, any operation will do.
+    fn may_unblock(&mut self, index: usize, state: &S) -> bool {
+        if !self.is_guided || self.grows != Some(true) {
             return true;
         }
         (0..self.open.len()).filter(|&other| other != index).any(|other| {
             self.steps += 1;
             let mut next = state.clone();
-            self.entries[self.open[other] as usize].step(&mut next) && self.leads_on(&next)
+            self.entries[self.open[other] as usize].step(&mut next) && self.unblocks(&next)
         })
     }
 
@@ -374,7 +376,7 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Returns true if an operation at which the walk was stuck fits in this state, or in one that it may grow to.
-    fn leads_on(&self, state: &S) -> bool {
+    fn unblocks(&self, state: &S) -> bool {
         self.stuck_at.iter().any(|(blocked, observed)| match observed {
             Some(value) if self.grows == Some(true) => state.may_grow_to(value),
             _ => self.entries[*blocked as usize].step(&mut state.clone()),
@@ -385,30 +387,30 @@ impl<S: Spec> Walk<'_, S> {
         let before = std::mem::replace(&mut self.state, next);
         self.remember(before, tried);
         self.order.push(entry);
-        self.let_in();
+        self.admit();
     }
 
     /// Remembers the current choice, and the state before it.
     fn remember(&mut self, state: S, tried: TriedAlternatives) {
-        if self.back.len() == BACK_MAX {
-            self.back.pop_front();
+        if self.choices.len() == UNDO_MAX {
+            self.choices.pop_front();
         }
-        self.back.push_back(ChoicePoint {
+        self.choices.push_back(ChoicePoint {
             state,
-            let_in: self.let_in,
+            admitted: self.admitted,
             before: self.order.len(),
             tried,
         });
     }
 
     /// Undoes the last choice and everything after it. Returns the alternatives tried there.
-    fn go_back(&mut self) -> Option<TriedAlternatives> {
-        let choice = self.back.pop_back()?;
-        let was_there = |entry: &u32| (*entry as usize) < choice.let_in;
-        if choice.let_in < self.let_in {
+    fn backtrack(&mut self) -> Option<TriedAlternatives> {
+        let choice = self.choices.pop_back()?;
+        let was_there = |entry: &u32| (*entry as usize) < choice.admitted;
+        if choice.admitted < self.admitted {
             self.open.retain(was_there);
             self.indeterminate.retain(was_there);
-            self.let_in = choice.let_in;
+            self.admitted = choice.admitted;
         }
         self.state = choice.state;
         for index in choice.before..self.order.len() {
@@ -438,8 +440,8 @@ impl<S: Spec> Walk<'_, S> {
     }
 
     /// Adds the operations that begin before the first end among the open ones.
-    fn let_in(&mut self) {
-        while let Some(entry) = self.summaries.get(self.let_in) {
+    fn admit(&mut self) {
+        while let Some(entry) = self.summaries.get(self.admitted) {
             let end_of = |open: &u32| self.summaries[*open as usize].end;
             if self
                 .open
@@ -450,9 +452,9 @@ impl<S: Spec> Walk<'_, S> {
                 break;
             }
             if entry.end.is_some() || !entry.is_read {
-                self.open_up(self.let_in as u32);
+                self.open_up(self.admitted as u32);
             }
-            self.let_in += 1;
+            self.admitted += 1;
         }
     }
 }

@@ -34,7 +34,7 @@ const STEPS_EACH_MIN: u64 = 24;
 
 /// Maximum number of operations in a short partition, and the steps of the short search that it gets first.
 const SHORT_MAX: usize = 512;
-const SOON_STEPS: u64 = 1 << 11;
+const SHORT_SEARCH_STEPS: u64 = 1 << 11;
 
 /// The decision on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,8 +136,8 @@ impl fmt::Display for Engine {
 pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> Decisions {
     let operations: usize = partitions.iter().map(|partition| partition.entries.len()).sum();
     let steps = partitions.iter().map(|partition| most_steps(partition.entries.len()));
-    let is_long = operations >= SHARED_FROM && budget.steps_left() >= steps.sum();
-    let easy = shared(
+    let is_long = operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() >= steps.sum();
+    let easy = in_parallel(
         &mut (0..partitions.len()),
         is_long,
         budget,
@@ -204,6 +204,7 @@ fn search(all: &[UndecidedPartition], mut decided: DecidedPartitions, budget: &m
         .zip(&partitions)
         .map(|(one, partition)| PartitionSearch::new(one, partition))
         .collect();
+    // One violation settles the verdict, but every partition gets one round, so that the report names the easy ones.
     let mut is_first_round = true;
     let mut steps = FIRST_ROUND_STEPS;
     while !searched.is_empty() && (is_first_round || !decided.illegal) && limit.is_none() {
@@ -213,11 +214,11 @@ fn search(all: &[UndecidedPartition], mut decided: DecidedPartitions, budget: &m
             held: AtomicU64::new(held.fold(0, u64::saturating_add)),
         };
         let is_long = searched.len() > 1 && round.has_room(&searched, budget);
-        let mut progress = shared(
+        let mut progress = in_parallel(
             &mut searched.into_iter(),
             is_long,
             budget,
-            &|one, budget: &mut Budget| round.go_on(one, budget),
+            &|one, budget: &mut Budget| round.resume(one, budget),
         );
         sort_by_number(&mut progress, |(index, _)| *index as u64);
         searched = Vec::new();
@@ -262,7 +263,7 @@ struct PartitionSearch<'a> {
 }
 
 /// Steps between two checks of the clock and the memory.
-const STEPS_BETWEEN_LOOKS: u64 = 1 << 15;
+const STEPS_BETWEEN_CHECKS: u64 = 1 << 15;
 
 impl<'a> PartitionSearch<'a> {
     fn new(one: &UndecidedPartition, partition: &'a erased::Partition<'a>) -> Self {
@@ -286,11 +287,12 @@ impl<'a> PartitionSearch<'a> {
                 return Ok(Some(Answer::NotLinearizable));
             }
         }
-        let search = self.search.get_or_insert_with(|| Box::new(Wgl::new(self.partition)));
+        let start = || Box::new(Wgl::new(self.partition).with_memory_limit(budget.memory_limit()));
+        let search = self.search.get_or_insert_with(start);
         let until = search.steps().saturating_add(steps);
         while search.steps() < until {
             let before = search.steps();
-            let answer = search.advance((until - before).min(STEPS_BETWEEN_LOOKS).min(budget.steps_left()));
+            let answer = search.advance((until - before).min(STEPS_BETWEEN_CHECKS).min(budget.steps_left()));
             budget.spend(search.steps() - before);
             if answer.is_some() {
                 return Ok(answer);
@@ -358,10 +360,10 @@ impl Round {
             .fold(0, u64::saturating_add);
         let bytes = steps.saturating_add(operations as u64).saturating_mul(BYTES_EACH);
         let held = self.held.load(Ordering::Relaxed).saturating_add(bytes);
-        operations >= SHARED_FROM && budget.steps_left() > steps && budget.reached(held).is_none()
+        operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() > steps && budget.reached(held).is_none()
     }
 
-    fn go_on<'a>(&self, mut one: PartitionSearch<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
+    fn resume<'a>(&self, mut one: PartitionSearch<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
         let own = one.memory_bytes();
         let others = self.held.fetch_sub(own, Ordering::Relaxed).saturating_sub(own);
         let reached = match budget.reached(others.saturating_add(own)) {
@@ -373,6 +375,7 @@ impl Round {
                         Progress::Finished(Decision::of(&one.partition.entries, answer)),
                     );
                 }
+                // Dropping this search frees its memory, so the other partitions can still be decided.
                 Err(Limit::Memory) => return (one.index, Progress::Finished(one.unknown(Some(Limit::Memory)))),
                 reached => reached.err(),
             },
@@ -383,11 +386,11 @@ impl Round {
 }
 
 /// The number of operations from which a second thread is worth its start.
-const SHARED_FROM: usize = 1 << 13;
+const PARALLEL_OPERATIONS_MIN: usize = 1 << 13;
 
 /// Calls `work` for each of `items`. If `is_long`, all processors share them, and the results come in any order.
 /// Partitions are independent, so the results do not depend on which thread finds them, as long as no limit is near.
-fn shared<T: Send, R: Send>(
+fn in_parallel<T: Send, R: Send>(
     items: &mut (dyn Iterator<Item = T> + Send),
     is_long: bool,
     budget: &mut Budget,
@@ -437,7 +440,7 @@ fn first_round_steps(operations: usize) -> u64 {
 
 /// Returns the steps that [`without_search`] may take for this many operations.
 fn most_steps(operations: usize) -> u64 {
-    greedy_steps(operations) + 2 * SOON_STEPS + first_round_steps(operations)
+    greedy_steps(operations) + 2 * SHORT_SEARCH_STEPS + first_round_steps(operations)
 }
 
 /// Decides without a search, or returns the entry that the greedy linearization could not get past, if it was tried.
@@ -478,13 +481,13 @@ fn without_search<S: Spec>(
 /// Decides a short partition by a short search. Returns `None` if the partition is long, or harder than that.
 fn decided_soon<S: Spec>(entries: &[&Entry<S>], stuck: Stuck, budget: &mut Budget) -> Option<(Decision, Engine)> {
     // If nothing grows, a part of the history is likely to contradict itself, which is tried next.
-    if !stuck.grows || entries.len() > SHORT_MAX || budget.steps_left() < 2 * SOON_STEPS {
+    if !stuck.grows || entries.len() > SHORT_MAX || budget.steps_left() < 2 * SHORT_SEARCH_STEPS {
         return None;
     }
     let erased: Vec<erased::Entry> = entries.iter().map(|entry| erase(entry)).collect();
     let partition = Partition::new(None, &erased);
     let mut search = Wgl::new(&partition);
-    let answer = search.advance(SOON_STEPS);
+    let answer = search.advance(SHORT_SEARCH_STEPS);
     budget.spend(search.steps());
     Some((Decision::of(entries, answer?), Engine::DepthFirst))
 }

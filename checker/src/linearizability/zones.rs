@@ -144,6 +144,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
             };
             let to = numbers.of(to);
             let cluster = &mut numbers.clusters[to as usize];
+            // With two writers of a value, a read no longer names its writer, and clusters are not defined.
             if to == INITIAL || cluster.maker != NONE {
                 return None;
             }
@@ -155,7 +156,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
             reads: Vec::new(),
         };
         all.sort_reads(&reads_of);
-        all.settle();
+        all.mark_effective();
         Some(all)
     }
 
@@ -184,7 +185,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
     }
 
     /// Marks the makers that took effect: those that ended, and those that something which took effect depends on.
-    fn settle(&mut self) {
+    fn mark_effective(&mut self) {
         let ended = |cluster: &Cluster| cluster.maker != NONE && self.entries[cluster.maker as usize].is_required();
         let mut needed: Vec<u32> = (0..self.clusters.len() as u32)
             .filter(|&value| !self.reads(value).is_empty() || ended(&self.clusters[value as usize]))
@@ -291,6 +292,7 @@ impl Block {
 
     /// Returns the first end and the last call, both as moments; the initial value was there before all of them.
     fn zone(&self) -> Option<(u64, u64)> {
+        // Moments are shifted by one, which leaves 0 for the initial value.
         let last_call = self.last_call? + 1;
         let first_end = if self.is_initial { 0 } else { self.first_end? + 1 };
         Some((first_end, last_call))
@@ -306,6 +308,7 @@ fn arrange(all: &Blocks) -> Option<Vec<u32>> {
         .filter(|(first_end, last_call)| first_end < last_call)
         .collect();
     forward.sort_unstable();
+    // The register holds a block's values throughout its forward zone, and cannot hold those of two blocks at once.
     if forward.windows(2).any(|pair| pair[1].0 < pair[0].1) {
         return None;
     }

@@ -29,20 +29,20 @@ pub(super) enum Answer {
 #[derive(Default)]
 struct OperationChain {
     operations: Vec<usize>,
-    /// The lane waits until another one has reached a position.
+    /// The chain waits until another one has reached a position.
     after: Option<(usize, usize)>,
 }
 
 struct Frame {
-    /// Lanes whose next operation is a write that fits.
+    /// Chains whose next operation is a write that fits.
     choices: std::vec::IntoIter<usize>,
-    /// The operations linearized since the previous frame: the lane, and the previous value of the key.
+    /// The operations linearized since the previous frame: the chain, and the previous value of the key.
     log: Vec<(usize, u32)>,
 }
 
 struct Search<'a> {
     values: &'a Values,
-    lanes: Vec<OperationChain>,
+    chains: Vec<OperationChain>,
     positions: Vec<usize>,
     held: Vec<u32>,
     /// The number of operations yet to observe each value, by key and value.
@@ -83,13 +83,13 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
         let Some(frame) = frames.last_mut() else {
             return Answer::None(furthest.1);
         };
-        let Some(lane) = frame.choices.next() else {
+        let Some(chain) = frame.choices.next() else {
             let log = std::mem::take(&mut frame.log);
             frames.pop();
             search.undo(&log);
             continue;
         };
-        let mut log = vec![search.linearize(lane)];
+        let mut log = vec![search.linearize(chain)];
         log.extend(search.read_all());
         if search.is_new() {
             let choices = search.choices().into_iter();
@@ -102,48 +102,48 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
 
 impl<'a> Search<'a> {
     fn new(values: &'a Values) -> Self {
-        let mut lanes: Vec<OperationChain> = Vec::new();
+        let mut chains: Vec<OperationChain> = Vec::new();
         let mut of_process: BTreeMap<ProcessId, usize> = BTreeMap::new();
         let mut readers: Vec<Vec<u32>> = values.values.iter().map(|all| vec![0; all.len()]).collect();
         for (index, done) in values.done.iter().enumerate() {
             if let Some(value) = done.action.observed() {
                 readers[done.key as usize][value as usize] += 1;
             }
-            let lane = *of_process.entry(done.process).or_insert_with(|| {
-                lanes.push(OperationChain::default());
-                lanes.len() - 1
+            let chain = *of_process.entry(done.process).or_insert_with(|| {
+                chains.push(OperationChain::default());
+                chains.len() - 1
             });
             if done.is_certain {
-                lanes[lane].operations.push(index);
+                chains[chain].operations.push(index);
             } else {
                 // Later operations of the client do not wait for an indeterminate one.
-                let after = Some((lane, lanes[lane].operations.len()));
-                lanes.push(OperationChain {
+                let after = Some((chain, chains[chain].operations.len()));
+                chains.push(OperationChain {
                     operations: vec![index],
                     after,
                 });
             }
         }
         Self {
-            positions: vec![0; lanes.len()],
+            positions: vec![0; chains.len()],
             held: vec![0; values.keys.len()],
             values,
-            lanes,
+            chains,
             readers,
             order: Vec::new(),
             known: HashSet::new(),
         }
     }
 
-    /// Returns the next operation of a lane, unless it waits for another lane.
-    fn head(&self, lane: usize) -> Option<usize> {
-        let of = &self.lanes[lane];
+    /// Returns the next operation of a chain, unless it waits for another chain.
+    fn head(&self, chain: usize) -> Option<usize> {
+        let of = &self.chains[chain];
         let waits = of.after.is_some_and(|(other, until)| self.positions[other] < until);
-        of.operations.get(self.positions[lane]).copied().filter(|_| !waits)
+        of.operations.get(self.positions[chain]).copied().filter(|_| !waits)
     }
 
     fn heads(&self) -> Vec<usize> {
-        (0..self.lanes.len()).filter_map(|lane| self.head(lane)).collect()
+        (0..self.chains.len()).filter_map(|chain| self.head(chain)).collect()
     }
 
     fn fits(&self, index: usize) -> bool {
@@ -152,6 +152,7 @@ impl<'a> Search<'a> {
         if done.action.observed().is_some_and(|value| value != held) {
             return false;
         }
+        // No value is written twice, so a write must wait for all reads of the value that it replaces.
         let left = self.readers[done.key as usize][held as usize];
         match done.action {
             Action::Read(_) => true,
@@ -160,9 +161,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Linearizes the next operation of a lane. Returns what is needed to undo it.
-    fn linearize(&mut self, lane: usize) -> (usize, u32) {
-        let done = self.values.done[self.lanes[lane].operations[self.positions[lane]]];
+    /// Linearizes the next operation of a chain. Returns what is needed to undo it.
+    fn linearize(&mut self, chain: usize) -> (usize, u32) {
+        let done = self.values.done[self.chains[chain].operations[self.positions[chain]]];
         let key = done.key as usize;
         let before = self.held[key];
         if let Some(value) = done.action.observed() {
@@ -171,16 +172,16 @@ impl<'a> Search<'a> {
         if let Some(value) = done.action.made() {
             self.held[key] = value;
         }
-        self.order.push(self.lanes[lane].operations[self.positions[lane]]);
-        self.positions[lane] += 1;
-        (lane, before)
+        self.order.push(self.chains[chain].operations[self.positions[chain]]);
+        self.positions[chain] += 1;
+        (chain, before)
     }
 
     fn undo(&mut self, log: &[(usize, u32)]) {
-        for &(lane, before) in log.iter().rev() {
-            self.positions[lane] -= 1;
+        for &(chain, before) in log.iter().rev() {
+            self.positions[chain] -= 1;
             self.order.pop();
-            let done = self.values.done[self.lanes[lane].operations[self.positions[lane]]];
+            let done = self.values.done[self.chains[chain].operations[self.positions[chain]]];
             let key = done.key as usize;
             self.held[key] = before;
             if let Some(value) = done.action.observed() {
@@ -194,13 +195,13 @@ impl<'a> Search<'a> {
         let mut log = Vec::new();
         loop {
             let before = log.len();
-            for lane in 0..self.lanes.len() {
-                while let Some(index) = self.head(lane) {
+            for chain in 0..self.chains.len() {
+                while let Some(index) = self.head(chain) {
                     let is_read = matches!(self.values.done[index].action, Action::Read(_));
                     if !is_read || !self.fits(index) {
                         break;
                     }
-                    log.push(self.linearize(lane));
+                    log.push(self.linearize(chain));
                 }
             }
             if log.len() == before {
@@ -209,14 +210,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the lanes whose next operation fits, those that began first in front.
+    /// Returns the chains whose next operation fits, those that began first in front.
     fn choices(&self) -> Vec<usize> {
-        let mut choices: Vec<(usize, usize)> = (0..self.lanes.len())
-            .filter_map(|lane| Some((self.head(lane)?, lane)))
+        let mut choices: Vec<(usize, usize)> = (0..self.chains.len())
+            .filter_map(|chain| Some((self.head(chain)?, chain)))
             .filter(|(index, _)| self.fits(*index))
             .collect();
         choices.sort_unstable();
-        choices.into_iter().map(|(_, lane)| lane).collect()
+        choices.into_iter().map(|(_, chain)| chain).collect()
     }
 
     /// Returns whether this state was not visited before.

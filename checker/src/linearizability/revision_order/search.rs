@@ -67,7 +67,7 @@ struct SegmentShortage {
 }
 
 /// Steps of a search that takes no request from another segment.
-const ALONE: u64 = 200_000;
+const ISOLATED_STEPS: u64 = 200_000;
 
 /// The number of times that a request may be taken from another segment before it stays where it is.
 const TAKEN_MAX: u8 = 4;
@@ -209,7 +209,8 @@ impl<'a> Search<'a> {
         };
         state.revert(begin - 1);
         let mut attempt = Attempt::new(self, segment, state);
-        let mut ended = attempt.run(false, ALONE);
+        // Taking a request from another segment forces a new search there, so that is the last resort.
+        let mut ended = attempt.run(false, ISOLATED_STEPS);
         if ended != AttemptResult::Found {
             ended = attempt.run(true, u64::MAX / 2);
         }

@@ -66,7 +66,7 @@ impl Alternatives {
         requests: BTreeSet::new(),
     };
 
-    /// Creates a remedy of this request alone.
+    /// Returns this request as the only alternative.
     fn by(request: u32) -> Self {
         Self {
             requests: BTreeSet::from([request]),
@@ -74,7 +74,7 @@ impl Alternatives {
         }
     }
 
-    /// Creates a remedy of everything that changes one of these keys so that it could fit.
+    /// Returns all requests that change one of these keys in a way that could fit.
     fn changing(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &Facts<'_>) -> Self {
         let mut alternatives = Self {
             any: facts.keys.len() > FEW_KEYS,
@@ -92,7 +92,7 @@ impl Alternatives {
         self.any || reach.puts & self.puts != 0 || reach.deletes & self.deletes != 0 || self.requests.contains(&filler)
     }
 
-    /// Adds another remedy; returns whether that extends this one.
+    /// Adds more alternatives, and returns whether any of them is new.
     fn add(&mut self, other: Self) -> bool {
         let before = (self.any, self.puts, self.deletes, self.requests.len());
         self.any |= other.any;
@@ -103,8 +103,8 @@ impl Alternatives {
     }
 }
 
-/// The reason why a choice in a gap fails: the gaps that the failure depends on, each with what could be done there
-/// instead. Whatever else is chosen there or elsewhere, it fails too.
+/// The gaps that a failure depends on, each with the alternatives that could avoid it. The failure recurs unless one
+/// of these alternatives is chosen, so the search can jump over all other gaps.
 #[derive(Debug, Default)]
 pub(super) struct ConflictSet(BTreeMap<usize, Alternatives>);
 
@@ -124,8 +124,8 @@ impl ConflictSet {
     }
 }
 
-/// The restarts of a search. One early choice can lead astray for long where many requests would do. So a search
-/// without progress goes back and tries another order, each time after more steps, so that it ends all the same.
+/// The restart schedule. Where many requests fit a gap, one bad early choice can cost a long time. So a search that
+/// makes no progress goes back and tries the requests in another order.
 #[derive(Clone, Copy)]
 struct Restarts {
     count: u64,
@@ -150,6 +150,7 @@ impl DecisionLevel<'_> {
     /// Learns why a choice was wrong.
     fn learn(&mut self, conflicts: ConflictSet, alternatives: Alternatives) {
         self.conflicts.extend(conflicts);
+        // Candidates that were skipped as useless may resolve the new conflict, so the scan starts over.
         if self.alternatives.get_or_insert_default().add(alternatives) {
             self.next = 0;
         }
@@ -166,7 +167,7 @@ pub struct Attempt<'s, 'a> {
     pub wanted: BTreeSet<u32>,
     pub failure: Option<Failure>,
     /// True if requests may be taken from other segments.
-    takes: bool,
+    may_steal: bool,
     path: Vec<DecisionLevel<'a>>,
     deepest: usize,
     restarts: Restarts,
@@ -189,15 +190,15 @@ impl<'s, 'a> Attempt<'s, 'a> {
             fills: BTreeMap::new(),
             wanted: BTreeSet::new(),
             failure: None,
-            takes: false,
+            may_steal: false,
             path: Vec::new(),
             restarts,
         }
     }
 
     /// Tries everything, beginning with the preferred choices.
-    pub fn run(&mut self, takes: bool, steps: u64) -> AttemptResult {
-        self.takes = takes;
+    pub fn run(&mut self, may_steal: bool, steps: u64) -> AttemptResult {
+        self.may_steal = may_steal;
         let steps_max = self.search.steps_max.min(self.search.steps + steps);
         self.wanted.clear();
         self.path.clear();
@@ -227,7 +228,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
                         continue;
                     }
                     Err(mut conflicts) => {
-                        self.take_back(gap);
+                        self.undo_from(gap);
                         if let Some(alternatives) = conflicts.0.remove(&gap) {
                             self.level(gap).learn(conflicts, alternatives);
                             continue;
@@ -274,7 +275,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Empties a gap and all gaps after it.
-    fn take_back(&mut self, gap: usize) {
+    fn undo_from(&mut self, gap: usize) {
         let from = gap - self.segment.gaps.start;
         for level in &mut self.path[from..] {
             if let Some(chosen) = level.chosen.take() {
@@ -290,12 +291,13 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let restarts = &mut self.restarts;
         restarts.count += 1;
         restarts.since += 1;
+        // The interval grows without bound, so some attempt runs to its end, and the search stays complete.
         restarts.interval += restarts.interval / 8;
         restarts.due = self.search.steps + restarts.interval;
         let start = self.segment.gaps.start;
         let newest = start + self.path.len() - 1;
         let from = self.deepest.saturating_sub(RESTART_BACK).clamp(start, newest);
-        self.take_back(from);
+        self.undo_from(from);
         self.path.pop();
         self.descend();
     }
@@ -305,7 +307,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let Some((last, alternatives)) = conflicts.0.pop_last() else {
             return false;
         };
-        self.take_back(last);
+        self.undo_from(last);
         self.level(last).learn(conflicts, alternatives);
         true
     }
@@ -379,7 +381,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let is_kept =
             |key: &u32| !known.may_change(*key, gap) && self.state.has_changed(known.keys[*key as usize], revision);
         if self.state.revision() != revision || changed.iter().any(is_kept) {
-            let keys = self.decisive(op.txn(), revision - 1, true);
+            let keys = self.decisive_keys(op.txn(), revision - 1, true);
             let mut conflicts = self.conflicts(&keys, gap, revision - 1, at);
             conflicts.add(gap, Alternatives::ANY);
             return Err(conflicts);
@@ -394,7 +396,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             .collect();
         if !mismatches.is_empty() {
             self.level(gap).chosen = Some(filler);
-            // One of them is enough.
+            // Any one mismatch refutes the choice. The smallest conflict set leaves the fewest gaps to revisit.
             let conflict_sets = mismatches
                 .into_iter()
                 .map(|(key, mismatch)| self.conflicts_for(key, mismatch, gap + 1, revision, at));
@@ -402,8 +404,9 @@ impl<'s, 'a> Attempt<'s, 'a> {
             self.level(gap).chosen = None;
             return Err(conflicts.unwrap_or_default());
         }
+        // A request takes effect only once. This is tested late, so that only a request that fits causes a conflict.
         if let Some(&other) = self.fills.get(&filler) {
-            // If the search goes back there, another one is tried, and this one is kept for here.
+            // If the search returns to the other gap, it should try another request there and leave this one.
             if known.makers[gap].is_none() {
                 self.search.preferred[gap] = Some(filler);
             }
@@ -412,7 +415,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             }
             return Err(ConflictSet::any([other, gap]));
         }
-        if !self.search.may_take(filler, &self.segment, self.takes) {
+        if !self.search.may_take(filler, &self.segment, self.may_steal) {
             self.wanted.insert(filler);
             return Err(ConflictSet::any([gap]));
         }
@@ -440,25 +443,25 @@ impl<'s, 'a> Attempt<'s, 'a> {
             }
             let before = frame.at(at).found();
             self.state.revert(before);
-            let (keys, oldest) = self.concern(entry.op.txn(), before);
+            let (keys, oldest) = self.keys_concerned(entry.op.txn(), before);
             self.fail(at, Mismatch::Entry(index), |state| {
                 state.difference(&entry.op, entry.ret.as_ref()?)
             });
             return Err(self.conflicts(&keys, next, oldest, at));
         }
-        self.look_back(next, until)?;
-        self.refusals(next, until)
+        self.check_historical_reads(next, until)?;
+        self.check_refusals(next, until)
     }
 
     /// Checks what later requests read of the revisions since the last gap.
-    fn look_back(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
+    fn check_historical_reads(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let (frame, facts) = (self.search.frame, self.search.facts);
         let begun_by = |revision| facts.past.partition_point(|past| past.revision < revision);
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
         for past in &facts.past[begun_by(begin)..begun_by(self.search.revision(next))] {
             self.search.steps += 1;
             if !self.state.is_valid_step(&past.op, &past.ret) {
-                let (keys, oldest) = self.concern(past.op.txn(), past.revision);
+                let (keys, oldest) = self.keys_concerned(past.op.txn(), past.revision);
                 let entry = frame.forced[past.at as usize];
                 self.fail(until, Mismatch::Entry(entry), |state| {
                     state.difference(&past.op, &past.ret)
@@ -478,7 +481,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Checks that each refusal between the gap before `next` and that one had a reason.
-    fn refusals(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
+    fn check_refusals(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
         let end = self.search.revision(next);
         for &refusal in &self.segment.refusals {
@@ -497,7 +500,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 // An operation that fills a gap cannot take effect after the last revision.
                 true => ConflictSet::any(self.segment.gaps.start..next),
                 false => {
-                    let (keys, oldest) = self.concern(Some(refused.txn), refused.first);
+                    let (keys, oldest) = self.keys_concerned(Some(refused.txn), refused.first);
                     self.conflicts(&keys, next, oldest, until)
                 }
             };
@@ -509,7 +512,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Returns the keys that a transaction concerns, and the oldest revision that it reads, if it finds a state of this
     /// revision. Without a transaction it is the end of a lease, which may concern every key.
-    fn concern(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, KeyAspect)>, u64) {
+    fn keys_concerned(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, KeyAspect)>, u64) {
         let facts = self.search.facts;
         let Some(txn) = txn else {
             return (
@@ -556,7 +559,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             let txn = chosen.and_then(|chosen| self.search.frame.act(chosen));
             if let Some(txn) = txn.filter(|txn| !txn.is_unconditional()) {
                 let (before, at) = (self.search.revision(gap) - 1, self.search.frame.gaps[gap].at);
-                let keys = self.decisive(Some(txn), before, true);
+                let keys = self.decisive_keys(Some(txn), before, true);
                 conflicts.extend(self.conflicts(&keys, gap, before, at));
             }
         }
@@ -601,7 +604,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Returns the keys that decide what a transaction does at a revision. Without a transaction it is the end of a
     /// lease, which may concern every key. If nothing was changed, they include those that could have been deleted.
-    fn decisive(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, KeyAspect)> {
+    fn decisive_keys(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, KeyAspect)> {
         let facts = self.search.facts;
         let Some(txn) = txn else {
             return (0..facts.keys.len() as u32)
@@ -670,7 +673,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
                     gap.revision > *required || puts.is_none_or(|puts| puts && *aspect == KeyAspect::Numbers)
                 }),
                 None => {
-                    let keys = self.decisive(txn, gap.revision - 1, false);
+                    let keys = self.decisive_keys(txn, gap.revision - 1, false);
                     require(&mut open, &keys, gap.revision - 1, gap.at);
                 }
             }

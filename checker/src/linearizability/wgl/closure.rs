@@ -6,11 +6,14 @@ use super::Wgl;
 use super::prepare::NONE;
 use crate::spec::Spec;
 
-/// Maximum number of nodes in a closure. With more, the search would not end in a lifetime.
-const NODES_MAX: usize = 1 << 16;
+/// Maximum number of attempts per state of a closure. With the default memory limit, they take well under a second.
+const ATTEMPTS_PER_STATE: usize = 128;
 
-/// Maximum number of attempts for one closure, well under a second.
-const ATTEMPTS_MAX: usize = 1 << 23;
+/// Returns the maximum number of states in a closure under a memory limit. It has an upper bound, since a closure
+/// cannot be interrupted when the time is over.
+pub(super) fn states_max(memory_bytes: u64) -> usize {
+    (memory_bytes >> 16).clamp(1 << 16, 1 << 22) as usize
+}
 
 /// A state that is reached by linearizing indeterminate operations only.
 #[derive(Debug)]
@@ -46,7 +49,8 @@ impl<S: Spec> Wgl<'_, S> {
         let mut by_state: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(here.state.fingerprint(), vec![0])]);
         let mut at = 0;
         while at < nodes.len() {
-            if nodes.len() > NODES_MAX || at * begun.len() > ATTEMPTS_MAX {
+            if nodes.len() > self.closure_states_max || at * begun.len() > ATTEMPTS_PER_STATE * self.closure_states_max
+            {
                 return None;
             }
             for &(class, begun) in &begun {
@@ -85,6 +89,7 @@ impl<S: Spec> Wgl<'_, S> {
                     self.note_needed(node.value, &node.classes);
                     continue;
                 }
+                // This test comes last: a class counts as missing only if one more of it would really have helped.
                 let used_here = node.classes.iter().filter(|&&used| used == class).count() as u32;
                 if self.used[class as usize] + used_here >= begun {
                     let top = self.path.len() - 1;

@@ -1,10 +1,10 @@
 //! Remembers the configurations that failed, and what they lacked.
 //!
-//! A configuration is (required operations linearized, state) and the number of indeterminate operations used, by
-//! class. When one fails, only the operations that were missed matter: an indeterminate operation that would have led
-//! on, had one of its class been left. So a failure records for each such class *from how many used ones on* it fails,
-//! its [`MissingOperations`]. Another configuration with the same operations linearized and the same state fails too if it has used
-//! as many of each class in the lack, whatever it has used of the others.
+//! A configuration consists of the required operations that are linearized, the state, and the number of indeterminate
+//! operations used from each class. When one fails, the only classes that matter are those of which one more operation
+//! would have helped. A failure records how many were used of each such class: its [`MissingOperations`], or *lack*.
+//! Another configuration with the same required operations and state fails too if it has used at least as many of those
+//! classes, whatever it has used of the others.
 //!
 //! The proof is an induction over the search. Each alternative of the configuration was refused for a reason that does
 //! not depend on what is used (the specification, real time, a value that nothing observes), or since a class was used
@@ -17,12 +17,12 @@
 
 use crate::linearizability::QuickMap;
 
-/// Missed classes, each with the number of used operations from which on it is missed. Sorted by class, without zeros.
+/// The classes that a failed configuration ran out of, each with the number that it had used. Sorted, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingOperations(Vec<(u32, u32)>);
 
 impl MissingOperations {
-    /// Adds a reason: `class` was missed, which is so wherever at least `used` of it are used.
+    /// Records that `class` runs out in every configuration that has used at least `used` of its operations.
     pub fn note(&mut self, class: u32, used: u32) {
         if used == 0 {
             return;
@@ -48,12 +48,12 @@ impl MissingOperations {
 }
 
 /// A stored [`MissingOperations`].
-type StoredShortage = Box<[(u32, u32)]>;
+type StoredFailure = Box<[(u32, u32)]>;
 
 /// All configurations that failed.
 #[derive(Debug, Default)]
 pub struct Failures {
-    by_key: QuickMap<u128, Vec<StoredShortage>>,
+    by_key: QuickMap<u128, Vec<StoredFailure>>,
     /// Failures that lacked nothing: no indeterminate operation saves them.
     outright: foldhash::HashSet<u128>,
     bytes: u64,
@@ -65,9 +65,9 @@ impl Failures {
         self.by_key.is_empty() && self.outright.is_empty()
     }
 
-    /// Returns the lack of a failure that condemns a configuration which has used `used` and one of each of `taken`, if
-    /// there is one.
-    pub fn condemns(&self, key: u128, used: &[u32], taken: &[u32]) -> Option<&[(u32, u32)]> {
+    /// Returns the missing operations of a known failure that also applies to this configuration, if there is one. The
+    /// configuration has used `used`, and one more of each class in `taken`.
+    pub fn rules_out(&self, key: u128, used: &[u32], taken: &[u32]) -> Option<&[(u32, u32)]> {
         if self.outright.contains(&key) {
             return Some(&[]);
         }
@@ -76,8 +76,8 @@ impl Failures {
             used[class as usize] + on_the_way
         };
         let failures = self.by_key.get(&key)?;
-        let condemns = |lack: &&[(u32, u32)]| lack.iter().all(|&(class, least)| used_of(class) >= least);
-        failures.iter().map(|lack| &**lack).find(condemns)
+        let applies = |lack: &&[(u32, u32)]| lack.iter().all(|&(class, least)| used_of(class) >= least);
+        failures.iter().map(|lack| &**lack).find(applies)
     }
 
     /// Remembers a failure, unless a more general one is known.
@@ -131,16 +131,22 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_condemns_what_has_used_as_much_of_what_it_lacked() {
+    fn a_failure_rules_out_what_has_used_as_much_of_what_it_lacked() {
         let mut failures = Failures::default();
         failures.remember(1, &lack(&[(2, 1), (0, 2)]));
-        assert!(failures.condemns(1, &[2, 0, 1], &[]).is_some());
-        assert!(failures.condemns(1, &[2, 9, 0], &[2]).is_some(), "what is taken counts");
+        assert!(failures.rules_out(1, &[2, 0, 1], &[]).is_some());
         assert!(
-            failures.condemns(1, &[1, 9, 1], &[2]).is_none(),
+            failures.rules_out(1, &[2, 9, 0], &[2]).is_some(),
+            "what is taken counts"
+        );
+        assert!(
+            failures.rules_out(1, &[1, 9, 1], &[2]).is_none(),
             "one of class 0 is left"
         );
-        assert!(failures.condemns(3, &[9, 9, 9], &[]).is_none(), "another configuration");
+        assert!(
+            failures.rules_out(3, &[9, 9, 9], &[]).is_none(),
+            "another configuration"
+        );
     }
 
     #[test]
@@ -152,7 +158,7 @@ mod tests {
         failures.remember(1, &lack(&[(1, 2), (3, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
         failures.remember(1, &MissingOperations::default());
-        assert_eq!(failures.condemns(1, &[0, 0], &[]), Some(&[][..]));
+        assert_eq!(failures.rules_out(1, &[0, 0], &[]), Some(&[][..]));
     }
 
     #[test]

@@ -76,12 +76,15 @@ pub struct Wgl<'a, S: Spec> {
     steps: u64,
     deepest: usize,
     hard_spot: HardSpot,
-    /// True if a closure exceeded its limits. The search cannot go on then, and reports it as a lack of memory.
+    /// Maximum number of states in one closure.
+    closure_states_max: usize,
+    /// True if a closure had more states. The search cannot go on then, and reports it as a lack of memory.
     overflowed: bool,
     // Reused, so that a step allocates nothing.
     open: Vec<u32>,
+    /// By class of identical operations: the last scan of the open operations that met one.
     twin_seen: Vec<u64>,
-    look: u64,
+    scan: u64,
 }
 
 /// A configuration on the path, and the alternatives that were tried from it.
@@ -163,15 +166,25 @@ impl<'a, S: Spec> Wgl<'a, S> {
             used: vec![0; prepared.unknown.len()],
             used_classes: Vec::new(),
             failures: Failures::default(),
+            // No order can explain a read of a value that nothing writes.
             answer: phantom.map(|_| Answer::NotLinearizable),
             steps: 0,
             deepest: 0,
             hard_spot,
+            closure_states_max: closure::states_max(0),
             overflowed: false,
             open: Vec::new(),
             twin_seen: vec![0; partition.entries.len()],
-            look: 0,
+            scan: 0,
             prepared,
+        }
+    }
+
+    /// Allows closures as large as a memory limit does, so that raising the limit helps a search that overflowed.
+    pub(crate) fn with_memory_limit(self, bytes: u64) -> Self {
+        Self {
+            closure_states_max: closure::states_max(bytes),
+            ..self
         }
     }
 
@@ -185,8 +198,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Puts the required operations that may be linearized next into `open`, in order of their ends, and of identical
     /// ones only the first. Returns the moment before which a call must lie.
-    fn look_around(&mut self) -> u64 {
-        self.look += 1;
+    fn collect_open(&mut self) -> u64 {
+        self.scan += 1;
         self.open.clear();
         for index in 0..self.opens.last().len() {
             let r = self.opens.last()[index];
@@ -197,20 +210,21 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.opens.deadline()
     }
 
-    /// Returns true if an identical operation was met since `look` last changed, and marks this one as met.
+    /// Returns true if an identical operation was met since `scan` last changed, and marks this one as met.
     fn has_twin_before(&mut self, r: u32) -> bool {
         let seen = &mut self.twin_seen[self.prepared.required[r as usize].twin as usize];
-        std::mem::replace(seen, self.look) == self.look
+        std::mem::replace(seen, self.scan) == self.scan
     }
 
     /// Goes to the next configuration from the last one on the path; returns false if there is none left. Also returns
     /// true if the search overflowed, since then nothing is known of this configuration.
-    fn go_on(&mut self) -> bool {
+    fn descend(&mut self) -> bool {
         let top = self.path.len() - 1;
         match self.path[top].tried {
             TriedAlternatives::All { .. } => return false,
             TriedAlternatives::Nothing => {
                 self.steps += 1;
+                // Reads come before the lookup, so that paths which differ only in the order of reads share one key.
                 if self.linearize_reads() {
                     return true;
                 }
@@ -226,7 +240,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             TriedAlternatives::Directly { .. } | TriedAlternatives::Indeterminate { .. } => {}
         }
         if let TriedAlternatives::Directly { leading, below } = self.path[top].tried {
-            if self.go_on_directly(leading, below) {
+            if self.descend_by_required(leading, below) {
                 return true;
             }
             // Node 0 of the closure is the configuration itself.
@@ -235,9 +249,9 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if let TriedAlternatives::Indeterminate { node, below } = self.path[top].tried
             && !self.prepared.unknown.is_empty()
         {
-            let deadline = self.look_around();
+            let deadline = self.collect_open();
             let open = std::mem::take(&mut self.open);
-            let has_advanced = self.go_on_indeterminate(node, below, &open, deadline);
+            let has_advanced = self.descend_by_indeterminate(node, below, &open, deadline);
             self.open = open;
             if has_advanced {
                 return true;
@@ -249,22 +263,22 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Goes on by linearizing one more required operation, from `below` on: first those that make the awaited value, if
     /// `leading` is true, then the others.
-    fn go_on_directly(&mut self, mut leading: bool, mut below: u32) -> bool {
+    fn descend_by_required(&mut self, mut leading: bool, mut below: u32) -> bool {
         let top = self.path.len() - 1;
         let (base, value) = (self.path[top].state.clone(), self.path[top].value);
         let awaited = self.awaited(value);
         leading &= awaited != NONE;
         loop {
-            self.look += 1;
+            self.scan += 1;
             for index in 0..self.opens.last().len() {
                 let r = self.opens.last()[index];
                 let leads = awaited != NONE && self.required(r).makes == awaited;
-                if leads != leading || self.is_elsewhere(value, r) || self.has_twin_before(r) || r < below {
+                if leads != leading || self.observes_other_value(value, r) || self.has_twin_before(r) || r < below {
                     continue;
                 }
                 if let Some((state, value)) = self.try_next(&base, value, &[], r) {
                     self.path[top].tried = TriedAlternatives::Directly { leading, below: r + 1 };
-                    self.go_to(Vec::new(), r, state, value);
+                    self.push_configuration(Vec::new(), r, state, value);
                     return true;
                 }
             }
@@ -277,7 +291,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Goes on by linearizing indeterminate operations, then a required one: from the `node`-th state on that they lead
     /// to, and there from `below` on. Also returns true if there are too many such states.
-    fn go_on_indeterminate(&mut self, node: usize, mut below: u32, open: &[u32], deadline: u64) -> bool {
+    fn descend_by_indeterminate(&mut self, node: usize, mut below: u32, open: &[u32], deadline: u64) -> bool {
         let top = self.path.len() - 1;
         let Some(nodes) = self.closure(deadline) else {
             self.overflowed = true;
@@ -294,7 +308,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                         node: index,
                         below: r + 1,
                     };
-                    self.go_to(from.classes.clone(), r, state, value);
+                    self.push_configuration(from.classes.clone(), r, state, value);
                     return true;
                 }
             }
@@ -319,7 +333,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let top = self.path.len() - 1;
         let reads_before = self.reads.len();
         let mut opens = std::mem::take(&mut self.opens);
-        let lets_in = opens.retain_last(|r| {
+        let opens_more = opens.retain_last(|r| {
             let fits = self.is_read_that_fits(r);
             if fits {
                 self.reads.push(r);
@@ -333,13 +347,15 @@ impl<'a, S: Spec> Wgl<'a, S> {
             self.count_required(r, -1);
             self.path[top].linearized ^= self.required(r).number();
         }
-        lets_in || self.opens.last().is_empty()
+        opens_more || self.opens.last().is_empty()
     }
 
     /// Returns true if a required operation is a read that is legal in the last configuration.
     fn is_read_that_fits(&self, r: u32) -> bool {
         let frame = &self.path[self.path.len() - 1];
-        self.required(r).reads && !self.is_elsewhere(frame.value, r) && self.entry(r).step(&mut frame.state.clone())
+        self.required(r).reads
+            && !self.observes_other_value(frame.value, r)
+            && self.entry(r).step(&mut frame.state.clone())
     }
 
     /// Returns true if the last configuration failed before. That was already checked if it linearized no reads.
@@ -349,8 +365,9 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if self.failures.is_empty() || frame.reads_before == self.reads.len() {
             return false;
         }
-        let key = frame.linearized ^ self.number_of(&frame.state, None);
-        let Some(lack) = self.failures.condemns(key, &self.used, &[]) else {
+        // Indeterminate operations are not part of the key: a failure says itself which of them it depends on.
+        let key = frame.linearized ^ self.state_key(&frame.state, None);
+        let Some(lack) = self.failures.rules_out(key, &self.used, &[]) else {
             return false;
         };
         self.path[top].lack.note_after(&[], lack);
@@ -358,7 +375,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Returns true if a required operation observes another value than `value`, which is cheaper than trying it.
-    fn is_elsewhere(&self, value: u32, r: u32) -> bool {
+    fn observes_other_value(&self, value: u32, r: u32) -> bool {
         let observes = self.required(r).observes;
         observes != value && observes != NONE && self.prepared.values.is_some()
     }
@@ -367,7 +384,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// `indeterminate`; `None` if that is illegal or known to lead nowhere.
     fn try_next(&mut self, state: &S, value: u32, indeterminate: &[u32], r: u32) -> Option<(S, u32)> {
         self.steps += 1;
-        if self.is_elsewhere(value, r) {
+        if self.observes_other_value(value, r) {
             return None;
         }
         let mut next = state.clone();
@@ -382,14 +399,15 @@ impl<'a, S: Spec> Wgl<'a, S> {
             return None;
         }
         let next_value = if makes == NONE { value } else { makes };
+        // Overwriting a value that nothing can write again would strand the reads of it that are still to come.
         if next_value != value && self.is_still_needed(value, u32::from(observes == value), indeterminate) {
             self.note_needed(value, indeterminate);
             return None;
         }
         if !self.failures.is_empty() {
             let top = self.path.len() - 1;
-            let key = self.path[top].linearized ^ self.required(r).number() ^ self.number_of(&next, Some(r));
-            if let Some(lack) = self.failures.condemns(key, &self.used, indeterminate) {
+            let key = self.path[top].linearized ^ self.required(r).number() ^ self.state_key(&next, Some(r));
+            if let Some(lack) = self.failures.rules_out(key, &self.used, indeterminate) {
                 self.path[top].lack.note_after(indeterminate, lack);
                 return None;
             }
@@ -398,7 +416,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Returns the key of a state of the last configuration, or of one that it leads to by linearizing `linearized`.
-    fn number_of(&self, state: &S, linearized: Option<u32>) -> u128 {
+    fn state_key(&self, state: &S, linearized: Option<u32>) -> u128 {
         match &self.unobserved {
             Some(unobserved) if unobserved.is_dead(state, &self.opens, linearized) => DEAD,
             _ => state.fingerprint(),
@@ -443,7 +461,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Linearizes operations, and appends the configuration after them to the path.
-    fn go_to(&mut self, indeterminate: Vec<u32>, r: u32, state: S, value: u32) {
+    fn push_configuration(&mut self, indeterminate: Vec<u32>, r: u32, state: S, value: u32) {
         for &class in &indeterminate {
             if self.used[class as usize] == 0 {
                 self.used_classes.push(class);
@@ -494,11 +512,12 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Removes the last configuration from the path, since it failed; returns false if it was the first.
-    fn back_up(&mut self) -> bool {
+    fn backtrack(&mut self) -> bool {
         self.note_dead_end();
         let Some(frame) = self.path.pop() else { return false };
+        // A failure that was looked up is stored already.
         if frame.tried != (TriedAlternatives::All { is_known: true }) {
-            let key = frame.linearized ^ self.number_of(&frame.state, None);
+            let key = frame.linearized ^ self.state_key(&frame.state, None);
             self.failures.remember(key, &frame.lack);
         }
         while self.reads.len() > frame.reads_before {
@@ -510,6 +529,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             return false;
         };
         let Some(taken) = before.taken.take() else { return false };
+        // The parent fails for its children's reasons too, or a later lookup would prune a path that has them left.
         before.lack.note_after(&taken.indeterminate, frame.lack.as_slice());
         self.opens.take_back();
         self.count_required(taken.required, 1);
@@ -538,6 +558,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         }
     }
 
+    /// Records the deepest dead end, since the violation is usually there and not where the search finally stops.
     fn note_dead_end(&mut self) {
         let linearized = self.path.len() + self.reads.len();
         if linearized <= self.deepest {
@@ -589,7 +610,7 @@ impl<S: Spec> Search for Wgl<'_, S> {
         while self.answer.is_none() && !self.overflowed {
             if self.opens.last().is_empty() {
                 self.answer = Some(Answer::Linearizable(self.order()));
-            } else if !self.go_on() && !self.back_up() {
+            } else if !self.descend() && !self.backtrack() {
                 self.answer = Some(Answer::NotLinearizable);
             } else if self.steps >= until {
                 return None;

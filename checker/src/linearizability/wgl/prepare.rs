@@ -21,7 +21,7 @@ pub struct IndexedPartition {
     /// Their numbers, in order of their calls.
     pub by_call: Vec<u32>,
     /// The indeterminate entries, with equal operations grouped.
-    pub unknown: Vec<Unknown>,
+    pub unknown: Vec<IndeterminateClass>,
     /// True if an operation adds to the current value.
     pub grows: bool,
     /// The makers and observers of each value; `None` if the effect of an operation is not known.
@@ -57,10 +57,10 @@ impl RequiredOperation {
     }
 }
 
-/// Equal indeterminate operations. They are linearized in order of call, which loses nothing: wherever a later one may
-/// stand, an earlier one may stand in its place.
+/// Equal indeterminate operations. They are linearized in order of call. This loses no order, since none of them
+/// has an end, so an earlier one can always take the place of a later one.
 #[derive(Debug)]
-pub struct Unknown {
+pub struct IndeterminateClass {
     /// Indexes into the partition's entries, in order of call.
     pub entries: Vec<u32>,
     /// Their calls.
@@ -111,9 +111,9 @@ impl IndexedPartition {
         let mut known = true;
         let (mut any_but_one, mut grows) = (false, false);
         let mut required = Vec::with_capacity(partition.entries.len());
-        let mut unknown: Vec<Unknown> = Vec::new();
+        let mut unknown: Vec<IndeterminateClass> = Vec::new();
         let mut compared: Vec<u32> = Vec::new();
-        // The properties of each pair of an operation and a result that do not depend on its position.
+        // Operations with the same input and result are classified once, and share an entry here.
         let mut kinds: Vec<RequiredOperation> = Vec::new();
         let mut twins: QuickMap<(&S::Op, &Option<S::Ret>), u32> = QuickMap::default();
         let mut classes: QuickMap<&S::Op, usize> = QuickMap::default();
@@ -136,14 +136,14 @@ impl IndexedPartition {
             });
             let kind = kinds[twin as usize];
             if let Some(end) = entry.end {
-                // Without a result it is open whether the comparison held, and so is the value that it makes.
+                // A compare-and-set without a result may or may not have written, so values cannot be tracked.
                 known &= entry.ret.is_some() || kind.observes == NONE || kind.makes == NONE;
                 let entry = index as u32;
                 required.push(RequiredOperation { entry, end, ..kind });
             } else if !kind.reads {
                 // An indeterminate read changes nothing and says nothing.
                 let class = *classes.entry(&entry.op).or_insert_with(|| {
-                    unknown.push(Unknown {
+                    unknown.push(IndeterminateClass {
                         entries: Vec::new(),
                         calls: Vec::new(),
                         makes: kind.makes,
