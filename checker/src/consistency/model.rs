@@ -70,6 +70,58 @@ static MORE: [Details; 5] = [
     },
 ];
 
+/// Other names in Elle for models that are checked here. A history shows only what its transactions read, so it cannot
+/// tell view or one-copy serializability from conflict serializability.
+const ELLE_ALIASES: [(&str, Consistency); 4] = [
+    ("view-serializable", Consistency::Serializable),
+    ("1sr", Consistency::Serializable),
+    ("strict-1sr", Consistency::StrictSerializable),
+    ("session-serializable", Consistency::StrongSessionSerializable),
+];
+
+/// The models of Elle that are not checked here, each between the closest weaker and stronger one that is. Source: the
+/// hierarchy in Elle's `src/elle/consistency_model.clj`.
+const ELLE_ONLY: [(&[&str], [&str; 2]); 9] = [
+    (&["monotonic-atomic-view"], ["read-committed", "read-atomic"]),
+    (
+        &[
+            "cursor-stability",
+            "pl-cs",
+            "monotonic-view",
+            "pl-2l",
+            "monotonic-snapshot-read",
+            "pl-msr",
+            "consistent-view",
+            "pl-2+",
+            "forward-consistent-view",
+            "pl-fcv",
+        ],
+        ["read-committed", "snapshot-isolation"],
+    ),
+    (&["update-serializable", "pl-3u"], ["read-committed", "serializable"]),
+    (&["rola", "update-atomic"], ["read-atomic", "snapshot-isolation"]),
+    (
+        &["prefix", "parallel-snapshot-isolation"],
+        ["causal", "strong-session-snapshot-isolation"],
+    ),
+    (
+        &["strong-session-read-uncommitted", "strong-session-pl-1"],
+        ["read-uncommitted", "strong-session-read-atomic"],
+    ),
+    (
+        &["strong-session-read-committed", "strong-session-pl-2"],
+        ["read-committed", "strong-session-read-atomic"],
+    ),
+    (
+        &["strong-read-uncommitted", "strong-pl-1"],
+        ["read-uncommitted", "strong-snapshot-isolation"],
+    ),
+    (
+        &["strong-read-committed", "strong-pl-2"],
+        ["read-committed", "strong-snapshot-isolation"],
+    ),
+];
+
 impl ConsistencyModel {
     /// Returns all models.
     pub fn all() -> impl Iterator<Item = Self> {
@@ -81,8 +133,21 @@ impl ConsistencyModel {
     pub fn named(name: &str) -> Option<Self> {
         let is_named = |known: &&str| known.eq_ignore_ascii_case(name.trim_start_matches(':'));
         let more = MORE.iter().find(|details| details.names.iter().any(is_named));
+        let alias = || {
+            ELLE_ALIASES
+                .iter()
+                .find(|(alias, _)| is_named(alias))
+                .map(|(_, model)| *model)
+        };
         more.map(|details| details.model)
-            .or_else(|| Consistency::named(name).map(Self::Basic))
+            .or_else(|| Consistency::named(name).or_else(alias).map(Self::Basic))
+    }
+
+    /// For a model of Elle that cannot be checked, returns the closest weaker model and the closest stronger one.
+    pub fn closest_to(name: &str) -> Option<[Self; 2]> {
+        let is_named = |known: &&str| known.eq_ignore_ascii_case(name.trim_start_matches(':'));
+        let (_, [weaker, stronger]) = ELLE_ONLY.iter().find(|(names, _)| names.iter().any(is_named))?;
+        Some([Self::named(weaker)?, Self::named(stronger)?])
     }
 
     fn details(self) -> Option<&'static Details> {
@@ -149,5 +214,22 @@ impl From<Consistency> for ConsistencyModel {
 impl fmt::Display for ConsistencyModel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_model_of_elle_is_either_known_or_between_two_known_ones() {
+        for name in ELLE_ONLY.iter().flat_map(|(names, _)| *names) {
+            assert!(
+                ConsistencyModel::named(name).is_none() && ConsistencyModel::closest_to(name).is_some(),
+                "{name}"
+            );
+        }
+        assert_eq!(ConsistencyModel::named(":1SR"), Some(Consistency::Serializable.into()));
+        assert_eq!(ConsistencyModel::closest_to("serializable"), None);
     }
 }

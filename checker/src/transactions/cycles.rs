@@ -97,9 +97,9 @@ fn stages() -> impl Iterator<Item = Stage> {
 /// The edges that count if each read returns committed values.
 const OF_COMMITTED: u16 = kind::WW | kind::WW_ON | kind::WR | kind::BY_LATER_READ;
 /// The edges that count if each transaction reads from one snapshot.
-const OF_SNAPSHOTS: u16 = kind::DEPENDENCIES | kind::FIRST_WINS | kind::BY_SNAPSHOT;
+const OF_SNAPSHOTS: u16 = kind::DEPENDENCIES | kind::FIRST_WINS;
 /// The edges that count if one order explains everything.
-const OF_ORDER: u16 = kind::DEPENDENCIES | kind::BY_SNAPSHOT | kind::BY_ORDER;
+const OF_ORDER: u16 = kind::DEPENDENCIES;
 
 /// Returns the view of the graph in which any cycle violates the model.
 pub(super) fn view_of(model: Consistency) -> View {
@@ -194,7 +194,7 @@ struct Search<'a> {
     times: &'a Times,
     /// The last search that visited each state, which is a node and a flag.
     seen: Vec<u32>,
-    came: Vec<ParentEdge>,
+    parents: Vec<ParentEdge>,
     stamp: u32,
     queue: VecDeque<(u32, u32)>,
     /// Stack for following helper nodes within one step.
@@ -208,7 +208,7 @@ impl<'a> Search<'a> {
             graph,
             times,
             seen: vec![0; 2 * graph.nodes()],
-            came: vec![ParentEdge::default(); 2 * graph.nodes()],
+            parents: vec![ParentEdge::default(); 2 * graph.nodes()],
             stamp: 0,
             queue: VecDeque::new(),
             through: Vec::new(),
@@ -268,7 +268,7 @@ impl<'a> Search<'a> {
                 let by_itself = node == start && (stage.rule != CycleRule::NoneAdjacent || flag == 0);
                 let length = cost + u32::from(by_time);
                 if (by_time || by_itself) && length <= limit {
-                    return Some(self.way(first, state, by_time));
+                    return Some(self.path(first, state, by_time));
                 }
             }
             if (is_first || node != start) && cost < limit {
@@ -306,7 +306,7 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 self.seen[to as usize] = self.stamp;
-                self.came[to as usize] = ParentEdge {
+                self.parents[to as usize] = ParentEdge {
                     from: state,
                     kind: edge.kind,
                     key: edge.key,
@@ -321,19 +321,19 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the edges on the path from the first state to the last, with a real-time edge back if `is_timed`.
-    fn way(&self, first: u32, last: u32, is_timed: bool) -> Vec<Step> {
+    fn path(&self, first: u32, last: u32, is_timed: bool) -> Vec<Step> {
         let mut steps: Vec<Step> = Vec::new();
         let mut state = last;
         let mut to = last / 2;
         loop {
-            let came = self.came[state as usize];
-            state = came.from;
+            let parent = self.parents[state as usize];
+            state = parent.from;
             if !self.graph.is_helper(state / 2) {
                 steps.push(Step {
                     from: state / 2,
                     to,
-                    kind: came.kind,
-                    key: came.key,
+                    kind: parent.kind,
+                    key: parent.key,
                 });
                 to = state / 2;
             }
@@ -355,7 +355,7 @@ impl<'a> Search<'a> {
 }
 
 /// Merges consecutive edges of one client.
-fn merged(steps: Vec<Step>) -> Vec<Step> {
+pub(super) fn merged(steps: Vec<Step>) -> Vec<Step> {
     let mut merged: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps {
         match merged.last_mut() {
@@ -381,12 +381,11 @@ fn class(steps: &[Step]) -> AnomalyClass {
     let rests_on = |kinds: u16| steps.iter().any(|step| step.kind & kinds != 0);
     let reads = steps.iter().any(|step| step.kind & kind::WR != 0);
     // If the order of two writes follows from a later read, that read would otherwise have missed one of them.
-    let missed = match rests_on(kind::FIRST_WINS | kind::BY_SNAPSHOT | kind::BY_TIME | kind::BY_PROCESS) {
+    let missed = match rests_on(kind::FIRST_WINS | kind::BY_TIME | kind::BY_PROCESS) {
         true => missed.max(1),
         false => missed,
     };
     let which = match missed {
-        _ if rests_on(kind::BY_ORDER) => 4,
         0 if !reads => 0,
         0 => 1,
         1 => 2,

@@ -7,6 +7,7 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Value};
 
 use super::parse::{Kind, Transactions};
+use crate::consistency::Consistency;
 use crate::explain::{client, if_any, seconds};
 
 /// An anomaly without a cycle.
@@ -14,6 +15,8 @@ use crate::explain::{client, if_any, seconds};
 pub(super) struct DirectAnomaly {
     /// The name of the anomaly.
     pub class: AnomalyClass,
+    /// The weakest model that forbids it.
+    pub weakest: Consistency,
     /// The key that it concerns.
     pub key: u32,
     /// The transactions that show it, as indexes into the operations.
@@ -27,8 +30,8 @@ pub(super) struct DirectAnomalies<'p> {
     parsed: &'p Transactions<'p>,
     /// The anomalies to report.
     pub found: Vec<DirectAnomaly>,
-    /// The number of anomalies of each class.
-    pub counts: BTreeMap<AnomalyClass, usize>,
+    /// The number of anomalies, by class and by the weakest model that forbids them.
+    counts: BTreeMap<(AnomalyClass, Consistency), usize>,
     max: usize,
 }
 
@@ -43,13 +46,62 @@ impl<'p> DirectAnomalies<'p> {
         }
     }
 
+    /// Returns the number of anomalies of each class that a model forbids.
+    pub(super) fn forbidden_by(&self, model: Consistency) -> BTreeMap<AnomalyClass, usize> {
+        let mut forbidden = BTreeMap::new();
+        for ((class, _), count) in self.counts.iter().filter(|((_, weakest), _)| model.implies(*weakest)) {
+            *forbidden.entry(*class).or_default() += count;
+        }
+        forbidden
+    }
+
+    /// Returns the number of all anomalies.
+    pub(super) fn count(&self) -> usize {
+        self.counts.values().sum()
+    }
+
     /// Adds an anomaly.
     pub(super) fn add(&mut self, class: AnomalyClass, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
-        let count = self.counts.entry(class).or_insert(0);
+        let mut models = Consistency::OF_TRANSACTIONS.into_iter();
+        let weakest = models.find(|model| model.forbids(class));
+        self.push(
+            (class, weakest.expect("some model forbids it")),
+            key,
+            operations,
+            sentence,
+        );
+    }
+
+    /// Adds a read that contradicts the order of a transaction's own steps: it misses an earlier write of the same
+    /// transaction, or shows a later one. Read committed allows two reads to differ, but not this (Adya 1999).
+    pub(super) fn own_write(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
+        self.push(
+            (AnomalyClass::Internal, Consistency::ReadCommitted),
+            key,
+            operations,
+            sentence,
+        );
+    }
+
+    /// Like [`Self::own_write`], for a read by that same transaction. The sentence goes on as in [`Self::read`].
+    pub(super) fn own_read(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> String) {
+        let parsed = self.parsed;
+        self.own_write(key, &[reader], || describe_read(parsed, reader, key, &rest()));
+    }
+
+    fn push(
+        &mut self,
+        (class, weakest): (AnomalyClass, Consistency),
+        key: u32,
+        operations: &[u32],
+        sentence: impl FnOnce() -> String,
+    ) {
+        let count = self.counts.entry((class, weakest)).or_insert(0);
         *count += 1;
         if *count <= self.max {
             self.found.push(DirectAnomaly {
                 class,
+                weakest,
                 key,
                 operations: operations.to_vec(),
                 sentence: sentence(),
@@ -60,9 +112,7 @@ impl<'p> DirectAnomalies<'p> {
     /// Adds a wrong read by the last of `operations`. The sentence names it and the key, and goes on with `rest`.
     pub(super) fn read(&mut self, class: AnomalyClass, key: u32, operations: &[u32], rest: impl FnOnce() -> String) {
         let (parsed, reader) = (self.parsed, operations[operations.len() - 1]);
-        let name = parsed.keys[key as usize];
-        let sentence = || format!("{} read {name} {}.", describe_first(parsed, reader), rest());
-        self.add(class, key, operations, sentence);
+        self.add(class, key, operations, || describe_read(parsed, reader, key, &rest()));
     }
 
     /// Adds a lost update if several `operations` read the same `state` of a key and then changed it.
@@ -83,6 +133,14 @@ impl<'p> DirectAnomalies<'p> {
             format!("{both} read {name} as {state} and then {did} to it, so neither saw the other's write.{more}")
         });
     }
+}
+
+fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -> String {
+    format!(
+        "{} read {} {rest}.",
+        describe_first(parsed, reader),
+        parsed.keys[key as usize]
+    )
 }
 
 /// Describes a transaction for people.

@@ -4,7 +4,11 @@
 //! helper, and "ended before the other began" a chain of them. So the number of edges is linear in the number of steps,
 //! not in the number of pairs of transactions.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::iter;
+
+use super::groups::Groups;
 
 /// Kinds of edges.
 pub(crate) mod kind {
@@ -32,15 +36,13 @@ pub(crate) mod kind {
     pub const FIRST_WINS: u16 = 1 << 9;
     /// A flag: this edge only exists if each transaction reads from one snapshot.
     pub const BY_SNAPSHOT: u16 = 1 << 10;
-    /// A flag: this edge only exists if one order of all transactions explains everything.
-    pub const BY_ORDER: u16 = 1 << 11;
 
     /// A flag: the target saw the write only in a later read, after a different first one. If each transaction reads
     /// from one snapshot, that is an anomaly by itself and says nothing about the order.
     pub const BY_LATER_READ: u16 = 1 << 12;
 
     /// All flags.
-    pub const BESIDE: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_ORDER | BY_LATER_READ;
+    pub const BESIDE: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_LATER_READ;
 
     /// Any dependency.
     pub const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
@@ -104,43 +106,11 @@ impl Builder {
         }
     }
 
-    /// Returns the number of edges.
-    pub(crate) fn len(&self) -> usize {
-        self.edges.len()
-    }
-
-    /// Removes all edges but the first ones.
-    pub(crate) fn truncate(&mut self, edges: usize) {
-        self.edges.truncate(edges);
-    }
-
     /// Builds the graph.
     pub(crate) fn build(&self) -> Graph {
-        self.build_first(self.edges.len())
-    }
-
-    /// Builds the graph of the first `count` edges.
-    pub(crate) fn build_first(&self, count: usize) -> Graph {
-        let given = &self.edges[..count];
-        let nodes = self.nodes as usize;
-        let mut begins = vec![0u32; nodes + 1];
-        for &(from, _) in given {
-            begins[from as usize + 1] += 1;
-        }
-        for node in 0..nodes {
-            begins[node + 1] += begins[node];
-        }
-        let mut next = begins.clone();
-        let mut edges = vec![Edge::default(); count];
-        for &(from, edge) in given {
-            let at = &mut next[from as usize];
-            edges[*at as usize] = edge;
-            *at += 1;
-        }
         Graph {
             transactions: self.transactions,
-            begins,
-            edges,
+            edges: Groups::new(self.nodes as usize, || self.edges.iter().copied()),
         }
     }
 }
@@ -149,19 +119,18 @@ impl Builder {
 pub(crate) struct Graph {
     /// The number of nodes that are transactions; they come first.
     pub transactions: u32,
-    begins: Vec<u32>,
-    edges: Vec<Edge>,
+    edges: Groups<Edge>,
 }
 
 impl Graph {
     /// Returns the number of nodes, including helpers.
     pub(crate) fn nodes(&self) -> usize {
-        self.begins.len() - 1
+        self.edges.len()
     }
 
     /// Returns the edges that leave a node.
     pub(crate) fn edges(&self, node: u32) -> &[Edge] {
-        &self.edges[self.begins[node as usize] as usize..self.begins[node as usize + 1] as usize]
+        self.edges.get(node)
     }
 
     /// Returns whether a node is a helper.
@@ -307,29 +276,27 @@ pub(crate) fn components(graph: &Graph, view: View) -> Components {
     }
 }
 
-/// Returns the number of predecessors of each state.
-pub(super) fn waits(graph: &Graph, view: View) -> Vec<u32> {
+/// Returns all states in a topological order (Kahn 1962); none if there is a cycle. Where the edges leave a choice, the
+/// state with the lower `priority` comes first.
+pub(super) fn topological_by(graph: &Graph, view: View, priority: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
     let mut waits = vec![0u32; graph.nodes() * if view.is_split { 2 } else { 1 }];
-    for state in 0..waits.len() as u32 {
+    let states = 0..waits.len() as u32;
+    for state in states.clone() {
         successors(graph, view, state).for_each(|to| waits[to as usize] += 1);
     }
-    waits
-}
-
-/// Returns all states in a topological order (Kahn 1962); none if there is a cycle.
-pub(super) fn topological(graph: &Graph, view: View) -> Option<Vec<u32>> {
-    let mut waits = waits(graph, view);
-    let is_ready = |state: &u32| waits[*state as usize] == 0;
-    let mut order: Vec<u32> = (0..waits.len() as u32).filter(is_ready).collect();
-    for at in 0..waits.len() {
-        for to in successors(graph, view, *order.get(at)?) {
+    let entry = |state: u32| Reverse((priority(state), state));
+    let mut ready: BinaryHeap<_> = states.filter(|state| waits[*state as usize] == 0).map(entry).collect();
+    let mut order = Vec::with_capacity(waits.len());
+    while let Some(Reverse((_, state))) = ready.pop() {
+        order.push(state);
+        for to in successors(graph, view, state) {
             waits[to as usize] -= 1;
             if waits[to as usize] == 0 {
-                order.push(to);
+                ready.push(entry(to));
             }
         }
     }
-    Some(order)
+    (order.len() == waits.len()).then_some(order)
 }
 
 /// Returns the successors of a state; see [`successor`].

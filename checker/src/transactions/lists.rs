@@ -2,8 +2,8 @@
 //!
 //! Every element is appended once, so a read of a list names all transactions that wrote it, in order. The longest read
 //! of a key is its version order, as far as it was seen; elements that are not in it were appended later, in an unknown
-//! order on which nothing depends. So nothing is guessed, and a history whose graph has no cycle has an order that
-//! explains it.
+//! order. No serial order depends on it, so a history whose graph has no cycle is serializable. Snapshot isolation also
+//! forbids two such appends to overlap, which [`super::versions`] decides.
 //!
 //! A key with contradictory reads has no version order. Only its wr dependencies are used.
 
@@ -12,10 +12,12 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Value};
 
+use super::accesses::{Accesses, INITIAL};
 use super::direct::{DirectAnomalies, ELEMENTS_MAX, describe, describe_first, shown, shown_list};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
 use super::parse::{Step, Transactions};
+use crate::consistency::Consistency;
 
 /// Maximum number of missed transactions that are considered. A correct history has no more, since they were
 /// concurrent; in any other, a missing edge never causes a false alarm.
@@ -49,10 +51,10 @@ struct ExternalRead {
 pub(super) struct Lists<'a, 'p> {
     parsed: &'p Transactions<'a>,
     keys: Vec<Key<'a>>,
-    outside: Vec<ExternalRead>,
+    external: Vec<ExternalRead>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the transaction that appended
     /// the last element.
-    again: Vec<(u32, u32, u32)>,
+    repeated: Vec<(u32, u32, u32)>,
     /// True for indeterminate operations whose effect was seen.
     pub seen: Vec<bool>,
 }
@@ -63,12 +65,12 @@ impl<'a, 'p> Lists<'a, 'p> {
         let mut lists = Self {
             parsed,
             keys: longest(parsed),
-            outside: Vec::new(),
-            again: Vec::new(),
+            external: Vec::new(),
+            repeated: Vec::new(),
             seen: vec![false; parsed.operations.len()],
         };
         for number in 0..lists.keys.len() {
-            lists.look_up(number, anomalies);
+            lists.find_writers(number, anomalies);
         }
         let mut views = vec![View::default(); lists.keys.len()];
         for operation in 0..parsed.operations.len() {
@@ -82,7 +84,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Finds the writers of the longest read of a key.
-    fn look_up(&mut self, number: usize, anomalies: &mut DirectAnomalies) {
+    fn find_writers(&mut self, number: usize, anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
         let key = &mut self.keys[number];
         for (at, element) in key.longest.iter().enumerate() {
@@ -132,35 +134,29 @@ impl<'a, 'p> Lists<'a, 'p> {
         let parsed = self.parsed;
         for step in parsed.steps(operation as usize) {
             match *step {
-                Step::Write { key, value } => views[key as usize].appended.push(value),
+                Step::Write { key, value } => views[key as usize].append(parsed, anomalies, operation, (key, value)),
                 Step::Read { key, value } => {
                     let list = value.map_or(&[][..], |read| read.elements);
                     let view = &mut views[key as usize];
-                    let is_outside = view.known.is_none() && view.appended.is_empty();
-                    let disagrees = view.disagrees(list);
-                    let is_new = view.known.is_none() || disagrees;
-                    if disagrees {
-                        view.report(anomalies, operation, key, list);
-                    }
-                    view.known = Some(list);
-                    view.appended.clear();
+                    let is_external = view.known.is_none() && view.appended.is_empty();
+                    let is_new = view.read(anomalies, operation, (key, list));
                     self.compare(operation, key, list, anomalies);
-                    if is_outside {
-                        self.outside.push(ExternalRead {
+                    if is_external {
+                        self.external.push(ExternalRead {
                             operation,
                             key,
                             length: list.len(),
                         });
                     }
                     if is_new {
-                        self.look_at_last(operation, key, list, is_outside, anomalies);
+                        self.check_last_writer(operation, key, list, is_external, anomalies);
                     }
                 }
             }
         }
         for step in parsed.steps(operation as usize) {
             let view = &mut views[step.key() as usize];
-            view.known = None;
+            (view.known, view.longest) = (None, &[]);
             view.appended.clear();
         }
     }
@@ -185,7 +181,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                     continue;
                 };
                 if parsed.position(number, earlier).is_none_or(|earlier| earlier > at) {
-                    anomalies.add(AnomalyClass::Internal, number, &[operation, key.read_by], || {
+                    anomalies.own_write(number, &[operation, key.read_by], || {
                         format!(
                             "{} appended {earlier} to {} before {value}, but {} read {}.",
                             describe_first(parsed, operation),
@@ -267,20 +263,20 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Checks the transaction that appended the last element written by others.
-    fn look_at_last(
+    fn check_last_writer(
         &mut self,
         operation: u32,
         number: u32,
         list: &[Value],
-        is_outside: bool,
+        is_external: bool,
         anomalies: &mut DirectAnomalies,
     ) {
         let parsed = self.parsed;
         let writers = list.iter().rev().map(|element| parsed.writer(number, element));
         let mut others = writers.skip_while(|writer| writer.is_some_and(|writer| writer.operation == operation));
         let Some(writer) = others.next().flatten() else { return };
-        if !is_outside {
-            self.again.push((operation, number, writer.operation));
+        if !is_external {
+            self.repeated.push((operation, number, writer.operation));
         }
         if !writer.is_final && parsed.ending(writer) != Ending::Fail {
             anomalies.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
@@ -290,24 +286,15 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
     }
 
-    /// Finds transactions that read the same state of a key and then each appended to it, and transactions that saw
-    /// their own appends in advance.
+    /// Finds transactions that read the same state of a key and then each appended to it.
     fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
-        let parsed = self.parsed;
         let mut by_state: BTreeMap<(u32, usize), Vec<u32>> = BTreeMap::new();
-        for read in &self.outside {
-            let key = &self.keys[read.key as usize];
-            if key.is_broken {
-                continue;
-            }
-            let appended = || parsed.writes(read.operation).filter(|(key, _)| *key == read.key);
-            let was_read = |value| parsed.position(read.key, value).is_some_and(|at| at < read.length);
-            if let Some((_, value)) = appended().filter(|(_, value)| was_read(*value)).last() {
-                anomalies.read(AnomalyClass::Internal, read.key, &[read.operation], || {
-                    let list = cut(&key.longest[..read.length], read.length);
-                    format!("as {list}, which already includes the {value} that the same transaction appended later")
-                });
-            } else if appended().next().is_some() {
+        for read in self
+            .external
+            .iter()
+            .filter(|read| !self.keys[read.key as usize].is_broken)
+        {
+            if self.parsed.writes(read.operation).any(|(key, _)| key == read.key) {
                 by_state
                     .entry((read.key, read.length))
                     .or_default()
@@ -320,10 +307,11 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
     }
 
-    /// Adds the dependencies to the graph.
-    pub(super) fn depend(&self, nodes: &Nodes, builder: &mut Builder) {
+    /// Adds the dependencies that matter to a model to the graph.
+    pub(super) fn depend(&self, nodes: &Nodes, model: Consistency, builder: &mut Builder) {
+        let has_snapshots = model.implies(Consistency::SnapshotIsolation);
         let mut readers: Vec<Vec<(usize, u32)>> = vec![Vec::new(); self.keys.len()];
-        for read in &self.outside {
+        for read in &self.external {
             if let Some(node) = nodes.of(read.operation) {
                 readers[read.key as usize].push((read.length, node));
             }
@@ -350,6 +338,9 @@ impl<'a, 'p> Lists<'a, 'p> {
                 if let Some(from) = from {
                     builder.edge(from, reader, kind::WR, number);
                 }
+                if !has_snapshots {
+                    continue;
+                }
                 // If the writer that was read appended more later, that is another anomaly.
                 let rest = || writers[length..].iter().flatten().copied();
                 match rest().find(|writer| Some(*writer) != from) {
@@ -366,12 +357,14 @@ impl<'a, 'p> Lists<'a, 'p> {
                 &later[number as usize],
             );
         }
-        for &(reader, key, writer) in &self.again {
+        for &(reader, key, writer) in &self.repeated {
             if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
                 builder.edge(writer, reader, kind::WR | kind::BY_LATER_READ, key);
             }
         }
-        self.depend_first_wins(nodes, &later, builder);
+        if has_snapshots {
+            self.depend_first_wins(nodes, &later, builder);
+        }
         self.depend_broken(nodes, builder);
     }
 
@@ -380,7 +373,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     fn depend_first_wins(&self, nodes: &Nodes, later: &[Vec<u32>], builder: &mut Builder) {
         let parsed = self.parsed;
         let is_of = |key: u32, node: u32| later[key as usize].binary_search(&node).is_ok();
-        for read in &self.outside {
+        for read in &self.external {
             let (Some(reader), key) = (nodes.of(read.operation), &self.keys[read.key as usize]) else {
                 continue;
             };
@@ -419,6 +412,9 @@ impl<'a, 'p> Lists<'a, 'p> {
                 builder.edge(last, writer, kind::WW, key);
             }
         }
+        if readers.is_empty() {
+            return;
+        }
         readers.sort_unstable();
         readers.dedup();
         let is_writer = |reader: &u32| later.binary_search(reader).is_ok();
@@ -441,7 +437,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     /// Adds the wr dependencies of keys whose reads contradict each other.
     fn depend_broken(&self, nodes: &Nodes, builder: &mut Builder) {
         let parsed = self.parsed;
-        for read in &self.outside {
+        for read in &self.external {
             if !self.keys[read.key as usize].is_broken {
                 continue;
             }
@@ -455,9 +451,51 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
     }
 
+    /// Returns the reads and writes by node, for a history that satisfies read committed.
+    ///
+    /// If `appends_read`, an append that some read shows counts as a read of the version before it. Under snapshot
+    /// isolation it has seen that version, and this is how the search learns the order of the lists.
+    pub(super) fn accesses(&self, nodes: &Nodes, appends_read: bool) -> Accesses {
+        let mut accesses = Accesses::new(self.keys.len());
+        let mut reads: Vec<(u32, u32)> = Vec::new();
+        for &operation in &nodes.operations {
+            let lengths = self
+                .parsed
+                .steps(operation as usize)
+                .iter()
+                .filter_map(|step| match *step {
+                    Step::Read { key, value } => Some((key, value?.elements.len())),
+                    Step::Write { key, value } => Some((key, appends_read.then(|| self.parsed.position(key, value))??)),
+                });
+            reads.extend(lengths.map(|(key, length)| {
+                let writers = self.keys[key as usize].writers.iter().take(length).flatten();
+                let source = writers.rev().find(|writer| **writer != operation);
+                (key, source.and_then(|source| nodes.of(*source)).unwrap_or(INITIAL))
+            }));
+            reads.sort_by_key(|(key, _)| *key);
+            reads.dedup_by_key(|(key, _)| *key);
+            accesses.push(reads.drain(..), self.parsed.writes(operation).map(|(key, _)| key));
+        }
+        accesses
+    }
+
+    /// Returns the writer of the version before each one; [`INITIAL`] for the first, and for those that no read shows.
+    pub(super) fn previous_writers(&self, nodes: &Nodes, accesses: &Accesses) -> Vec<u32> {
+        let mut previous = vec![INITIAL; accesses.version_count()];
+        for (number, key) in (0..).zip(&self.keys) {
+            let writers = key.writers.iter().filter_map(|writer| nodes.of((*writer)?));
+            for (before, writer) in writers.dedup().tuple_windows() {
+                if let Some(version) = accesses.version(number, writer) {
+                    previous[version as usize] = before;
+                }
+            }
+        }
+        previous
+    }
+
     /// Returns the number of reads of a key before the transaction itself wrote to it.
     pub(super) fn reads(&self) -> usize {
-        self.outside.len()
+        self.external.len()
     }
 }
 
@@ -496,27 +534,55 @@ fn cut(list: &[Value], length: usize) -> String {
 /// The state of a key as a transaction knows it.
 #[derive(Clone, Default)]
 struct View<'a> {
-    /// The list that the transaction read last.
+    /// The part of its last read that others had appended.
     known: Option<&'a [Value]>,
-    /// The elements that the transaction appended since then.
+    /// The longest list that it read.
+    longest: &'a [Value],
+    /// The elements that it appended.
     appended: Vec<&'a Value>,
 }
 
-impl View<'_> {
-    fn disagrees(&self, list: &[Value]) -> bool {
-        let (before, own) = list.split_at(list.len().saturating_sub(self.appended.len()));
-        self.known.is_some_and(|known| known != before) || self.appended.iter().copied().ne(own)
+impl<'a> View<'a> {
+    /// Records an append, and reports it if the transaction has already read the element.
+    fn append(
+        &mut self,
+        parsed: &Transactions<'_>,
+        anomalies: &mut DirectAnomalies,
+        operation: u32,
+        (key, value): (u32, &'a Value),
+    ) {
+        let list = self.longest;
+        // A read that has the element at another position is not a prefix of the longest one, which is reported too.
+        if !list.is_empty() && parsed.position(key, value).and_then(|at| list.get(at)) == Some(value) {
+            anomalies.own_read(key, operation, || {
+                let list = cut(list, list.len());
+                format!("as {list}, which already includes the {value} that the same transaction appended later")
+            });
+        }
+        self.appended.push(value);
     }
 
-    /// Reports a read that disagrees with this view.
-    fn report(&self, anomalies: &mut DirectAnomalies, operation: u32, key: u32, list: &[Value]) {
-        anomalies.read(AnomalyClass::Internal, key, &[operation], || {
+    /// Records a read, and reports it if it disagrees with earlier steps. Returns false if it shows nothing new.
+    fn read(&mut self, anomalies: &mut DirectAnomalies, operation: u32, (key, list): (u32, &'a [Value])) -> bool {
+        let (others, own) = list.split_at(list.len().saturating_sub(self.appended.len()));
+        let lacks_own = self.appended.iter().copied().ne(own);
+        let differs = self.known.is_some_and(|known| known != others);
+        let rest = || {
             let (read, mut appended) = (cut(list, list.len()), self.appended.iter().copied());
             let expected = match self.known {
                 Some(known) => shown(&Value::List(known.iter().chain(appended).cloned().collect())),
                 None => format!("[… {}]", appended.join(" ")),
             };
             format!("as {read}, but its own earlier reads and appends imply {expected}")
-        });
+        };
+        if lacks_own {
+            anomalies.own_read(key, operation, rest);
+        } else if differs {
+            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
+        }
+        if list.len() > self.longest.len() {
+            self.longest = list;
+        }
+        self.known.replace(others).is_none() || lacks_own || differs
     }
 }

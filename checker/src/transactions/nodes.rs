@@ -1,15 +1,16 @@
 //! The transactions that took effect, with their times.
 
-use std::collections::BTreeMap;
-
 use tribunal_history::{Ending, Operation, ProcessId, Value};
 
+use super::accesses::Accesses;
 use super::cycles::Times;
 use super::graph::{Builder, NO_KEY, kind};
 use super::parse::Transactions;
+use crate::linearizability::QuickMap;
 
 /// The transactions that took effect, numbered in the order in which they began: those that ended ok, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
+#[derive(Clone)]
 pub(super) struct Nodes {
     of: Vec<u32>,
     /// The operation of each node.
@@ -73,19 +74,48 @@ impl Nodes {
         }
     }
 
-    /// Adds the order of each client's transactions. An indeterminate one may have taken effect after its client gave
-    /// up.
-    pub(super) fn order_of_clients(&self, operations: &[Operation], builder: &mut Builder) {
-        let mut last: BTreeMap<ProcessId, u32> = BTreeMap::new();
-        for (node, index) in (0..).zip(&self.operations) {
+    /// Returns each transaction that `counts` after the last one of its client that counts and succeeded. An
+    /// indeterminate one precedes nothing, since it may have taken effect after its client gave up.
+    pub(super) fn session_pairs(
+        &self,
+        operations: &[Operation],
+        counts: impl Fn(u32) -> bool,
+    ) -> impl Iterator<Item = (u32, u32)> {
+        let mut last: QuickMap<ProcessId, u32> = QuickMap::default();
+        let nodes = (0..).zip(&self.operations).filter(move |(node, _)| counts(*node));
+        nodes.filter_map(move |(node, index)| {
             let operation = &operations[*index as usize];
-            if let Some(&last) = last.get(&operation.process) {
-                builder.edge(last, node, kind::PROCESS, NO_KEY);
-            }
-            if operation.ending == Ending::Ok {
-                last.insert(operation.process, node);
+            let before = match operation.ending {
+                Ending::Ok => last.insert(operation.process, node),
+                _ => last.get(&operation.process).copied(),
+            };
+            Some((before?, node))
+        })
+    }
+
+    /// Returns a number for each transaction that estimates when it took effect. Searches start from this order, so
+    /// their time depends on it, but their result does not.
+    pub(super) fn estimate_order(&self, operations: &[Operation], accesses: &Accesses) -> Vec<u64> {
+        let of = |index: &u32| &operations[*index as usize];
+        let processes: Vec<ProcessId> = self.operations.iter().map(|index| of(index).process).collect();
+        let runs = || processes.chunk_by(|one, other| one == other);
+        let mut seen: QuickMap<ProcessId, ()> = QuickMap::default();
+        // A file without times lists one session after the other. They probably ran side by side, at a steady pace.
+        if runs().all(|run| seen.insert(run[0], ()).is_none()) && 2 * seen.len() < processes.len() {
+            let fractions = |length: u64| (1..=length).map(move |position| (position << 32) / length);
+            return runs().flat_map(|run| fractions(run.len() as u64)).collect();
+        }
+        // A transaction took effect before it completed, and before any that read from it completed.
+        let ends: Vec<u64> = self.operations.iter().map(|index| ended(of(index))).collect();
+        let mut estimates = ends.clone();
+        for (reader, end) in accesses.nodes().zip(ends) {
+            for (_, writer) in accesses.reads(reader) {
+                if let Some(estimate) = estimates.get_mut(*writer as usize) {
+                    *estimate = end.min(*estimate);
+                }
             }
         }
+        estimates
     }
 
     /// Adds the real-time order, through a chain of helpers: one for each group of completions that is followed by

@@ -28,6 +28,14 @@ impl Kind {
         }
     }
 
+    /// Returns the noun for a step that writes.
+    pub(super) fn write_noun(self) -> &'static str {
+        match self {
+            Self::Lists => "append",
+            Self::Registers => "write",
+        }
+    }
+
     /// Returns the function of a step that writes.
     pub(super) fn writes(self) -> &'static str {
         match self {

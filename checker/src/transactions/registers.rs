@@ -10,19 +10,20 @@
 //! - if the model respects real time: a version comes before another if its write had ended before the write of the
 //!   other began, or before a read of the other began.
 //!
-//! Dependencies that follow from all observations together are found by [`super::versions`].
+//! These edges give short explanations, but not every violation has a cycle of them. [`super::versions`] decides.
 
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
 
+use super::accesses::{Accesses, INITIAL};
 use super::cycles::Times;
 use super::direct::{DirectAnomalies, describe, shown};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
 use super::parse::{Read, Step, Transactions};
-use super::versions::{Accesses, INITIAL};
+use crate::consistency::Consistency;
 
 /// A read of a key before the transaction itself wrote to it.
 struct ExternalRead<'a> {
@@ -35,12 +36,22 @@ struct ExternalRead<'a> {
     writes: bool,
 }
 
+/// A key as the transaction that is being checked knows it.
+#[derive(Clone, Copy, Default)]
+struct KeyView<'a> {
+    /// The value that it read or wrote last.
+    value: Option<&'a Value>,
+    is_written: bool,
+    /// The index of its external read.
+    read: Option<u32>,
+}
+
 /// The registers of a history.
 pub(super) struct Registers<'a, 'p> {
     parsed: &'p Transactions<'a>,
-    outside: Vec<ExternalRead<'a>>,
+    external: Vec<ExternalRead<'a>>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the writer.
-    again: Vec<(u32, u32, u32)>,
+    repeated: Vec<(u32, u32, u32)>,
     /// True for indeterminate operations whose effect was seen.
     pub seen: Vec<bool>,
 }
@@ -50,66 +61,75 @@ impl<'a, 'p> Registers<'a, 'p> {
     pub(super) fn read(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         let mut registers = Self {
             parsed,
-            outside: Vec::new(),
-            again: Vec::new(),
+            external: Vec::new(),
+            repeated: Vec::new(),
             seen: vec![false; parsed.operations.len()],
         };
+        let mut views = vec![KeyView::default(); parsed.keys.len()];
         for operation in 0..parsed.operations.len() {
             if parsed.operations[operation].ending == Ending::Ok {
-                registers.transaction(operation as u32, anomalies);
+                registers.transaction(operation as u32, &mut views, anomalies);
             }
         }
         registers.lost_updates(anomalies);
         registers
     }
 
-    fn transaction(&mut self, operation: u32, anomalies: &mut DirectAnomalies) {
+    /// Checks the reads of one transaction. `views` are by key, and empty before and after.
+    fn transaction(&mut self, operation: u32, views: &mut [KeyView<'a>], anomalies: &mut DirectAnomalies) {
         let parsed = self.parsed;
-        let first = self.outside.len();
-        // The value of each key as the transaction knows it, and whether the transaction wrote it.
-        let mut views: BTreeMap<u32, (&Value, bool)> = BTreeMap::new();
         for step in parsed.steps(operation as usize) {
-            match *step {
-                Step::Write { key, value } => {
-                    views.insert(key, (value, true));
-                    let read = self.outside[first..].iter_mut().find(|read| read.key == key);
-                    if let Some(read) = read {
-                        read.writes = true;
+            let (key, view) = (step.key(), &mut views[step.key() as usize]);
+            let value = match *step {
+                Step::Read { value, .. } => value.map_or(&Value::Null, Read::value),
+                Step::Write { value, .. } => {
+                    (view.value, view.is_written) = (Some(value), true);
+                    if let Some(read) = view.read {
+                        self.external[read as usize].writes = true;
                     }
+                    continue;
                 }
-                Step::Read { key, value } => {
-                    let value = value.map_or(&Value::Null, Read::value);
-                    match views.insert(key, (value, false)) {
-                        Some((known, _)) if known != value => {
-                            let why = "but its own earlier reads and writes imply";
-                            let rest = || format!("as {}, {why} {}", shown(value), shown(known));
-                            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
-                            let is_own = parsed
-                                .writer(key, value)
-                                .is_some_and(|writer| writer.operation == operation);
-                            if !is_own && let Some(writer) = self.outside_read(operation, key, value, anomalies) {
-                                self.again.push((operation, key, writer));
-                            }
-                        }
-                        Some(_) => {}
-                        None => {
-                            let writer = self.outside_read(operation, key, value, anomalies);
-                            self.outside.push(ExternalRead {
-                                operation,
-                                key,
-                                value,
-                                writer,
-                                writes: false,
-                            });
-                        }
-                    }
-                }
+            };
+            let Some(known) = view.value.replace(value) else {
+                view.read = Some(self.external.len() as u32);
+                let writer = self.external_read(operation, key, value, anomalies);
+                self.external.push(ExternalRead {
+                    operation,
+                    key,
+                    value,
+                    writer,
+                    writes: false,
+                });
+                continue;
+            };
+            if known == value {
+                continue;
             }
+            let why = "but its own earlier reads and writes imply";
+            let rest = || format!("as {}, {why} {}", shown(value), shown(known));
+            if view.is_written {
+                anomalies.own_read(key, operation, rest);
+            } else {
+                anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
+            }
+            let is_own = || {
+                parsed
+                    .writer(key, value)
+                    .is_some_and(|writer| writer.operation == operation)
+            };
+            if !(view.is_written && is_own())
+                && let Some(writer) = self.external_read(operation, key, value, anomalies)
+            {
+                self.repeated.push((operation, key, writer));
+            }
+        }
+        for step in parsed.steps(operation as usize) {
+            views[step.key() as usize] = KeyView::default();
         }
     }
 
     /// Returns the writer of a value that a transaction read from another one, and reports anomalies of this read.
-    fn outside_read(
+    fn external_read(
         &mut self,
         operation: u32,
         key: u32,
@@ -134,7 +154,7 @@ impl<'a, 'p> Registers<'a, 'p> {
         self.seen[writer as usize] = true;
         if writer == operation {
             let rest = || format!("as {} before it wrote that value itself", shown(value));
-            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
+            anomalies.own_read(key, operation, rest);
             return None;
         }
         let (class, what) = match parsed.ending(written) {
@@ -158,31 +178,51 @@ impl<'a, 'p> Registers<'a, 'p> {
 
     /// Finds transactions that read the same value of a key and then each wrote to it.
     fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
-        let mut by_value: BTreeMap<(u32, &Value), Vec<u32>> = BTreeMap::new();
-        for read in self.outside.iter().filter(|read| read.writes) {
-            by_value.entry((read.key, read.value)).or_default().push(read.operation);
-        }
-        for ((key, value), operations) in by_value {
-            anomalies.updates(key, &operations, || shown(value));
+        let version = |read: &&ExternalRead<'_>| (read.key, read.writer);
+        let updates = self
+            .external
+            .iter()
+            .filter(|read| read.writes)
+            .sorted_by_key(version)
+            .collect_vec();
+        let is_same = |one: &&ExternalRead<'_>, other: &&ExternalRead<'_>| {
+            version(one) == version(other) && one.value == other.value
+        };
+        for same in updates.chunk_by(is_same).filter(|same| same.len() > 1) {
+            let operations = same.iter().map(|read| read.operation).collect_vec();
+            anomalies.updates(same[0].key, &operations, || shown(same[0].value));
         }
     }
 
-    /// Adds the dependencies to the graph, including those that follow from real time if `times` are given.
-    pub(super) fn depend(&self, nodes: &Nodes, times: Option<&Times>, builder: &mut Builder) {
+    /// Adds the dependencies that matter to a model to the graph.
+    pub(super) fn depend(&self, nodes: &Nodes, model: Consistency, builder: &mut Builder) {
+        let first = self
+            .external
+            .iter()
+            .filter_map(|read| Some((read.operation, read.key, read.writer?, kind::WR)));
+        let later = self
+            .repeated
+            .iter()
+            .map(|&(reader, key, writer)| (reader, key, writer, kind::WR | kind::BY_LATER_READ));
+        for (reader, key, writer, kind) in first.chain(later) {
+            if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
+                builder.edge(writer, reader, kind, key);
+            }
+        }
+        if !model.implies(Consistency::SnapshotIsolation) {
+            return;
+        }
         let key = |writers| Key {
             writers,
             ..Key::default()
         };
         let writers = nodes.writers(self.parsed, |_, _| true);
         let mut keys = writers.into_iter().map(key).collect_vec();
-        for read in &self.outside {
+        for read in &self.external {
             let Some(reader) = nodes.of(read.operation) else {
                 continue;
             };
             let from = read.writer.and_then(|writer| nodes.of(writer));
-            if let Some(from) = from {
-                builder.edge(from, reader, kind::WR, read.key);
-            }
             let key = &mut keys[read.key as usize];
             if read.value.is_null() {
                 key.of_nil.push(reader);
@@ -194,16 +234,15 @@ impl<'a, 'p> Registers<'a, 'p> {
                 }
             }
         }
-        for &(reader, key, writer) in &self.again {
-            if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
-                builder.edge(writer, reader, kind::WR | kind::BY_LATER_READ, key);
-            }
+        if model.implies(Consistency::StrongSessionSnapshotIsolation) {
+            self.depend_by_process(nodes, &keys, builder);
         }
-        self.depend_by_process(nodes, &keys, builder);
+        let has_time = model.implies(Consistency::StrongSnapshotIsolation);
+        let times = has_time.then(|| nodes.times(self.parsed.operations));
         self.depend_first_wins(nodes, &keys, builder);
         for (number, key) in (0..).zip(&keys) {
             key.depend(number, builder);
-            if let Some(times) = times {
+            if let Some(times) = &times {
                 key.depend_by_time(number, times, builder);
             }
         }
@@ -215,7 +254,7 @@ impl<'a, 'p> Registers<'a, 'p> {
         let parsed = self.parsed;
         // The writer of the version that each client saw last, by key.
         let mut known: BTreeMap<(ProcessId, u32), u32> = BTreeMap::new();
-        let mut reads = self.outside.iter().peekable();
+        let mut reads = self.external.iter().peekable();
         for (index, operation) in (0..).zip(parsed.operations) {
             if operation.ending != Ending::Ok {
                 continue;
@@ -243,7 +282,7 @@ impl<'a, 'p> Registers<'a, 'p> {
     /// Orders transactions that wrote the same key. Under snapshot isolation, one that missed a write of the other came
     /// first.
     fn depend_first_wins(&self, nodes: &Nodes, keys: &[Key], builder: &mut Builder) {
-        for read in self.outside.iter().filter(|read| read.value.is_null()) {
+        for read in self.external.iter().filter(|read| read.value.is_null()) {
             let Some(reader) = nodes.of(read.operation) else {
                 continue;
             };
@@ -267,27 +306,25 @@ impl<'a, 'p> Registers<'a, 'p> {
 
     /// Returns the reads and writes of the transactions that took effect, by node.
     pub(super) fn accesses(&self, nodes: &Nodes) -> Accesses {
-        let mut accesses = Accesses::default();
-        let mut reads = self.outside.iter().peekable();
-        for (index, node) in (0..self.parsed.operations.len() as u32).map(|index| (index, nodes.of(index))) {
-            let own = std::iter::from_fn(|| reads.next_if(|read| read.operation == index));
+        let mut accesses = Accesses::new(self.parsed.keys.len());
+        let mut reads = self.external.iter().peekable();
+        for &index in &nodes.operations {
             // A read from a transaction that did not take effect is an anomaly by itself, and says nothing about the
             // order.
-            let own = own.filter_map(|read| match read.writer {
-                _ if read.value.is_null() => Some((read.key, INITIAL)),
-                writer => Some((read.key, nodes.of(writer?)?)),
-            });
-            let own: Vec<(u32, u32)> = own.collect();
-            if node.is_some() {
-                accesses.push(own.into_iter(), self.parsed.writes(index).map(|(key, _)| key));
-            }
+            let own = reads
+                .peeking_take_while(|read| read.operation == index)
+                .filter_map(|read| match read.writer {
+                    Some(writer) => Some((read.key, nodes.of(writer)?)),
+                    None => read.value.is_null().then_some((read.key, INITIAL)),
+                });
+            accesses.push(own, self.parsed.writes(index).map(|(key, _)| key));
         }
         accesses
     }
 
     /// Returns the number of reads of a key before the transaction itself wrote to it.
     pub(super) fn reads(&self) -> usize {
-        self.outside.len()
+        self.external.len()
     }
 }
 

@@ -40,6 +40,13 @@ impl<'a> EdgeExplainer<'a, '_> {
         &self.parsed.operations[index as usize]
     }
 
+    /// Returns a value that `writer` wrote to a key and that `reader` did not read, with what it read instead.
+    pub(super) fn missed(&self, reader: u32, writer: u32, key: u32) -> Option<(Read<'a>, &'a Value)> {
+        let read = self.reads(reader, key).next()?;
+        let missed = self.writes(writer, key).filter(|value| !read.elements.contains(value));
+        Some((read, missed.last()?))
+    }
+
     /// Returns the values that a transaction read from a key.
     pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = Read<'a>> {
         let reads = self.parsed.reads(index);
@@ -87,19 +94,14 @@ impl<'a> EdgeExplainer<'a, '_> {
         if of & kind::FIRST_WINS != 0 {
             return self.first_wins(from, to, key, [a, b]);
         }
-        // An edge that follows from several observations is explained by all of them together, elsewhere.
-        if of & (kind::BY_SNAPSHOT | kind::BY_ORDER) != 0 {
-            return None;
-        }
         if of & kind::BY_PROCESS != 0 {
             return self.in_session(from, to, of, key, [a, b]);
         }
         match (self.parsed.kind, of & !(kind::BY_TIME | kind::BY_LATER_READ)) {
             (Kind::Lists, kind::WW) => self.list_overwrites(from, to, key, [a, b]),
             (Kind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
-                let is_own = |element: &&Value| self.writes(to, key).any(|own| own == *element);
-                let last = read.elements.iter().rev().find(|element| !is_own(element))?;
-                self.writes(from, key).find(|value| *value == last)?;
+                let is_written = |element: &&Value| self.writes(from, key).any(|value| value == *element);
+                let last = read.elements.iter().rfind(is_written)?;
                 let has = match read.elements.last() == Some(last) {
                     true => "which ends with",
                     false => "with",

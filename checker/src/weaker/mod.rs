@@ -181,12 +181,17 @@ impl WeakModelCheck<'_> {
 
     fn sequential(&self, values: &Values, verdict: &mut HistoryVerdict) {
         let steps = self.as_transactions(values);
+        // This check only looks for a short explanation, so it must leave the time to the search below.
+        let options = Options {
+            steps: self.options.steps.min(transactions::short_search_steps(steps.len())),
+            ..self.options.clone()
+        };
         let refuted = transactions::check_operations(
             transactions::Kind::Registers,
             self.events,
             &steps,
             Consistency::StrongSessionSerializable,
-            self.options,
+            &options,
         );
         if let Ok(refuted) = refuted
             && refuted.outcome == Outcome::Fail

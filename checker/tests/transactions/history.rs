@@ -71,8 +71,8 @@ pub fn events(txns: &[Txn]) -> Vec<Event> {
         };
         // Positions only have to be unique; a completion comes before invocations at the same time.
         let index = index as u64;
-        let began = txn.began * 1000 + 500 + index;
-        let ended = txn.ended * 1000 + index;
+        let began = txn.began * 1000 + 500 + index % 500;
+        let ended = txn.ended * 1000 + index % 500;
         events.push(Event::Invoke(Invocation {
             seq: Seq(began),
             time_ns: began * 1_000_000,

@@ -4,4 +4,6 @@ mod against_brute_force;
 mod elle;
 mod history;
 mod named;
+mod sessions;
 mod visibility;
+mod weak_definitions;

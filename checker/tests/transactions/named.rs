@@ -426,3 +426,29 @@ fn knossos_steps_are_those_of_a_multi_register() {
     assert_eq!(recognised(&[":read", ":write"]), Some("multi-register"));
     assert_eq!(recognised(&[":read", ":append"]), None);
 }
+
+#[test]
+fn read_committed_forbids_a_read_that_contradicts_the_transactions_own_writes() {
+    for steps in [
+        "rx=2 wx=2",
+        "rx= rx=2 wx=2",
+        "wx=2 rx=",
+        "wx=2 wx=3 rx=2",
+        "rx=2 ax=2",
+        "rx= rx=2 ax=2",
+        "ax=2 rx=",
+    ] {
+        let verdict = checked(&at_once(&[steps]), ReadCommitted);
+        assert_eq!(
+            verdict.findings.first().map(|finding| finding.class),
+            Some(AnomalyClass::Internal),
+            "{steps}"
+        );
+        assert_ne!(
+            checked(&at_once(&[steps]), ReadUncommitted).outcome,
+            Outcome::Fail,
+            "{steps}"
+        );
+    }
+    assert!(holds(&at_once(&["ax=1", "rx= ax=2 rx=1,2"]), ReadCommitted));
+}

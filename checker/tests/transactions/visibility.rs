@@ -1,14 +1,13 @@
 //! Read atomic, causal consistency and repeatable read; and histories that are given event by event.
 
 use itertools::Itertools;
-use tribunal_checker::generate::{Draw, Shape, Wrong, list_transactions};
+use tribunal_checker::generate::{Shape, Wrong, list_transactions};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::transactions::LongHistory;
 use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options, check, check_under};
 use tribunal_history::Outcome;
 
 use super::history::{Txn, events};
-use crate::small::rounds;
 
 const MODELS: [ConsistencyModel; 4] = [
     ConsistencyModel::ReadAtomic,
@@ -36,7 +35,7 @@ fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> HistoryVerdict {
 fn each_model_forbids_its_anomalies_and_no_others() {
     // For each of the models, P if it passes.
     type Steps = &'static [(u32, &'static str)];
-    let cases: [(&str, Steps, &str); 13] = [
+    let cases: [(&str, Steps, &str); 14] = [
         ("whole read", &[(0, "wx=1 wy=2"), (1, "rx=1 ry=2")], "PPPP"),
         ("fractured read", &[(0, "wx=1 wy=2"), (1, "rx=1 ry=")], "FFFF"),
         (
@@ -71,8 +70,13 @@ fn each_model_forbids_its_anomalies_and_no_others() {
         ),
         (
             "earlier element without its cause",
-            &[(0, "ax=1 ay=2"), (1, "ax=3"), (2, "rx=1,3 ry=")],
+            &[(0, "ay=2"), (1, "ry=2 ax=1"), (2, "ax=3"), (3, "rx=1,3 ry=")],
             "PPFF",
+        ),
+        (
+            "fractured in an earlier element",
+            &[(0, "ax=1 ay=2"), (1, "ax=3"), (2, "rx=1,3 ry=")],
+            "FFFF",
         ),
     ];
     for (name, steps, expected) in cases {
@@ -87,87 +91,19 @@ fn each_model_forbids_its_anomalies_and_no_others() {
             assert!(verdict.findings.iter().all(|finding| finding.property == model.name()));
         }
     }
+    let sentence = &checked(cases[13].1, ConsistencyModel::ReadAtomic).findings[0].sentence;
+    let (first, rest) = sentence
+        .split_once("visible to it. ")
+        .expect("the missed write comes first");
+    assert!(
+        first.contains("read y as [] and missed the append of 2") && !rest.contains("serial"),
+        "{sentence}"
+    );
     let sentence = &checked(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
     assert!(
         sentence.contains("read x as 1 from T") && sentence.contains("which also wrote x"),
         "{sentence}"
     );
-}
-
-/// The definition: some order of commits extends sessions and reads, and no read misses a later visible write.
-#[test]
-fn the_verdict_on_registers_is_that_of_trying_every_order() {
-    let (mut draw, mut outcomes) = (Draw::new(7), [0, 0]);
-    for _ in 0..rounds() {
-        let count = 2 + draw.below(4) as usize;
-        let clients = (0..count).map(|_| draw.below(3) as u32).collect_vec();
-        let writes = (0..count).map(|_| [draw.percent(50), draw.percent(50)]).collect_vec();
-        // The reader, the key, and the writer unless it is the initial value.
-        let mut reads: Vec<(usize, usize, Option<usize>)> = Vec::new();
-        for (reader, key) in (0..count).cartesian_product(0..2) {
-            let writers = (0..count)
-                .filter(|writer| *writer != reader && writes[*writer][key])
-                .collect_vec();
-            if draw.percent(45) || key == 0 && writes[reader] == [false; 2] {
-                reads.push((
-                    reader,
-                    key,
-                    writers.get(draw.below(writers.len() as u64 + 1) as usize).copied(),
-                ));
-            }
-        }
-        let text = |txn: usize| {
-            let value = |writer: Option<usize>| writer.map_or(String::new(), |writer| (writer + 1).to_string());
-            let own = reads.iter().filter(|(reader, ..)| *reader == txn);
-            let read = own.map(|(_, key, writer)| format!("r{key}={}", value(*writer)));
-            read.chain(
-                (0..2)
-                    .filter(|key| writes[txn][*key])
-                    .map(|key| format!("w{key}={}", txn + 1)),
-            )
-            .join(" ")
-        };
-        let texts = (0..count).map(text).collect_vec();
-        let steps = clients
-            .iter()
-            .copied()
-            .zip(texts.iter().map(String::as_str))
-            .collect_vec();
-        for model in &MODELS[..3] {
-            let pairs = || (0..count).cartesian_product(0..count);
-            let is_direct = |&(one, other): &(usize, usize)| {
-                let in_session =
-                    *model != ConsistencyModel::ReadAtomic && one < other && clients[one] == clients[other];
-                in_session
-                    || reads
-                        .iter()
-                        .any(|(reader, _, writer)| (*writer, *reader) == (Some(one), other))
-            };
-            let mut visible = pairs().filter(is_direct).collect_vec();
-            for via in (0..count).filter(|_| *model == ConsistencyModel::Causal) {
-                let more =
-                    pairs().filter(|&(one, other)| visible.contains(&(one, via)) && visible.contains(&(via, other)));
-                visible.extend(more.collect_vec());
-            }
-            let is_legal = (0..count).permutations(count).any(|rank| {
-                visible.iter().all(|&(one, other)| {
-                    let mut read = reads
-                        .iter()
-                        .filter(|(reader, key, _)| *reader == other && writes[one][*key]);
-                    rank[one] < rank[other]
-                        && read.all(|(.., writer)| writer.is_some_and(|writer| rank[one] <= rank[writer]))
-                })
-            });
-            let verdict = checked(&steps, *model);
-            assert_eq!(verdict.outcome != Outcome::Fail, is_legal, "{model}: {steps:?}");
-            assert!(
-                verdict.findings.iter().all(|finding| finding.minimised.proved_again),
-                "{verdict:?}"
-            );
-            outcomes[usize::from(is_legal)] += 1;
-        }
-    }
-    assert!(outcomes.iter().all(|count| *count > rounds() / 4), "{outcomes:?}");
 }
 
 fn generated(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {

@@ -1,0 +1,400 @@
+//! Decides a model of transactions, and says which weaker ones still hold.
+
+use std::cell::LazyCell;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use itertools::Itertools;
+use tribunal_history::text::{grouped, listed, plural};
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+
+use super::certificate;
+use super::cycles::{self, Cycle, ReportedAnomaly, view_of};
+use super::direct::DirectAnomalies;
+use super::graph::{Builder, Graph, NO_KEY, kind, topological_by};
+use super::lists::Lists;
+use super::nodes::Nodes;
+use super::order::{OrderResult, Refutation};
+use super::parse::{Kind, Transactions, Values};
+use super::registers::Registers;
+use super::versions::{Counterexample, Versions, searched_models};
+use super::visibility::Visibility;
+use crate::budget::Budget;
+use crate::consistency::{Consistency, ConsistencyModel};
+use crate::explain::if_any;
+use crate::verdict::{self, HistoryVerdict, Options};
+
+/// Returns the steps of a short search for an order of this many transactions. Most histories need a tenth of them.
+pub(crate) fn short_search_steps(transactions: usize) -> u64 {
+    1_000 * transactions as u64 + 5_000_000
+}
+
+/// What the reads of a history show.
+pub(super) enum Observations<'a, 'p> {
+    Lists(Lists<'a, 'p>),
+    Registers(Registers<'a, 'p>),
+}
+
+impl<'a, 'p> Observations<'a, 'p> {
+    /// Checks all reads, and adds what is wrong with them to `anomalies`.
+    pub(super) fn new(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
+        match parsed.kind {
+            Kind::Lists => Self::Lists(Lists::read(parsed, anomalies)),
+            Kind::Registers => Self::Registers(Registers::read(parsed, anomalies)),
+        }
+    }
+
+    /// Returns the transactions that took effect.
+    pub(super) fn nodes(&self, operations: &[Operation]) -> Nodes {
+        match self {
+            Self::Lists(lists) => Nodes::new(operations, &lists.seen),
+            Self::Registers(registers) => Nodes::new(operations, &registers.seen),
+        }
+    }
+
+    fn read_count(&self) -> usize {
+        match self {
+            Self::Lists(lists) => lists.reads(),
+            Self::Registers(registers) => registers.reads(),
+        }
+    }
+}
+
+/// A parsed history, and the model that it is checked against.
+pub(super) struct TransactionCheck<'a, 'p> {
+    pub events: &'p [Event],
+    pub operations: &'a [Operation],
+    /// The inputs and outputs of the operations, which may have been paired without them; empty if they were not kept.
+    pub values: &'p [Values<'a>],
+    pub parsed: &'p Transactions<'a>,
+    pub observations: &'p Observations<'a, 'p>,
+    pub anomalies: &'p DirectAnomalies<'p>,
+    pub nodes: &'p Nodes,
+    /// The model, or read committed if the model adds rules of visibility to it.
+    pub model: Consistency,
+    pub options: &'p Options,
+}
+
+impl<'a> TransactionCheck<'a, '_> {
+    /// Checks a basic model.
+    pub(super) fn decide(&self) -> HistoryVerdict {
+        let (model, options) = (self.model, self.options);
+        let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
+        let versions = LazyCell::new(|| self.versions());
+        let is_clean = self.anomalies.forbidden_by(model).is_empty();
+        // A short search settles most valid histories of registers, and costs less than their dependency graph. A long
+        // one waits for the graph, since a cycle in it would make the search pointless.
+        let is_searched_first = is_clean && self.parsed.kind == Kind::Registers && self.needs_search(model);
+        let mut order = is_searched_first.then(|| versions.order(model, &mut self.short_share(&budget)));
+        if let Some(OrderResult::Found(order)) = &order {
+            return self.passed(Some(order));
+        }
+        let graph = self.graph();
+        if is_clean && !self.needs_search(model) && model.implies(Consistency::Serializable) {
+            if let Some(states) = topological_by(&graph, view_of(model), u64::from) {
+                return self.passed(Some(
+                    &states.into_iter().filter(|node| !graph.is_helper(*node)).collect_vec(),
+                ));
+            }
+        } else if is_clean && cycles::allows(&graph, model) {
+            if self.needs_search(model) && !matches!(order, Some(OrderResult::Refuted(_))) {
+                order = Some(versions.order(model, &mut budget));
+            }
+            match &order {
+                None => return self.passed(None),
+                Some(OrderResult::Found(order)) => return self.passed(Some(order)),
+                Some(OrderResult::Undecided(limit)) => {
+                    let steps = plural(budget.steps_used(), "step");
+                    let why = format!(
+                        "no anomaly was found, but the version order is still undecided after {steps}: raise {}",
+                        limit.flag()
+                    );
+                    return self.concluded(Outcome::Unknown, &why);
+                }
+                Some(OrderResult::Refuted(_)) => {}
+            }
+        }
+        if options.findings_max == 0 {
+            // Finding the weakest violated model takes several times as long as the verdict.
+            return self.concluded(Outcome::Fail, &format!("violated: {model}"));
+        }
+        let refutation = match order {
+            Some(OrderResult::Refuted(refutation)) => Some(refutation),
+            _ => None,
+        };
+        // The verdict is certain, and must not be lost to the time limit while it is explained.
+        let time = budget.time_left().map(|left| left / 4);
+        let budget = Budget::new(options.steps, time, options.memory_bytes);
+        let (holds, counterexamples) = self.weaker_models(&graph, &|| &versions, refutation, &budget);
+        self.failed(&graph, &holds, &counterexamples)
+    }
+
+    /// Checks a model that adds rules of visibility to read committed.
+    pub(super) fn decide_visibility(&self, model: ConsistencyModel) -> HistoryVerdict {
+        let forbidden = self.anomalies.forbidden_by(Consistency::SnapshotIsolation);
+        let is_repeatable = !forbidden.contains_key(&AnomalyClass::Internal);
+        let mut violation = None;
+        if is_repeatable && self.anomalies.forbidden_by(self.model).is_empty() {
+            let (accesses, previous) = match self.observations {
+                Observations::Registers(registers) => (registers.accesses(self.nodes), None),
+                Observations::Lists(lists) => {
+                    let accesses = lists.accesses(self.nodes, false);
+                    let previous = lists.previous_writers(self.nodes, &accesses);
+                    (accesses, Some(previous))
+                }
+            };
+            let memory = self.options.memory_bytes;
+            let visibility = Visibility::new(
+                model,
+                self.operations,
+                self.nodes,
+                &accesses,
+                previous.as_deref(),
+                memory,
+            );
+            violation = visibility.check(self.dependencies());
+            if violation.is_none() {
+                return self.valid("no read missed a write that was visible to it");
+            }
+        }
+        let committed = self.decide();
+        if committed.outcome == Outcome::Fail {
+            return committed;
+        }
+        let direct = self.anomalies.found.iter();
+        let internal = direct.filter(|direct| direct.class == AnomalyClass::Internal);
+        let missed = violation.map(|violation| self.visibility_finding(&violation, model));
+        HistoryVerdict {
+            findings: internal
+                .map(|direct| self.direct_finding(direct))
+                .chain(missed)
+                .collect(),
+            ..self.concluded(Outcome::Fail, &format!("{model} is violated, but read-committed holds"))
+        }
+    }
+
+    /// Returns whether a history can violate a model although its dependency graph has no cycle.
+    fn needs_search(&self, model: Consistency) -> bool {
+        match self.parsed.kind {
+            Kind::Lists => view_of(model).is_split,
+            Kind::Registers => model.implies(Consistency::SnapshotIsolation),
+        }
+    }
+
+    fn needs_time(&self) -> bool {
+        self.model.implies(Consistency::StrongSnapshotIsolation)
+    }
+
+    fn short_share(&self, budget: &Budget) -> Budget {
+        budget.share(short_search_steps(self.nodes.operations.len()))
+    }
+
+    fn versions(&self) -> Versions<'a> {
+        let accesses = match self.observations {
+            Observations::Lists(lists) => lists.accesses(self.nodes, true),
+            Observations::Registers(registers) => registers.accesses(self.nodes),
+        };
+        Versions::new(self.operations, self.nodes.clone(), accesses)
+    }
+
+    /// Returns the dependencies that follow from single observations.
+    fn dependencies(&self) -> Builder {
+        let mut builder = Builder::new(self.nodes.operations.len());
+        match self.observations {
+            Observations::Lists(lists) => lists.depend(self.nodes, self.model, &mut builder),
+            Observations::Registers(registers) => registers.depend(self.nodes, self.model, &mut builder),
+        }
+        builder
+    }
+
+    /// Returns the dependencies, with sessions and real time if the model has them.
+    fn graph(&self) -> Graph {
+        let mut builder = self.dependencies();
+        if self.model.implies(Consistency::StrongSessionSnapshotIsolation) {
+            for (before, node) in self.nodes.session_pairs(self.operations, |_| true) {
+                builder.edge(before, node, kind::PROCESS, NO_KEY);
+            }
+        }
+        if self.needs_time() {
+            self.nodes
+                .order_of_time(&self.nodes.times(self.operations), &mut builder);
+        }
+        builder.build()
+    }
+
+    /// Returns whether each model holds that the violated one implies, and counterexamples to those that only a search
+    /// refutes. A model that a short search cannot decide is left out.
+    fn weaker_models<'v>(
+        &self,
+        graph: &Graph,
+        versions: &dyn Fn() -> &'v Versions<'v>,
+        mut refutation: Option<Refutation>,
+        budget: &Budget,
+    ) -> (BTreeMap<Consistency, bool>, Vec<Counterexample>) {
+        let implied = Consistency::OF_TRANSACTIONS
+            .into_iter()
+            .filter(|model| self.model.implies(*model));
+        let has_no_anomaly = |model| self.anomalies.forbidden_by(model).is_empty() && cycles::allows(graph, model);
+        let mut holds: BTreeMap<Consistency, bool> = implied.map(|model| (model, has_no_anomaly(model))).collect();
+        let (mut satisfied, mut counterexamples) = (Vec::<Consistency>::new(), Vec::new());
+        // The strongest model comes first, since its witness serves all weaker ones.
+        for model in searched_models(self.model).rev() {
+            let known = refutation.take();
+            if !holds[&model] || satisfied.iter().any(|stronger| stronger.implies(model)) {
+                continue;
+            }
+            if !self.needs_search(model) {
+                satisfied.push(model);
+                continue;
+            }
+            let search = || versions().order(model, &mut self.short_share(budget));
+            match known.map_or_else(search, OrderResult::Refuted) {
+                OrderResult::Found(_) => satisfied.push(model),
+                OrderResult::Undecided(_) => drop(holds.remove(&model)),
+                OrderResult::Refuted(refutation) => {
+                    let budget = Budget::new(self.options.minimise_steps, budget.time_left(), u64::MAX);
+                    let counterexample = versions().counterexample(refutation, model, &budget);
+                    let violated = holds
+                        .iter_mut()
+                        .filter(|(other, _)| other.implies(counterexample.model));
+                    violated.for_each(|(_, holds)| *holds = false);
+                    counterexamples.push(counterexample);
+                }
+            }
+        }
+        (holds, counterexamples)
+    }
+
+    fn failed(
+        &self,
+        graph: &Graph,
+        holds: &BTreeMap<Consistency, bool>,
+        counterexamples: &[Counterexample],
+    ) -> HistoryVerdict {
+        let (model, options) = (self.model, self.options);
+        let direct = || {
+            self.anomalies
+                .found
+                .iter()
+                .filter(|direct| model.implies(direct.weakest))
+        };
+        let lost_updates = direct().filter(|direct| direct.class == AnomalyClass::LostUpdate);
+        let nodes = |operations: &[u32]| operations.iter().filter_map(|index| self.nodes.of(*index)).collect();
+        let known: Vec<ReportedAnomaly> = lost_updates.map(|lost| (lost.class, nodes(&lost.operations))).collect();
+        let times = self.nodes.times(self.operations);
+        let (cycles, more) = cycles::find(
+            graph,
+            &times,
+            model,
+            known,
+            options.findings_max,
+            options.minimise_steps,
+        );
+        let mut findings: Vec<Finding> = direct().map(|direct| self.direct_finding(direct)).collect();
+        findings.extend(cycles.iter().map(|cycle| self.cycle_finding(cycle)));
+        findings.extend(counterexamples.iter().map(|one| self.orderless_finding(one)));
+        // The smallest finding is the clearest. Of equal size, the one that more models forbid is worse.
+        findings.sort_by_key(|finding| {
+            let models = Consistency::OF_TRANSACTIONS.into_iter();
+            let forbidding = models.filter(|model| model.forbids(finding.class)).count();
+            (finding.operations.len(), Reverse(forbidding), finding.time_ns)
+        });
+        findings.truncate(options.findings_max);
+        let found = self.list_anomalies(&cycles, counterexamples);
+        let more = if_any(more, |n| format!(" and {}", plural(n, "more cycle")));
+        HistoryVerdict {
+            findings,
+            ..self.concluded(Outcome::Fail, &format!("{}; found {found}{more}", summarize(holds)))
+        }
+    }
+
+    /// Lists the classes of the anomalies with their numbers.
+    fn list_anomalies(&self, cycles: &[Cycle], counterexamples: &[Counterexample]) -> String {
+        let mut counts = self.anomalies.forbidden_by(self.model).into_iter().collect_vec();
+        let classes = cycles.iter().map(|cycle| cycle.class);
+        for class in classes.chain(counterexamples.iter().map(|one| one.class)) {
+            match counts.iter_mut().find(|(known, _)| *known == class) {
+                Some((_, count)) => *count += 1,
+                None => counts.push((class, 1)),
+            }
+        }
+        let mut named = counts
+            .iter()
+            .map(|(class, count)| format!("{} × {}", grouped(count), class.title()));
+        named.join(", ")
+    }
+
+    /// Returns the verdict on a history without a violation. Its order, if it needs one, is replayed.
+    fn passed(&self, order: Option<&[u32]>) -> HistoryVerdict {
+        let Some(order) = order.filter(|_| self.observations.read_count() > 0) else {
+            let allowed = if_any(self.anomalies.count(), |n| {
+                format!("; {} allowed by this model", plural(n, "anomaly"))
+            });
+            return self.valid(&format!("no dependency cycle{allowed}"));
+        };
+        let times = self.needs_time().then(|| self.nodes.times(self.operations));
+        let is_split = view_of(self.model).is_split;
+        let mut verdict = self.initial_verdict();
+        match certificate::replay(self.parsed, self.nodes, order, is_split, times.as_ref()) {
+            Err(error) => verdict.contradicted(&error),
+            Ok(()) => {
+                verdict.certificates_verified = 1;
+                verdict.detail += match is_split {
+                    true => "; an order of snapshots and commits was verified by replay",
+                    false => "; a serial order was verified by replay",
+                };
+            }
+        }
+        verdict
+    }
+
+    fn valid(&self, why: &str) -> HistoryVerdict {
+        match self.observations.read_count() {
+            0 => self.concluded(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
+            _ => self.concluded(Outcome::Pass, why),
+        }
+    }
+
+    fn concluded(&self, outcome: Outcome, why: &str) -> HistoryVerdict {
+        let mut verdict = self.initial_verdict();
+        verdict.conclude(outcome, why);
+        verdict
+    }
+
+    /// Returns a passing verdict with the counts as its detail.
+    fn initial_verdict(&self) -> HistoryVerdict {
+        let reads = self.observations.read_count();
+        let counted = HistoryVerdict::counted(self.parsed.kind.name(), self.model, self.operations);
+        HistoryVerdict {
+            partitions: self.parsed.keys.len(),
+            reads,
+            engine: "dependencies".to_owned(),
+            detail: format!(
+                "{} on {} ({reads} of committed state, {} indeterminate, {} failed)",
+                plural(self.operations.len(), "transaction"),
+                verdict::keys(self.parsed.keys.len()),
+                grouped(counted.indeterminate),
+                grouped(counted.failed),
+                reads = plural(reads, "read")
+            ),
+            ..counted
+        }
+    }
+}
+
+/// Names the weakest models that are violated, and the strongest that hold.
+fn summarize(holds: &BTreeMap<Consistency, bool>) -> String {
+    let with = |wanted: bool| {
+        holds
+            .iter()
+            .filter(move |(_, holds)| **holds == wanted)
+            .map(|(model, _)| *model)
+    };
+    let is_stronger = |one: Consistency, other: Consistency| one != other && one.implies(other);
+    let weakest = listed(with(false).filter(|model| !with(false).any(|other| is_stronger(*model, other))));
+    let strongest = listed(with(true).filter(|model| !with(true).any(|other| is_stronger(other, *model))));
+    match strongest.as_str() {
+        "" => format!("not even {weakest} holds"),
+        _ => format!("violates {weakest} and all stronger models, but satisfies {strongest}"),
+    }
+}
