@@ -108,12 +108,10 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/explore/",
     "runner/src/files.rs",
     "runner/src/holdings.rs",
-    "runner/src/nemesis/triggers/",
     "runner/src/extensions/",
     "runner/src/quorum/",
     "runner/src/shrink/processes.rs",
     "runner/src/sweep/",
-    "runner/src/fail_fast.rs",
     "runner/src/threads.rs",
     "runner/src/model/process.rs",
     "runner/src/user_program.rs",
@@ -312,6 +310,75 @@ fn the_command_line_prints_in_one_place() {
             path.display()
         );
     }
+}
+
+/// Returns the product code of the runner and the command line: each file's path, and its lines without comments.
+fn runner_code() -> Vec<(String, Vec<String>)> {
+    let is_product =
+        |path: &PathBuf| (path.starts_with("runner/src") || path.starts_with("src")) && !path.ends_with("tests.rs");
+    let read = |path: PathBuf| {
+        let text = fs::read_to_string(root().join(&path)).expect("a source file");
+        let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        (path.display().to_string(), code.map(str::to_owned).collect())
+    };
+    sources().into_iter().filter(is_product).map(read).collect()
+}
+
+/// Returns true if a line of code asks which backend, system or kind of host a run has.
+fn tests_the_backend(line: &str) -> bool {
+    let kinds = "Backend::Process Backend::Simulation Backend::Maelstrom System::Builtin System::Etcd System::File \
+                 WorldName:: Nodes::Running .backend() .file() .is_running() .compose Survey:: HostCapabilities::";
+    kinds.split_whitespace().any(|word| line.contains(word))
+}
+
+/// Returns true if a line of code uses an item that is kept only for earlier releases. A re-export is not a use.
+fn uses_compat(line: &str) -> bool {
+    let paths = "compat:: crate::plan super::plan runner::plan crate::judge super::judge runner::judge SystemUnderTest \
+                 .to_plan( record::load_plan record::apply( record::of( simulated::look simulated::run( simulated::hear";
+    let is_runners = ["use crate::", "use super::", "use tribunal_runner::"]
+        .iter()
+        .any(|start| line.starts_with(start));
+    let mut words = line.split(|c: char| !c.is_alphanumeric());
+    let imports_old_type = is_runners && words.any(|word| ["Plan", "Settings", "Defendant"].contains(&word));
+    !line.starts_with("pub use ") && (imports_old_type || paths.split_whitespace().any(|path| line.contains(path)))
+}
+
+#[test]
+fn only_the_backends_know_which_one_a_run_has() {
+    // These commands start a cluster without a run, or list what each world has.
+    let without_a_run = [
+        "runner/src/doctor/",
+        "runner/src/quorum/",
+        "src/cli/init",
+        "src/cli/list.rs",
+    ];
+    // A system file is parsed before any run exists.
+    let exempt = [
+        "runner/src/backend/",
+        "runner/src/compat/",
+        "runner/src/extensions/mod.rs",
+    ];
+    for (path, lines) in runner_code() {
+        if !exempt.iter().chain(&without_a_run).any(|part| path.starts_with(part)) {
+            let found = lines.iter().find(|line| tests_the_backend(line));
+            assert_eq!(found, None, "{path}: describe the difference in `Capabilities` instead");
+        }
+    }
+    assert!(tests_the_backend("if matches!(test.backend, Backend::Maelstrom(_)) {"));
+    assert!(tests_the_backend("let is_described = system.file().is_some();"));
+    assert!(!tests_the_backend("if spec.system.leadership == Leadership::Unknown {"));
+}
+
+#[test]
+fn nothing_uses_what_is_kept_for_earlier_releases() {
+    for (path, lines) in runner_code() {
+        if !path.contains("compat") && path != "runner/src/lib.rs" {
+            let found = lines.iter().find(|line| uses_compat(line));
+            assert_eq!(found, None, "{path}: use `Test` and `RunSpec` instead");
+        }
+    }
+    assert!(uses_compat("use crate::compat::plan::Plan;") && uses_compat("use crate::{Plan, Test};"));
+    assert!(!uses_compat("pub use crate::compat::run;") && !uses_compat("use tribunal_nemesis::Plan;"));
 }
 
 /// If the tests of a crate are one binary, a file that is not a module of it would never run.

@@ -28,22 +28,22 @@ use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select
 
 use crate::footprint::Footprint;
 use crate::overlap::combines;
-use crate::placement::Placement;
+use crate::placement::{Placement, PlacementError};
 use crate::resolve::{View, list, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
 use crate::triggers::{Firing, Triggers};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
-const LOOK_AT_STOP: Duration = Duration::from_millis(50);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time between two checks for the events of triggers.
-const LOOK_AT_TRIGGERS: Duration = Duration::from_millis(2);
+const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Longest time for which a step of the schedule waits for its event.
 const EVENT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Time between two checks for proof: well under the shortest fault, and cheap for the host.
-const LOOK_FOR_PROOF: Duration = Duration::from_millis(100);
+const PROOF_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limit for finding the leader. After that the stand-in is used, since the fault must not be late.
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
@@ -137,12 +137,12 @@ struct Driver<'a, E, T, R> {
     began: Duration,
     end: Duration,
     /// Active steps, in order of their start.
-    running: Vec<Running>,
+    running: Vec<ActiveStep>,
     outcomes: BTreeMap<u32, StepOutcome>,
 }
 
 /// An active step.
-struct Running {
+struct ActiveStep {
     number: u32,
     nodes: Vec<NodeId>,
     footprint: Footprint,
@@ -151,14 +151,14 @@ struct Running {
     ends: Duration,
     /// The proof, or the reason why there is none so far.
     effect: Effect,
-    looks: Duration,
+    next_check: Duration,
 }
 
 /// The next action.
-enum Next {
+enum NextAction {
     Start(u32),
     /// Check for proof; the number is an index in `running`, as for `Stop`.
-    Look(usize),
+    CheckEffect(usize),
     Stop(usize),
 }
 
@@ -181,17 +181,18 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                     Some(Firing {
                         fault: Some(fault),
                         node,
+                        target,
                     }),
                     _,
-                ) => self.add(fault, node).await,
-                (Some(Firing { fault: None, node }), _) => {
+                ) => self.add(fault, node, target).await,
+                (Some(Firing { fault: None, node, .. }), _) => {
                     self.end_wait();
                     self.start(started, Some(node)).await;
                     started += 1;
                 }
-                (None, Some(Next::Start(number))) => started += u32::from(self.start_or_wait(number).await),
-                (None, Some(Next::Look(index))) => self.look(index).await,
-                (None, Some(Next::Stop(index))) => self.finish(index).await,
+                (None, Some(NextAction::Start(number))) => started += u32::from(self.start_or_wait(number).await),
+                (None, Some(NextAction::CheckEffect(index))) => self.check_effect(index).await,
+                (None, Some(NextAction::Stop(index))) => self.finish(index).await,
                 (None, None) => {}
             }
         }
@@ -206,13 +207,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     /// Returns the earliest action and its time. At the same time, stops come before checks, and these before starts.
-    fn next(&self, started: u32, count: u32) -> Option<(Duration, Next)> {
+    fn next(&self, started: u32, count: u32) -> Option<(Duration, NextAction)> {
         let stop = self.running.iter().enumerate();
-        let stop = stop.map(|(index, running)| (running.ends, 0, Next::Stop(index)));
-        let look = self.running.iter().enumerate();
-        let look =
-            look.filter(|(_, running)| matches!(running.effect, Effect::NotYet(_)) && running.looks < running.ends);
-        let look = look.map(|(index, running)| (running.looks, 1, Next::Look(index)));
+        let stop = stop.map(|(index, running)| (running.ends, 0, NextAction::Stop(index)));
+        let check = self.running.iter().enumerate();
+        let check = check
+            .filter(|(_, running)| matches!(running.effect, Effect::NotYet(_)) && running.next_check < running.ends);
+        let check = check.map(|(index, running)| (running.next_check, 1, NextAction::CheckEffect(index)));
         let start = (started < count)
             .then(|| self.planned(started))
             .filter(|(starts, _)| {
@@ -221,8 +222,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                     .all(|running| self.planned(running.number).1 > *starts)
             })
             .map(|(starts, _)| self.waits_since.map_or(starts, |since| since + EVENT_WITHIN))
-            .map(|moment| (moment, 2, Next::Start(started)));
-        let all = stop.chain(look).chain(start);
+            .map(|moment| (moment, 2, NextAction::Start(started)));
+        let all = stop.chain(check).chain(start);
         all.min_by_key(|(moment, rank, _)| (*moment, *rank))
             .map(|(moment, _, next)| (moment, next))
     }
@@ -270,7 +271,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     /// Starts the fault of a trigger as a new step, unless another fault is in the way.
-    async fn add(&mut self, (fault, duration_ms): (Fault, u64), node: NodeId) {
+    async fn add(&mut self, (fault, duration_ms): (Fault, u64), node: NodeId, target: Option<Select>) {
         let at_ms = self.now().saturating_sub(self.began).as_millis() as u64;
         let step = Step {
             at_ms,
@@ -282,8 +283,18 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             .iter()
             .map(|running| self.step(running.number).fault.kind());
         let is_fair = active.all(combines) && self.target.nodes().contains(&node);
-        match self.place(&step, Some(node)).await {
-            Ok(nodes) if is_fair && self.conflict(&self.target.footprint(&step.fault, &nodes)).is_none() => {
+        let placed = match &target {
+            Some(select) => self.place_on(&step.fault, select).await,
+            None => self.place(&step, Some(node)).await,
+        };
+        // Placement moves a custom fault away from a busy node, but on another node it would miss its event.
+        let has_moved = |nodes: &[NodeId]| matches!(&target, Some(Select::Nodes { nodes: aimed }) if aimed != nodes);
+        match placed {
+            Ok(nodes)
+                if is_fair
+                    && !has_moved(&nodes)
+                    && self.conflict(&self.target.footprint(&step.fault, &nodes)).is_none() =>
+            {
                 self.steps.push(step);
                 self.inject(self.steps.len() as u32 - 1, nodes, true).await;
             }
@@ -296,7 +307,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         let step = self.step(number).clone();
         let nodes = match self.place(&step, event_node).await {
             Ok(nodes) => nodes,
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 self.notify(|triggers| _ = triggers.wait_for(None));
                 self.record(number, NemesisAction::Error, &[], &reason);
                 self.outcome(number, Vec::new(), StepEnd::Error, reason);
@@ -304,7 +316,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             }
         };
         let (footprint, scheduled) = (self.target.footprint(&step.fault, &nodes), self.scheduled);
-        let is_in_the_way = |running: &Running| {
+        let is_in_the_way = |running: &ActiveStep| {
             running.footprint.conflicts_with(&footprint) || running.number >= scheduled && !combines(step.fault.kind())
         };
         while let Some(index) = self.running.iter().position(is_in_the_way) {
@@ -323,7 +335,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                 cause = event;
                 break;
             }
-            E::Runtime::sleep(LOOK_AT_TRIGGERS).await;
+            E::Runtime::sleep(TRIGGER_POLL_INTERVAL).await;
         }
         self.record(number, NemesisAction::Start, &nodes, &cause);
         let lasts = Duration::from_millis(step.duration_ms);
@@ -339,16 +351,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         }
         match started {
             Ok(()) => {
-                self.running.push(Running {
+                self.running.push(ActiveStep {
                     number,
                     footprint: self.target.footprint(&step.fault, &nodes),
                     nodes,
                     cause,
                     ends,
                     effect: Effect::NotYet(String::new()),
-                    looks: self.now(),
+                    next_check: self.now(),
                 });
-                self.look(self.running.len() - 1).await;
+                self.check_effect(self.running.len() - 1).await;
             }
             Err(FaultError(reason)) => {
                 self.record(number, NemesisAction::Error, &nodes, &reason);
@@ -359,7 +371,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     /// Returns the nodes that a step hits if it starts now.
-    async fn place(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, String> {
+    async fn place(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, PlacementError> {
         let fault = &step.fault;
         let select = match self.target.retarget(step) {
             Some(Retarget::To(select)) => select,
@@ -372,7 +384,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             }
             _ => fault.select().clone(),
         };
-        let leader = if targets_need_leader(fault) || needs_leader(&select) {
+        self.place_on(fault, &select).await
+    }
+
+    async fn place_on(&mut self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
+        let leader = if targets_need_leader(fault) || needs_leader(select) {
             E::Runtime::timeout(LEADER_WITHIN, self.target.leader())
                 .await
                 .unwrap_or(None)
@@ -391,7 +407,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             is_busy: &|node| self.conflict(&self.target.footprint(fault, &[node])).is_some(),
             view,
         };
-        placement.nodes(fault, &select)
+        placement.nodes(fault, select)
     }
 
     /// Returns the nodes that a step hit, or the sender of its link; `None` if it has not started.
@@ -417,7 +433,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     }
 
     /// Checks for proof once.
-    async fn look(&mut self, index: usize) {
+    async fn check_effect(&mut self, index: usize) {
         let running = &self.running[index];
         let fault = &self.steps[running.number as usize].fault;
         let others = self.running.iter().filter(|other| other.number != running.number);
@@ -434,18 +450,18 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         if let Effect::Proved(proof) = &effect {
             self.record(running.number, NemesisAction::Effective, &running.nodes, proof);
         }
-        let looks = self.now().saturating_add(LOOK_FOR_PROOF);
+        let next_check = self.now().saturating_add(PROOF_POLL_INTERVAL);
         let running = &mut self.running[index];
         running.effect = effect;
-        running.looks = looks;
+        running.next_check = next_check;
     }
 
     /// Ends an active step; checks for proof a last time if there is none and its time is over.
     async fn finish(&mut self, index: usize) {
         if matches!(self.running[index].effect, Effect::NotYet(_)) && !self.stopped() {
-            self.look(index).await;
+            self.check_effect(index).await;
         }
-        let Running {
+        let ActiveStep {
             number, nodes, effect, ..
         } = self.running.remove(index);
         let (end, detail) = match effect {
@@ -514,9 +530,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
     async fn sleep_until(&self, moment: Duration) -> Option<Firing> {
         let moment = moment.min(self.end);
         let interval = if self.triggers.is_some() {
-            LOOK_AT_TRIGGERS
+            TRIGGER_POLL_INTERVAL
         } else {
-            LOOK_AT_STOP
+            STOP_POLL_INTERVAL
         };
         while !self.stopped() {
             let firing = self.triggers.as_ref().and_then(|triggers| triggers.fired());

@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use tribunal_history::{Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
 
-use crate::overlap::name;
+use crate::overlap::fault_name;
 use crate::resolve::with_select;
 
 /// Returns true if `word` is the name of the fault or of its group.
 pub fn is_called(fault: &Fault, word: &str) -> bool {
-    name(fault) == word || fault.kind() != FaultKind::Recorded && fault.kind().group() == word
+    fault_name(fault) == word || fault.kind() != FaultKind::Recorded && fault.kind().group() == word
 }
 
 /// A target that faults must avoid, written as `TARGET` or `FAULT:TARGET`.

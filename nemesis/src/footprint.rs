@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::{Fault, FaultKind, NodeId};
 
-use crate::links::{Pair, pairs};
+use crate::links::{CUT, Pair, pairs};
 
 /// The parts of a cluster that a fault occupies. The default is empty, and conflicts with nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +61,7 @@ impl Footprint {
         let (kind, hit) = (fault.kind(), nodes.iter().copied());
         let links = pairs(fault, nodes, all).into_iter();
         let mut resources: BTreeSet<Resource> = match Layer::of(kind) {
+            _ if matches!(fault, Fault::DirectedLink { effect: CUT, .. }) => links.map(Resource::Cut).collect(),
             Layer::Process => hit.clone().map(Resource::Process).collect(),
             Layer::Disk => hit.clone().map(Resource::Disk).collect(),
             Layer::Clients => hit.clone().map(Resource::Clients).collect(),

@@ -36,7 +36,7 @@ pub use drive::{Driven, StepEnd, StepOutcome, drive};
 pub use exclude::{Exclusion, exclude, is_called};
 pub use footprint::Footprint;
 pub use kinds::{ParseKinds, parse_kinds};
-pub use overlap::{OVERLAP_MAX, make_room_for_overlap, overlap};
+pub use overlap::{OVERLAP_MAX, fault_name, make_room_for_overlap, overlap};
 pub use plan::Plan;
 pub use resolve::{ResolveError, View, resolve, targets};
 pub use schedule::{draw, draw_with, together};

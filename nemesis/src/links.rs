@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_history::{Direction, Fault, NodeId};
+use tribunal_history::{Direction, Fault, LinkEffect, NodeId};
 
 /// One direction of a link: from the first node to the second.
 pub type Pair = (NodeId, NodeId);
+
+/// The effect that makes a [`Fault::DirectedLink`] a partition of its links.
+pub const CUT: LinkEffect = LinkEffect::Loss { percent: 100 };
 
 /// Returns the links that `fault` affects when it hits `nodes`, out of `all`; none if it is not a fault of links.
 pub fn pairs(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> BTreeSet<Pair> {
     match fault {
         Fault::Isolate { direction, .. } | Fault::Link { direction, .. } => of_nodes(nodes, *direction, all),
-        // The sender comes first.
-        Fault::DirectedLink { .. } => match nodes {
-            [from, to] => [(*from, *to)].into(),
-            _ => BTreeSet::new(),
-        },
+        // Each link is a sender followed by its receiver. A schedule has one, and a custom fault may have several.
+        Fault::DirectedLink { .. } => nodes.chunks_exact(2).map(|ends| (ends[0], ends[1])).collect(),
         Fault::Split { .. } => {
             let rest: Vec<NodeId> = all.iter().filter(|node| !nodes.contains(node)).copied().collect();
             between(nodes, &rest)

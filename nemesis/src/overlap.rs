@@ -47,7 +47,7 @@ pub fn overlap(schedule: &mut Schedule, plan: &Plan, most: u16) {
     let rounds: Vec<Step> = schedule.steps.iter().filter(is_round).cloned().collect();
     let mut pool: Vec<&Fault> = Vec::new();
     for fault in rounds.iter().map(|step| &step.fault) {
-        if combines(fault.kind()) && !pool.iter().any(|other| name(other) == name(fault)) {
+        if combines(fault.kind()) && !pool.iter().any(|other| fault_name(other) == fault_name(fault)) {
             pool.push(fault);
         }
     }
@@ -117,7 +117,7 @@ fn fit(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Option<Fault> {
 }
 
 /// Returns the name of a fault in flags: that of its kind, or the one that its author gave it.
-pub(crate) fn name(fault: &Fault) -> &str {
+pub fn fault_name(fault: &Fault) -> &str {
     match fault {
         Fault::Recorded { name } => name,
         other => other.kind().name(),

@@ -13,17 +13,26 @@ pub(crate) struct Placement<'a> {
     pub is_busy: &'a dyn Fn(NodeId) -> bool,
 }
 
+/// The reason why a fault has no nodes to hit.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlacementError {
+    #[error("this fault is excluded for every node")]
+    Excluded,
+    #[error(transparent)]
+    Unresolved(#[from] ResolveError),
+}
+
 impl Placement<'_> {
     /// Returns the nodes that `fault` hits when it is aimed at `select`.
     ///
     /// A target that means "any such node" (a follower, the stand-in for an unknown leader, the turn of a named fault)
     /// moves to the next node that is not busy. All other targets stay, and the driver ends the conflicting fault.
-    pub fn nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, String> {
+    pub fn nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
         let is_restricted = self.permitted.len() < self.view.members.len();
         if self.permitted.is_empty() && is_restricted {
-            return Err("this fault is excluded for every node".to_owned());
+            return Err(PlacementError::Excluded);
         }
-        let mut nodes = self.resolve(fault, select).map_err(|error| error.to_string())?;
+        let mut nodes = self.resolve(fault, select)?;
         if fault.kind().declaration().needs == Needs::FaultyMinority {
             if is_restricted {
                 // Always the same few, so that most of the permitted nodes keep their data.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use tribunal_history::{Fault, NodeId, Step};
+use tribunal_history::{Fault, NodeId, Select, Step};
+
+use crate::resolve::with_select;
 
 /// A source of faults that start on events. The driver polls it, so no method may block.
 ///
@@ -41,11 +43,26 @@ pub struct Firing {
     pub node: NodeId,
     /// The fault with its duration in milliseconds, or `None` if a step of the schedule was waiting for the event.
     pub fault: Option<(Fault, u64)>,
+    /// The target of a fault that has only a name, and so cannot hold one itself.
+    pub(crate) target: Option<Select>,
 }
 
 impl Firing {
     /// Creates a firing.
     pub fn new(node: NodeId, fault: Option<(Fault, u64)>) -> Self {
-        Self { node, fault }
+        Self {
+            node,
+            fault,
+            target: None,
+        }
+    }
+
+    /// Creates a firing that starts `fault` on `target`.
+    pub fn aimed(node: NodeId, fault: Fault, target: Select, duration_ms: u64) -> Self {
+        Self {
+            node,
+            target: matches!(fault, Fault::Recorded { .. }).then(|| target.clone()),
+            fault: Some((with_select(fault, target), duration_ms)),
+        }
     }
 }

@@ -10,15 +10,15 @@ use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Property, Record as _, Report, Value};
 use tribunal_reports::plural;
 
-use super::judge::{consistent, counted, coverage, grouped, tested, unseen};
 use super::model::ModelResult;
 use super::outcome::{ExitPolicy, outcome};
-use super::plan::shell_word;
 use super::program::program;
 use super::report::Draft;
 use super::run_dir::RunDir;
 use super::streamed::Counted;
+use super::verdict::{consistent, counted, coverage, grouped, tested, unseen};
 use super::{exercised, sensitivity};
+use tribunal_reports::shell_word;
 
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]

@@ -21,8 +21,8 @@ use tribunal_proto::mvccpb::KeyValue;
 use tribunal_reports::plural;
 use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
 
-use super::judge::safety;
 use super::nanos;
+use super::verdict::safety;
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
 /// or down, and is left out.

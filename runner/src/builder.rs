@@ -2,7 +2,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -10,11 +9,10 @@ use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 use tribunal_world_process::helper;
 
-use crate::outcome::ExitPolicy;
-use crate::plan::shell_word;
-use crate::settings::Selection;
+use crate::resolve::Selection;
 use crate::threads::on_own_thread;
-use crate::{Backend, Check, ClientFactory, Fault, Quiet, Registry, Settings, Test, Workload, block_on, simulated};
+use crate::{Check, ClientFactory, Fault, Registry, RunConfig, Test, Workload};
+use tribunal_reports::shell_word;
 
 /// The environment variable that sets the seed of tests that have none.
 const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
@@ -117,8 +115,8 @@ impl TestBuilder {
             .transpose();
         let seed = seed.with_context(|| format!("{SEED_VARIABLE} must be a number"))?;
         let seed = seed.map(|seed| OsString::from(format!("--seed={seed}")));
-        let settings = Settings::parse_overriding(seed.into_iter().chain(self.flags.iter().cloned()))?;
-        let mut test = settings.resolve(&self.registry, &self.selection)?;
+        let settings = RunConfig::parse_overriding(seed.into_iter().chain(self.flags.iter().cloned()))?;
+        let mut test = Test::new(&settings, &self.registry, &self.selection)?;
         // Cargo names the thread of a test after it.
         let thread = std::thread::current();
         let name = thread.name().filter(|name| *name != "main").map(shell_word);
@@ -127,7 +125,7 @@ impl TestBuilder {
             test.seed(),
             name.unwrap_or_default()
         );
-        test.repeat_command = Some(command.trim_end().to_owned());
+        test.spec.record.command = Some(command.trim_end().to_owned());
         Ok(test)
     }
 
@@ -152,14 +150,7 @@ impl Test {
     /// # Errors
     /// Returns an error if the run directory cannot be written. Every other failure is in the report.
     pub fn run(&self) -> anyhow::Result<TestResult> {
-        let policy = ExitPolicy::default();
-        let (report, dir) = on_own_thread(|| match &self.backend {
-            Backend::Simulation(_) => {
-                let (report, dir, _) = simulated::run_test(self, &policy, &Quiet, &AtomicBool::new(false), false)?;
-                Ok((report, dir))
-            }
-            _ => block_on(self.run_processes(&policy, &Quiet, Box::pin(std::future::pending()))),
-        })??;
+        let (report, dir) = on_own_thread(|| self.backend.driver().run_quietly(self))??;
         Ok(TestResult { report, dir })
     }
 }

@@ -10,8 +10,8 @@ use tribunal_history::{
     AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value,
 };
 
-use crate::judge::{consistent, counted, safety, severity};
 use crate::sensitivity;
+use crate::verdict::{consistent, counted, safety, severity};
 
 /// A property of a recorded history. Its result is a row in the report, and a violation fails the test.
 pub trait Check: Send + Sync + 'static {

@@ -10,7 +10,7 @@ use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::text::plural;
 use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property};
 
-use super::judge::{coverage, grouped, safety};
+use super::verdict::{coverage, grouped, safety};
 
 /// Id of the property that acknowledged writes were durable on a majority.
 pub const ACKNOWLEDGED: &str = "acknowledged-writes-proved";

@@ -6,7 +6,8 @@ use tribunal_checker::durability;
 use tribunal_history::report::{FaultSummary, FunctionCounts};
 use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Property, PropertyClass};
 
-use crate::judge::{coverage, grouped};
+use crate::backend::DiskModel;
+use crate::verdict::{coverage, grouped};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
 const ATTEMPTS_MIN: u64 = 20;
@@ -61,16 +62,14 @@ pub(crate) fn property(
 }
 
 /// Returns a property that says why durability was not tested, if it was not. It does not change the outcome.
-pub(crate) fn power_failure(has_volatile_disks: bool, is_running: bool, faults: &[FaultSummary]) -> Option<Property> {
+pub(crate) fn power_failure(disk: DiskModel, faults: &[FaultSummary]) -> Option<Property> {
     let is_kill = |fault: &FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
-    let why = if !faults.iter().any(is_kill) {
-        "no node was killed"
-    } else if is_running {
-        "unless your kill command also drops unsynced writes"
-    } else if !has_volatile_disks {
-        "unsynced writes survive a kill in the page cache; use --disk volatile to lose them"
-    } else {
-        return None;
+    let why = match disk {
+        DiskModel::Simulated | DiskModel::Unused => return None,
+        _ if !faults.iter().any(is_kill) => "no node was killed",
+        DiskModel::Unknown => "unless your kill command also drops unsynced writes",
+        DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
+        DiskModel::Volatile | DiskModel::VolatileFileSystem => return None,
     };
     let detail = format!("durability was not tested: {why}");
     Some(coverage("power-failure", "Power failures", Outcome::Vacuous, detail))
@@ -79,8 +78,8 @@ pub(crate) fn power_failure(has_volatile_disks: bool, is_running: bool, faults: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::safety;
     use crate::outcome::{exit_code, outcome};
+    use crate::verdict::safety;
 
     #[test]
     fn a_vacuous_check_or_a_function_that_never_succeeds_exits_3() {

@@ -13,7 +13,7 @@ use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property};
 
 use super::agreement::grouped_by;
-use super::judge::{counted, grouped, safety};
+use super::verdict::{counted, grouped, safety};
 use tribunal_world_process::{Cluster, ToolRuntime};
 
 /// Interval between polls of replicas that are still catching up.
@@ -21,14 +21,17 @@ const LOOK: Duration = Duration::from_millis(200);
 
 /// The contents of each node when there are no more writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holdings {
+pub struct NodeDumps {
     /// The lines that the command printed for each node.
     held: BTreeMap<NodeId, BTreeSet<String>>,
     /// Why the nodes could not be compared, for people.
     trouble: Option<String>,
 }
 
-impl Holdings {
+#[doc(hidden)]
+pub use NodeDumps as Holdings;
+
+impl NodeDumps {
     /// Waits until all nodes hold the same, for at most `bound`; none if the system has no such command.
     pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
         let deadline = Instant::now() + bound;
@@ -132,9 +135,9 @@ impl Holdings {
 mod tests {
     use super::*;
 
-    fn holdings(held: [&[&str]; 3]) -> Holdings {
+    fn holdings(held: [&[&str]; 3]) -> NodeDumps {
         let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
-        Holdings {
+        NodeDumps {
             held: (1..).map(NodeId).zip(lines).collect(),
             trouble: None,
         }
@@ -154,7 +157,7 @@ mod tests {
                  missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."
             )
         );
-        let silent = Holdings {
+        let silent = NodeDumps {
             trouble: Some("n2 did not return its data: no".to_owned()),
             ..differ
         };

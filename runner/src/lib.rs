@@ -1,17 +1,25 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(
+    not(feature = "bundled"),
+    allow(dead_code, reason = "campaigns and simulations use the rest")
+)]
 
 pub mod again;
 pub mod agreement;
+mod backend;
 pub mod bench;
 mod builder;
+#[cfg(feature = "bundled")]
 pub mod campaigns;
 mod check;
 mod client;
+#[cfg(feature = "bundled")]
 mod compat;
 pub mod control;
 pub mod doctor;
 pub mod evidence;
 mod exercised;
+#[cfg(feature = "bundled")]
 pub mod explore;
 mod extensions;
 mod fail_fast;
@@ -19,37 +27,40 @@ mod fault;
 mod files;
 mod headline;
 pub mod holdings;
-pub mod judge;
-mod maelstrom;
 mod model;
 pub mod narrow;
 mod nemesis;
 pub mod outcome;
 mod pauses;
 mod phases;
-pub mod plan;
+mod planted;
 pub mod program;
 pub mod quorum;
-pub mod record;
 pub mod recorder;
+#[cfg(feature = "bundled")]
 pub mod rediscover;
 mod registry;
 pub mod report;
 pub mod reproduce;
 pub mod reseed;
+mod resolve;
 pub mod run;
 pub mod run_dir;
 mod schedule;
+#[cfg(feature = "bundled")]
 pub mod schema;
 pub mod sensitivity;
 pub mod settings;
+#[cfg(feature = "bundled")]
 pub mod shrink;
-pub mod simulated;
+mod spec;
 pub mod streamed;
+#[cfg(feature = "bundled")]
 pub mod sweep;
 mod test;
 pub mod threads;
 pub mod user_program;
+pub mod verdict;
 
 use std::fmt;
 use std::io;
@@ -59,22 +70,30 @@ use std::time::Duration;
 use tribunal_checker::online::Violation;
 use tribunal_history::{Event, Report, Sequence};
 
+#[cfg(feature = "bundled")]
 #[doc(hidden)]
-pub use compat::Defendant;
+pub use {
+    backend::simulation::{record, run as simulated},
+    compat::plan::{Defendant, Plan, SystemUnderTest},
+    compat::{judge, plan},
+};
 
+#[doc(hidden)]
+pub use settings::Settings;
+
+pub use backend::Backend;
 pub use builder::{TestBuilder, TestResult};
 pub use check::{Check, CheckResult, History};
 pub use client::{BoxClient, ClientContext, ClientFactory, Node};
-pub use fault::Fault;
+pub use fault::{Fault, FaultTarget, Injection};
 pub use model::{ExternalModel, ModelCheck, ModelResult};
-pub use plan::{Plan, SystemUnderTest};
 pub use registry::{Entries, Registry};
-pub use settings::Settings;
-pub use test::{Backend, Test};
+pub use settings::RunConfig;
+pub use test::Test;
 pub use threads::block_on;
 pub use tribunal_checker::model::Model;
 pub use tribunal_history::report::RunOutcome;
-pub use tribunal_history::{FaultKind, NodeId, Operation, Value};
+pub use tribunal_history::{DiskEffect, FaultKind, LinkEffect, NodeId, Operation, Value};
 pub use tribunal_maelstrom::{Body, ErrorCode};
 pub use tribunal_workload::definition::{GeneratorContext, Profile, Protocol, Workload};
 pub use tribunal_workload::{Call, Client, Draw, Failure, MessageWorkload, Request, Response};
@@ -92,13 +111,13 @@ pub enum Stage {
     Safety,
     /// Faults are being undone.
     Heal,
-    /// The request that made the members differ is searched for.
+    /// Tribunal looks for the request that made the replicas diverge.
     Narrow,
     /// Each node must serve again.
     Liveness,
     /// Each key is read once more.
     FinalReads,
-    /// The history is being judged.
+    /// The history is being checked.
     Check,
     /// The report is being written.
     Report,
@@ -143,7 +162,7 @@ pub struct Quiet;
 
 impl Progress for Quiet {}
 
-/// Runs the tests of a task that consists of several, such as [`rediscover`]. [`Quiet`] runs them without any output.
+/// Runs the tests of a task that consists of several, such as `tribunal rediscover`. [`Quiet`] runs them without any output.
 pub trait TestRunner {
     /// Runs a test to its end, and returns its report and its run directory.
     ///
@@ -159,31 +178,6 @@ impl TestRunner for Quiet {
     fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)> {
         let result = test.run()?;
         Ok((result.report().clone(), result.dir().to_owned()))
-    }
-}
-
-/// Makes a trait object of a reference whose target may be unsized.
-pub(crate) struct ProgressRef<'a, P: ?Sized>(pub &'a P);
-
-impl<P: Progress + ?Sized> Progress for ProgressRef<'_, P> {
-    fn notice(&self, line: &str) {
-        self.0.notice(line);
-    }
-
-    fn stage(&self, stage: Stage) {
-        self.0.stage(stage);
-    }
-
-    fn counts(&self, elapsed: Duration, counts: &Counts) {
-        self.0.counts(elapsed, counts);
-    }
-
-    fn violated(&self, violation: &Violation) {
-        self.0.violated(violation);
-    }
-
-    fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
-        self.0.narrowed(elapsed, request, of);
     }
 }
 

@@ -32,8 +32,8 @@ use tribunal_workload::requests::recorded;
 use tribunal_workload::{Access, Call, Client as _, Failure, Response, Service, classify};
 
 use super::agreement::{Agreement, Difference, Members, grouped_by};
-use super::judge::counted;
 use super::nanos;
+use super::verdict::counted;
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
@@ -65,15 +65,18 @@ pub type Asked = NodeRequest;
 
 /// A difference between members that was reproduced.
 #[derive(Clone, Debug)]
-pub struct Small {
+pub struct MinimalRepro {
     /// The request after which the members differ.
     pub asked: NodeRequest,
     /// The finding, with the request, its result and the values that the members hold.
     pub finding: Finding,
 }
 
+#[doc(hidden)]
+pub use MinimalRepro as Small;
+
 /// Narrows a difference down; none if it does not occur again or the time is over.
-pub async fn narrow(system: &System, dir: &Path, events: &[Event], agreement: &Agreement) -> Option<Small> {
+pub async fn narrow(system: &System, dir: &Path, events: &[Event], agreement: &Agreement) -> Option<MinimalRepro> {
     narrow_with(system, dir, events, agreement, &|_, _| {}).await
 }
 
@@ -84,7 +87,7 @@ pub async fn narrow_with(
     events: &[Event],
     agreement: &Agreement,
     progress: &(dyn Fn(usize, usize) + Sync),
-) -> Option<Small> {
+) -> Option<MinimalRepro> {
     let difference = agreement.difference.as_ref()?;
     let candidates = candidates(events, agreement.agreed, difference);
     let env = ToolEnv::new(0);
@@ -136,7 +139,7 @@ struct Again<'a> {
 }
 
 impl Again<'_> {
-    async fn narrow(&mut self, candidates: &[NodeRequest]) -> Result<Option<Small>, WorldError> {
+    async fn narrow(&mut self, candidates: &[NodeRequest]) -> Result<Option<MinimalRepro>, WorldError> {
         if candidates.is_empty() {
             return Ok(None);
         }
@@ -154,7 +157,7 @@ impl Again<'_> {
         let mut fresh = FreshCluster::start(self).await?;
         let shown = fresh.show(&request, candidates.len()).await;
         fresh.cluster.shutdown().await?;
-        Ok(shown.map(|finding| Small {
+        Ok(shown.map(|finding| MinimalRepro {
             asked: request,
             finding,
         }))
@@ -174,7 +177,7 @@ impl Again<'_> {
             if self.env.clock().monotonic() > self.until {
                 break;
             }
-            // The comparison shows its effect, whether it was answered or refused.
+            // The comparison shows its effect, whatever the response.
             let _ = fresh.ask(&request).await;
             if fresh.difference().await.is_some() {
                 found = Some(request);
@@ -286,6 +289,7 @@ impl FreshCluster {
                 value: value.into(),
                 ..pb::PutRequest::default()
             };
+            // If this or the compaction fails, the replicas merely do not diverge, and the search reports that.
             let _ = self.ask(&(node, Call::Put(put))).await;
         }
         let compaction = pb::CompactionRequest {

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
-use tribunal_workload::{Client as _, Generator, Lane, Mix, Recorder as _, RegisterSettings, Settings, Worker};
+use tribunal_workload::{Client as _, Generator, Lane, Recorder as _, RegisterSettings, Settings, Worker};
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
-use super::judge::Observed;
+use super::backend::{ActiveRun, ReplicaComparison};
 use super::recorder::Recorder;
-use super::{Progress, Stage, Test};
+use super::spec::RunSpec;
+use super::verdict::Observed;
+use super::{Progress, Stage};
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::Harness;
-use tribunal_world_simulation::swarm;
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
 const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
@@ -30,33 +31,43 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// A run on a started cluster.
 pub(super) struct Phases<'a, W> {
-    pub test: &'a Test,
+    pub spec: &'a RunSpec,
     pub world: &'a W,
     pub recorder: &'a Recorder,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
-    pub shown: &'a dyn Progress,
+    pub progress: &'a dyn Progress,
 }
 
-impl<W: World> Phases<'_, W> {
+impl<'a, W: World> Phases<'a, W> {
+    pub fn of(run: ActiveRun<'a>, world: &'a W) -> Self {
+        Self {
+            spec: run.spec,
+            world,
+            recorder: run.recorder,
+            stop: run.stop,
+            progress: run.progress,
+        }
+    }
+
     /// Runs all phases, and adds to `seen` what they found beside the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observed) {
         let keys = self.safety(schedule, seen).await;
         if self.stopped() {
             return;
         }
-        let (profile, bound) = (self.test.workload.profile(), self.test.plan.liveness_bound);
+        let (profile, bound) = (self.spec.clients.workload.profile(), self.spec.checks.liveness_bound);
         if profile.checks_liveness {
-            self.shown.stage(Stage::Liveness);
+            self.progress.stage(Stage::Liveness);
             self.begin(Phase::Liveness);
-            let progress = self.on_each_node(self.test.plan.clients, seen, move |mut state| async move {
+            let progress = self.on_each_node(self.spec.clients.count, seen, move |mut state| async move {
                 let (worker, generator) = state.work();
                 tribunal_workload::liveness(worker, generator, bound).await
             });
             seen.progress = Some(progress.await).filter(|_| !self.stopped());
         }
         let clock = self.world.env().clock();
-        let catch_up = CATCH_UP_TIME * u32::from(self.test.allows_stale_reads());
+        let catch_up = CATCH_UP_TIME * u32::from(self.spec.checks.allows_stale_reads());
         let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
         while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
@@ -64,9 +75,9 @@ impl<W: World> Phases<'_, W> {
         if self.stopped() {
             return;
         }
-        self.shown.stage(Stage::FinalReads);
+        self.progress.stage(Stage::FinalReads);
         self.begin(Phase::FinalReads);
-        let first = self.test.plan.clients + self.test.nodes_max();
+        let first = self.spec.clients.count + self.spec.nodes_max();
         let reads = self.on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
             async move {
@@ -76,12 +87,12 @@ impl<W: World> Phases<'_, W> {
         });
         let reads = reads.await;
         seen.final_reads = Some(reads);
-        if !self.test.backend.compares_replicas() {
+        if self.spec.system.replica_comparison == ReplicaComparison::Never {
             return;
         }
         // There are no writes from here on.
         let mut rest = Agreement::default();
-        self.members(self.test.plan.op_timeout)
+        self.members(self.spec.config.op_timeout)
             .rest(self.world.env(), bound, &mut rest)
             .await;
         if let Some(difference) = &mut rest.difference {
@@ -94,14 +105,14 @@ impl<W: World> Phases<'_, W> {
     async fn safety(&self, schedule: &Schedule, seen: &mut Observed) -> BTreeSet<String> {
         let nodes = self.world.homes();
         let of_client = |number| self.client(nodes[number as usize % nodes.len()], number);
-        let mut clients: Vec<_> = (0..self.test.plan.clients).map(of_client).collect();
+        let mut clients: Vec<_> = (0..self.spec.clients.count).map(of_client).collect();
         self.start_clients(&mut clients).await;
-        self.shown.stage(Stage::Safety);
+        self.progress.stage(Stage::Safety);
         self.begin(Phase::Safety);
         if let Some(first) = clients.first_mut() {
             self.set_up(first, seen).await;
         }
-        let limit = self.test.plan.time_limit;
+        let limit = self.spec.time_limit;
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
             tasks.push(self.world.spawn(number, async move {
@@ -110,7 +121,7 @@ impl<W: World> Phases<'_, W> {
             }));
         }
         let over = Arc::new(AtomicBool::new(false));
-        let is_watched = !self.test.backend.is_simulated() && self.test.backend.compares_replicas();
+        let is_watched = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
         let watching = is_watched.then(|| self.watch(&over));
         let mut target = self.world.target();
         let env = self.world.env();
@@ -124,7 +135,7 @@ impl<W: World> Phases<'_, W> {
             seen.agreement = join(vec![watching], seen).await.pop();
         }
         // No fault is active between two faults of the schedule, so the heal is short unless the run was cut short.
-        self.shown.stage(Stage::Heal);
+        self.progress.stage(Stage::Heal);
         self.begin(Phase::Heal);
         if let Err(error) = driven.healed {
             seen.harness_errors
@@ -141,7 +152,7 @@ impl<W: World> Phases<'_, W> {
         let (mut worker, generator) = state.work();
         // An indeterminate operation retires its process, so the setup has one of its own.
         worker.process = worker.recorder.new_process();
-        let bound = self.test.plan.liveness_bound;
+        let bound = self.spec.checks.liveness_bound;
         if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
             && !self.stop.swap(true, Ordering::SeqCst)
         {
@@ -150,14 +161,14 @@ impl<W: World> Phases<'_, W> {
         }
     }
 
-    /// Compares the members repeatedly until `over` is set. In a simulation the auditor does so at every step.
+    /// Compares the members repeatedly until `over` is set.
     ///
-    /// A difference has consequences in later answers, so a workload that isolates its cause ends there.
+    /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
     fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
         let (members, recorder) = (self.members(ANSWER_WITHIN), self.recorder.clone());
         let (over, stop) = (Arc::clone(over), Arc::clone(self.stop));
-        let ends = self.test.plan.fail_fast || self.test.workload.profile().isolates_divergence;
-        self.world.spawn(self.test.client_count(), async move {
+        let ends = self.spec.config.fail_fast || self.spec.clients.workload.profile().isolates_divergence;
+        self.world.spawn(self.spec.total_clients(), async move {
             let is_over = || over.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
             let agreement = members.watch::<W::Env>(|| recorder.elapsed(), is_over).await;
             if ends && agreement.difference.is_some() {
@@ -169,7 +180,7 @@ impl<W: World> Phases<'_, W> {
 
     /// Returns a client for each member, to compare their contents.
     fn members(&self, within: Duration) -> Members<W::Client> {
-        let clients = (self.test.client_count()..).zip(self.world.nodes());
+        let clients = (self.spec.total_clients()..).zip(self.world.nodes());
         Members::new(clients.map(|(number, node)| self.world.client(number, node).1), within)
     }
 
@@ -197,7 +208,7 @@ impl<W: World> Phases<'_, W> {
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
     /// clients are ready at once.
     async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
-        if self.test.backend.file().is_none() {
+        if !self.spec.system.has_configured_client {
             return;
         }
         let clock = self.world.env().clock();
@@ -215,18 +226,13 @@ impl<W: World> Phases<'_, W> {
     fn client(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
         let lane = Lane {
             index: number,
-            count: self.test.client_count(),
+            count: self.spec.total_clients(),
         };
-        let keys = NonZeroU32::new(self.test.plan.keys).unwrap_or(NonZeroU32::MIN);
-        let is_simulated = self.test.backend.is_simulated();
+        let keys = NonZeroU32::new(self.spec.clients.keys).unwrap_or(NonZeroU32::MIN);
         let settings = RegisterSettings {
             keys,
-            mix: if is_simulated {
-                swarm::role(self.test.plan.seed, number)
-            } else {
-                Mix::default()
-            },
-            value_bytes: self.test.plan.value_bytes,
+            mix: (self.spec.system.client_mix)(self.spec.seed, number),
+            value_bytes: self.spec.clients.value_bytes,
             ..RegisterSettings::default()
         };
         let (env, client) = self.world.client(number, node);
@@ -237,12 +243,12 @@ impl<W: World> Phases<'_, W> {
             process: ProcessId(number),
             lane,
             settings: Settings {
-                operation_timeout: self.test.plan.op_timeout,
-                ..Settings::at_rate(self.test.plan.rate, self.test.plan.clients)
+                operation_timeout: self.spec.config.op_timeout,
+                ..Settings::at_rate(self.spec.clients.rate, self.spec.clients.count)
             },
             stop: self.stop.clone(),
-            kept: self.test.kept_of(number),
-            generator: self.test.generator(settings, lane),
+            kept: self.spec.clients.kept_operations_of(number),
+            generator: self.spec.generator(settings, lane),
         }
     }
 

@@ -4,7 +4,7 @@ use std::env;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use super::plan::shell_word;
+use tribunal_reports::shell_word;
 
 /// Variable that passes the command on to child processes, whose own command line is internal.
 pub const VARIABLE: &str = "TRIBUNAL_COMMAND";

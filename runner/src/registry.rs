@@ -107,6 +107,14 @@ impl<T: ?Sized> Clone for Entries<T> {
     }
 }
 
+impl Entries<dyn Fault> {
+    /// Returns the names of the faults that are not built-in kinds.
+    pub(crate) fn custom_names(&self) -> Vec<&str> {
+        let custom = self.iter().filter(|fault| fault.built_in_kind().is_none());
+        custom.map(Fault::name).collect()
+    }
+}
+
 impl<T: ?Sized> Entries<T> {
     fn new(kind: &'static str) -> Self {
         Self {
@@ -130,6 +138,10 @@ impl<T: ?Sized> Entries<T> {
             let known = self.entries.iter().map(|(known, _)| known);
             UnknownName::new(self.kind, name, known).into()
         })
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().map(|(name, _)| name.as_str())
     }
 
     /// Returns all entries.

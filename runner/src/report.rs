@@ -62,7 +62,7 @@ impl Draft {
 
     /// Returns the usual headline: what failed, or `passed` if nothing did.
     pub fn headline(&self, passed: impl FnOnce() -> String) -> String {
-        crate::judge::headline(self.outcome(), &self.properties, &self.findings, passed)
+        crate::verdict::headline(self.outcome(), &self.properties, &self.findings, passed)
     }
 
     /// Adds the verdict.

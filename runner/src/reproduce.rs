@@ -2,7 +2,6 @@
 //!
 //! Nothing is sent anywhere.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -65,7 +64,7 @@ pub fn members_differ<'a>(system: impl Into<Tested<'a>>, sentence: &str, request
     let endpoint = |node: NodeId| format!("--endpoints 127.0.0.1:{}", port(node));
     let mut see = String::new();
     for member in (1..=3).map(NodeId) {
-        let _ = writeln!(see, "etcdctl {} get {}", endpoint(member), shell_word(key));
+        see += &format!("etcdctl {} get {}\n", endpoint(member), shell_word(key));
     }
     see.push_str("etcdctl --endpoints 127.0.0.1:2379,127.0.0.1:12379,127.0.0.1:22379 endpoint hashkv\n");
     see.push_str("kill ${pids[@]}; wait\n");
@@ -137,13 +136,13 @@ fn command(call: &Call, endpoint: &str) -> String {
         Call::Txn(txn) => {
             let mut text = format!("etcdctl {endpoint} txn <<'EOF'\n");
             for condition in &txn.compare {
-                let _ = writeln!(text, "{}", compare(condition));
+                text += &format!("{}\n", compare(condition));
             }
             for branch in [&txn.success, &txn.failure] {
                 text.push('\n');
                 for operation in branch {
                     if let Some(line) = operation.request.as_ref().and_then(|request| part(request, &txn_word)) {
-                        let _ = writeln!(text, "{line}");
+                        text += &format!("{line}\n");
                     }
                 }
             }
@@ -165,7 +164,7 @@ fn go_string(bytes: &[u8]) -> String {
             b'"' | b'\\' => text.extend(['\\', char::from(*byte)]),
             b' '..=b'~' => text.push(char::from(*byte)),
             byte => {
-                let _ = write!(text, "\\x{byte:02x}");
+                text += &format!("\\x{byte:02x}");
             }
         }
     }
@@ -202,10 +201,10 @@ fn part(request: &Request, word: &dyn Fn(&[u8]) -> String) -> Option<String> {
             if put.ignore_value {
                 text.push_str(" --ignore-value");
             } else {
-                let _ = write!(text, " {}", word(&put.value));
+                text += &format!(" {}", word(&put.value));
             }
             if put.lease != 0 {
-                let _ = write!(text, " --lease={:x}", put.lease);
+                text += &format!(" --lease={:x}", put.lease);
             }
             if put.ignore_lease {
                 text.push_str(" --ignore-lease");

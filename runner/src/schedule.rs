@@ -1,108 +1,109 @@
-//! Draws the faults of a test from its seed.
+//! Draws the faults of a run in real time from its seed.
 
 use std::collections::BTreeSet;
 
 use tribunal_history::{FaultKind, Schedule};
-use tribunal_nemesis::{cover_any_node, cover_leader, draw, draw_with, make_room_for_pauses, together};
-use tribunal_store::points;
-use tribunal_world_simulation::swarm;
+use tribunal_nemesis::{Plan, cover_any_node, cover_leader, draw_with, make_room_for_pauses, together};
 
-use crate::{Test, pauses};
+use crate::backend::Leadership;
+use crate::pauses;
+use crate::spec::RunSpec;
 
-impl Test {
-    /// Returns the faults of the run: those of the plan, or else those that the seed draws.
-    pub fn schedule(&self) -> Schedule {
-        let (plan, names) = (&self.plan, self.fault_names());
-        if let Some(schedule) = self
-            .backend
-            .simulated()
-            .and_then(|simulated| simulated.schedule.clone())
-        {
-            return schedule;
-        }
-        if let Some(schedule) = &plan.faults {
-            return schedule.clone();
-        }
-        let kinds = plan.kinds.iter().copied().collect();
-        let mut drawn = tribunal_nemesis::Plan::new(plan.seed, plan.nodes, kinds, plan.time_limit);
-        drawn.interval = plan.interval;
-        drawn.election_timeout_max = plan.election * 2;
-        drawn.spares = self.spares();
-        if self.backend.is_simulated() {
-            let mix = swarm::faults(plan.seed, &plan.kinds);
-            drawn.kinds = mix.kinds;
-            drawn.tracks = mix.tracks;
-            drawn.interval = plan.interval.or(Some(mix.interval));
-            let named =
-                |points: &mut dyn Iterator<Item = &points::Point>| points.map(|point| point.name.to_owned()).collect();
-            drawn.points = named(&mut points::ALL.iter());
-            drawn.rare_points = named(&mut points::ALL.iter().filter(|point| point.is_rare));
-            let faults = draw(&drawn);
-            if !plan.kinds.contains(&FaultKind::Compact) {
-                return faults;
-            }
-            return together([faults, swarm::upkeep(plan.seed, plan.time_limit)]);
-        }
-        if self.composition.overlap > 1 {
-            tribunal_nemesis::make_room_for_overlap(&mut drawn);
-        }
-        let mut whole = drawn.clone();
-        let schedule = self.for_processes(drawn, &names);
-        whole.aims_at_spares = whole.spares > 0;
-        self.composition.apply(schedule, &whole)
+/// Number of members that a cluster grows to: two of five may fail.
+const GROWN_TO: u16 = 5;
+
+/// Number of spare nodes if the cluster starts with [`GROWN_TO`] members or more.
+const SPARES_MIN: u16 = 2;
+
+/// Returns the number of nodes that membership changes can add.
+pub(crate) fn spares(spec: &RunSpec) -> u16 {
+    match GROWN_TO.saturating_sub(spec.cluster.nodes) {
+        _ if !spec.nemesis.kinds.contains(&FaultKind::MemberGrow) => 0,
+        0 => SPARES_MIN,
+        spares => spares,
     }
+}
 
-    /// Draws the faults of a run on processes, one at a time.
-    fn for_processes(&self, mut drawn: tribunal_nemesis::Plan, names: &[&str]) -> Schedule {
-        let plan = &self.plan;
-        // Keeps the schedules of the usual faults independent of the other kinds.
-        let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
-        drawn.aims_at_restarted = !plan.kinds.iter().all(is_usual);
-        // Without a known leader, a single link may be one between two followers, which carries nothing.
-        let is_leader_unknown = self.backend.file().is_some_and(|file| file.leader.is_none());
-        drawn.aims_at_single_links = !is_leader_unknown;
-        if let Some(longer_than) = self.workload.profile().pause_longer_than
-            && drawn.kinds.remove(&FaultKind::Pause)
-        {
-            let pauses = |time| pauses::schedule(plan.seed, plan.nodes, time, longer_than);
-            if drawn.kinds.is_empty() && names.is_empty() {
-                return pauses(plan.time_limit);
-            }
-            // Other faults have no effect on a paused node, so they get the second half of the time.
-            let half = plan.time_limit / 2;
-            drawn.time_limit = half;
-            let mut others = draw_with(&drawn, names);
-            for step in &mut others.steps {
-                step.at_ms += half.as_millis() as u64;
-            }
-            return together([pauses(half), others]);
-        }
-        // Membership changes run beside the other faults, not in turn with them.
-        let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =
-            drawn.kinds.iter().partition(|kind| kind.group() == "membership");
-        if changes.is_empty() {
-            if is_leader_unknown && names.is_empty() {
-                make_room_for_pauses(&mut drawn);
-            }
-            return self.covering(draw_with(&drawn, names));
-        }
-        drawn.aims_at_spares = drawn.spares > 0;
-        let beside = tribunal_nemesis::Plan {
-            kinds: changes,
-            climbs: true,
-            first_track: 1,
-            ..drawn.clone()
-        };
-        drawn.kinds = others;
-        together([self.covering(draw_with(&drawn, names)), draw(&beside)])
+/// Returns the parameters from which any backend draws its faults.
+pub(crate) fn plan(spec: &RunSpec) -> Plan {
+    Plan {
+        interval: spec.config.nemesis_interval,
+        election_timeout_max: spec.cluster.election_timeout * 2,
+        spares: spec.spares(),
+        ..Plan::new(
+            spec.seed,
+            spec.cluster.nodes,
+            spec.nemesis.kinds.clone(),
+            spec.time_limit,
+        )
     }
+}
 
-    /// Makes sure that the node which does the work is among the targets.
-    fn covering(&self, mut schedule: Schedule) -> Schedule {
-        match self.backend.file() {
-            Some(file) => cover_any_node(&mut schedule, self.plan.nodes, file.leader.is_some()),
-            None => cover_leader(&mut schedule),
-        }
-        schedule
+/// Draws one fault at a time, then adds the overlapping ones, and moves all of them away from excluded targets.
+pub(crate) fn draw(spec: &RunSpec) -> Schedule {
+    let (mut plan, overlap) = (plan(spec), spec.nemesis.overlap);
+    if overlap > 1 {
+        tribunal_nemesis::make_room_for_overlap(&mut plan);
     }
+    let mut schedule = one_at_a_time(spec, plan.clone());
+    if overlap > 1 {
+        plan.aims_at_spares = plan.spares > 0;
+        tribunal_nemesis::overlap(&mut schedule, &plan, overlap);
+    }
+    tribunal_nemesis::exclude(&mut schedule, &spec.nemesis.exclusions, plan.nodes);
+    schedule
+}
+
+fn one_at_a_time(spec: &RunSpec, mut plan: Plan) -> Schedule {
+    let names: Vec<&str> = spec.nemesis.custom.iter().map(String::as_str).collect();
+    // Keeps the schedules of the usual faults independent of the other kinds.
+    let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
+    plan.aims_at_restarted = !plan.kinds.iter().all(is_usual);
+    // Without a known leader, a single link may be one between two followers, which carries nothing.
+    let is_leader_unknown = spec.system.leadership == Leadership::Unknown;
+    plan.aims_at_single_links = !is_leader_unknown;
+    if let Some(longer_than) = spec.clients.workload.profile().pause_longer_than
+        && plan.kinds.remove(&FaultKind::Pause)
+    {
+        let pauses = |time| pauses::schedule(spec.seed, spec.cluster.nodes, time, longer_than);
+        if plan.kinds.is_empty() && names.is_empty() {
+            return pauses(spec.time_limit);
+        }
+        // Other faults have no effect on a paused node, so they get the second half of the time.
+        let half = spec.time_limit / 2;
+        plan.time_limit = half;
+        let mut others = draw_with(&plan, &names);
+        for step in &mut others.steps {
+            step.at_ms += half.as_millis() as u64;
+        }
+        return together([pauses(half), others]);
+    }
+    // Membership changes run beside the other faults, not in turn with them.
+    let (changes, others): (BTreeSet<FaultKind>, BTreeSet<FaultKind>) =
+        plan.kinds.iter().partition(|kind| kind.group() == "membership");
+    if changes.is_empty() {
+        if is_leader_unknown && names.is_empty() {
+            make_room_for_pauses(&mut plan);
+        }
+        return hitting_the_leader(spec, draw_with(&plan, &names));
+    }
+    plan.aims_at_spares = plan.spares > 0;
+    let membership = Plan {
+        kinds: changes,
+        climbs: true,
+        first_track: 1,
+        ..plan.clone()
+    };
+    plan.kinds = others;
+    let faults = hitting_the_leader(spec, draw_with(&plan, &names));
+    together([faults, tribunal_nemesis::draw(&membership)])
+}
+
+/// Makes sure that the node which does the work is among the targets.
+fn hitting_the_leader(spec: &RunSpec, mut schedule: Schedule) -> Schedule {
+    match spec.system.leadership {
+        Leadership::Elected | Leadership::Ignored => cover_leader(&mut schedule),
+        leadership => cover_any_node(&mut schedule, spec.cluster.nodes, leadership == Leadership::Named),
+    }
+    schedule
 }

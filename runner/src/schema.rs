@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use tribunal_world_process::system::file::Document as SystemDocument;
 
 use crate::campaigns::{RESERVED, document};
-use crate::{Settings, extensions, nemesis};
+use crate::{RunConfig, extensions, nemesis};
 
 /// Returns the schema of a system file.
 pub fn system() -> Value {
@@ -32,7 +32,7 @@ pub fn system() -> Value {
 pub fn campaign() -> Value {
     let mut schema = derived::<document::Document>();
     let runs = &mut schema["properties"]["runs"]["items"];
-    let mut command = Settings::augment_args(clap::Command::new("run"));
+    let mut command = RunConfig::augment_args(clap::Command::new("run"));
     command.build();
     for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
         let Some(name) = arg.get_long().filter(|name| !RESERVED.contains(name)) else {

@@ -7,7 +7,7 @@ use tribunal_checker::{ConsistencyModel, Judgement, Options};
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome, Property};
 
-use super::judge::{counted, coverage, grouped};
+use super::verdict::{counted, coverage, grouped};
 
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;

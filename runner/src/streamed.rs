@@ -13,7 +13,7 @@ use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Outcome, ProcessId, Value};
 use tribunal_reports::Counting;
 
-use super::judge::{counted, grouped};
+use super::verdict::{counted, grouped};
 
 /// Largest number of events of a history that is held.
 pub const EVENTS_HELD_MAX: u64 = 100_000;

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use tokio::task::JoinError;
 
 /// Stack size of a thread, in bytes: that of the main thread, since it may run a simulation.
 const STACK_BYTES: usize = 8 << 20;
@@ -36,12 +37,10 @@ pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T
     result.map_err(Into::into)
 }
 
-/// Calls a user's function on a thread on which it may block. The error is the message of its panic.
+/// Calls a user's function on a thread on which it may block. It fails if the function panics.
 #[expect(clippy::disallowed_methods, reason = "only runs on real processes call it")]
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|panic| panic.to_string())
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    tokio::task::spawn_blocking(work).await
 }
 
 /// Completes soon after the flag is set.

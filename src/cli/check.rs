@@ -25,15 +25,15 @@ use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{consistency, positive_duration, size, value};
 use super::{results, say_if_slow, terminal};
+use tribunal_reports::shell_word;
 use tribunal_runner::ExternalModel;
 use tribunal_runner::again::{self, Source};
-use tribunal_runner::judge::{counted, grouped};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
-use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
 use tribunal_runner::run_dir;
 use tribunal_runner::run_dir::STAMP;
 use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
+use tribunal_runner::verdict::{counted, grouped};
 
 mod foreign;
 mod model;

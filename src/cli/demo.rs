@@ -6,10 +6,11 @@ use clap::Args;
 
 use super::exit::{Exit, usage};
 use super::results;
-use super::run::{RunArgs, announced};
+use super::run::announced;
+use tribunal_reports::shell_word;
 use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
+use tribunal_runner::{Registry, RunConfig};
 
 const DEFAULT_DEFECT: &str = "ack-before-quorum";
 
@@ -33,18 +34,18 @@ pub fn run(args: DemoArgs) -> Exit {
     // With many clients and three such partitions, some write before that, which shows a lost write.
     let mut words = vec!["--name=demo", "--time-limit=15s", "--seed=1", "--concurrency=12n"];
     words.extend((args.defect == DEFAULT_DEFECT).then_some("--nemesis=isolate"));
-    let mut run = RunArgs::from_words(&words);
+    let mut run = RunConfig::from_words(&words);
     let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
         "runs" => String::new(),
         other => format!(" --runs-dir {}", shell_word(other)),
     };
     run.plant(&args.defect, args.runs_dir);
-    let plan = run.plan().map_err(usage)?;
+    let test = run.test(&Registry::default()).map_err(usage)?;
     status!(
         "Testing the bundled store with the planted bug `{}`. This run is meant to fail.",
         args.defect
     );
-    let (report, dir) = announced((&plan).into(), &ExitPolicy::new(true), None)?;
+    let (report, dir) = announced(test, &ExitPolicy::new(true), None)?;
     match (report.verdict.exit_code, args.open) {
         (0, false) => status!(
             "Tribunal caught the bug. To see how, run: {} report --open{runs_dir}",

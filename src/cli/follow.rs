@@ -13,10 +13,10 @@ use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
 use tribunal_reports::{grouped, plural};
 
 use super::{output, terminal};
-use tribunal_runner::judge::counted;
+use tribunal_reports::shell_word;
 use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
+use tribunal_runner::verdict::counted;
 
 /// Options for following a history.
 #[derive(Clone, Copy, Debug)]

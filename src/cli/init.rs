@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
 use super::exit::{Exit, usage};
-use tribunal_runner::plan::shell_word;
+use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
 use tribunal_world_process::system::shipped::Shipped;
 

@@ -79,6 +79,13 @@ fn runs(runs_dir: &Path) -> Vec<(String, String)> {
     rows.collect()
 }
 
+/// Returns the registered faults that are composed of the built-in kinds.
+fn custom_faults() -> impl Iterator<Item = (String, String)> {
+    let registry = Registry::default();
+    let custom = registry.faults().iter().filter(|fault| fault.built_in_kind().is_none());
+    Vec::from_iter(custom.map(|fault| row(fault.name(), fault.about()))).into_iter()
+}
+
 fn row(name: &str, summary: &str) -> (String, String) {
     (name.to_owned(), summary.to_owned())
 }
@@ -100,6 +107,7 @@ pub fn run(args: ListArgs) -> u8 {
             .iter()
             .filter(|entry| !entry.worlds.is_empty() && is_listed(entry.worlds))
             .map(|entry| row(entry.kind.name(), &format!("[{}] {}", entry.kind.group(), entry.does)))
+            .chain(custom_faults().filter(|_| is_listed(&["process"])))
             .chain(Script::ALL.map(|script| row(script.name(), &format!("[sequence] {}", script.does()))))
             .collect(),
         What::Defects => tribunal_store::defect::Defect::ALL

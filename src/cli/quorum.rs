@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
-use tribunal_runner::plan::shell_word;
+use tribunal_reports::shell_word;
 use tribunal_runner::quorum::Quorum;
 use tribunal_runner::run_dir;
 use tribunal_store::defect::Defect;

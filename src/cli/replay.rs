@@ -14,8 +14,8 @@ use super::exit::{Exit, usage};
 use super::values::positive_duration;
 use super::{EXIT_HARNESS, interrupt, output, reseed, terminal};
 use tribunal_runner::outcome::ExitPolicy;
-use tribunal_runner::simulated::{self, Looked};
-use tribunal_runner::{Plan, Quiet, RunError, record};
+use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
+use tribunal_runner::{RunError, Test, record};
 
 /// Flags of `tribunal replay`.
 #[derive(Clone, Debug, Args)]
@@ -39,19 +39,20 @@ pub struct ReplayArgs {
 
 /// Runs `tribunal replay`.
 pub fn run(args: ReplayArgs) -> Exit {
-    let plan = record::load_plan(&args.dir).with_context(|| format!("cannot replay {}", args.dir.display()));
-    Ok(replay(&args, &plan.map_err(usage)?)?)
+    let test = record::load_test(&args.dir).with_context(|| format!("cannot replay {}", args.dir.display()));
+    Ok(replay(&args, &test.map_err(usage)?)?)
 }
 
-fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
+fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
     let policy = ExitPolicy::new(args.expect_fail);
     let interrupted = interrupt::flag()?;
     if args.reseed {
-        return reseed::run(plan, args.budget, &interrupted, line);
+        return reseed::run(test, args.budget, &interrupted, line);
     }
-    let keep_trace = output::verbose_count() > 1 || args.trace.is_some();
-    let looked = simulated::look(plan, &policy, &Quiet, &interrupted, keep_trace);
-    let trace = looked.ended.trace.as_deref().unwrap_or_default();
+    let mut options = RunOptions::new(&interrupted);
+    options.keep_trace = output::verbose_count() > 1 || args.trace.is_some();
+    let replayed = run_in_memory(test, &policy, options);
+    let trace = replayed.ended.trace.as_deref().unwrap_or_default();
     if let Some(path) = &args.trace {
         tribunal_history::output::write(path, &[&args.dir], trace).map_err(RunError::write(path))?;
     }
@@ -59,10 +60,10 @@ fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
         output::lines(tribunal_simulation::trace::lines(trace).map(|line| line.to_string()));
     }
     if output::verbose_count() > 0 {
-        output::lines(looked.events.iter().map(line));
+        output::lines(replayed.events.iter().map(line));
     }
-    let is_same = compare(&args.dir, &looked)?;
-    let verdict = &looked.report.verdict;
+    let is_same = compare(&args.dir, &replayed)?;
+    let verdict = &replayed.report.verdict;
     if !is_same {
         let word = terminal::verdict(RunOutcome::HarnessError);
         let reason = "another build of Tribunal made the run, or its files were changed";
@@ -74,15 +75,15 @@ fn replay(args: &ReplayArgs, plan: &Plan) -> anyhow::Result<u8> {
     }
     terminal::closing(&format!(
         "{}  {}",
-        tribunal_reports::verdict(&looked.report),
+        tribunal_reports::verdict(&replayed.report),
         verdict.headline
     ));
     Ok(verdict.exit_code)
 }
 
 /// Prints and returns whether this run is identical to the recorded one.
-fn compare(dir: &Path, looked: &Looked) -> anyhow::Result<bool> {
-    let again = encoded(&looked.events)?;
+fn compare(dir: &Path, replayed: &InMemoryRun) -> anyhow::Result<bool> {
+    let again = encoded(&replayed.events)?;
     let recorded = found(dir, &["history.jsonl.gz", "history.jsonl"])?;
     let history = match recorded {
         Some(path) => {
@@ -102,12 +103,12 @@ fn compare(dir: &Path, looked: &Looked) -> anyhow::Result<bool> {
     };
     let trace = if let Some(path) = found(dir, &[record::TRACE_FILE])? {
         let before = TraceSummary::load(&path)?;
-        let is_same = before == looked.ended.summary;
+        let is_same = before == replayed.ended.summary;
         detail!(
             "trace: {} ({} records, hash {})",
             if is_same { "identical" } else { "DIFFERENT" },
-            looked.ended.summary.records,
-            looked.ended.summary.hash
+            replayed.ended.summary.records,
+            replayed.ended.summary.hash
         );
         is_same
     } else {

@@ -12,7 +12,7 @@ use clap::Args;
 use itertools::Itertools as _;
 use tribunal_history::{Manifest, Record as _, Report};
 use tribunal_reports::campaign::SUMMARY_FILE;
-use tribunal_runner::plan::shell_word;
+use tribunal_reports::shell_word;
 use tribunal_runner::program::{self, program};
 use tribunal_runner::record::PLAN_FILE;
 use tribunal_world_process::System;

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_history::Event;
 
+use tribunal_runner::Test;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
 use tribunal_runner::reseed::{Point, curve, step};
 use tribunal_runner::shrink::{chosen, failure_modes, first_finding};
+use tribunal_runner::simulated::{RunOptions, run_in_memory};
 use tribunal_runner::threads::cores;
-use tribunal_runner::{Plan, Quiet, simulated};
 
 /// Number of runs at each instant: enough to tell "now and then" from "always".
 const SEEDS: u32 = 8;
@@ -22,17 +23,17 @@ const AROUND: Duration = Duration::from_millis(100);
 /// Largest number of events that are shown.
 const LINES_MAX: usize = 20;
 
-/// Measures when the failure of this plan became inevitable,
+/// Measures when the failure of this test became inevitable,
 /// within `budget`, and prints the curve. `line` formats an event.
 pub fn run(
-    plan: &Plan,
+    test: &Test,
     budget: Duration,
     interrupted: &Arc<AtomicBool>,
     line: impl Fn(&Event) -> String,
 ) -> anyhow::Result<u8> {
     let deadline = Instant::now() + budget;
     let policy = ExitPolicy::default();
-    let first = simulated::look(plan, &policy, &Quiet, interrupted, false);
+    let first = run_in_memory(test, &policy, RunOptions::new(interrupted));
     let Some(mode) = chosen(&first.report) else {
         say!(
             "error: --reseed needs a failing run, but this one is not: {}",
@@ -48,8 +49,10 @@ pub fn run(
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }
-        let looked = simulated::look_reseeded(plan, mode.property, (at, seed), interrupted);
-        let fails = failure_modes(&looked.report)
+        let mut options = RunOptions::until_violated(mode.property, interrupted);
+        options.reseed = Some((at, seed));
+        let run = run_in_memory(test, &policy, options);
+        let fails = failure_modes(&run.report)
             .iter()
             .any(|other| other.property == mode.property);
         (!interrupted.load(Ordering::SeqCst)).then_some(fails)

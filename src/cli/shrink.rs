@@ -13,11 +13,11 @@ use super::exit::{Exit, usage};
 use super::run::Terminal;
 use super::values::positive_duration;
 use super::{interrupt, rerun, results, say_if_slow, terminal};
-use tribunal_runner::judge::counted;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, processes, shrink};
-use tribunal_runner::simulated::Looked;
-use tribunal_runner::{Plan, Quiet, record, run_dir, simulated};
+use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
+use tribunal_runner::verdict::counted;
+use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
 
 /// Flags of `tribunal shrink`.
 #[derive(Clone, Debug, Args)]
@@ -45,7 +45,10 @@ const FOLDER: &str = "shrink";
 pub fn run(args: ShrinkArgs) -> Exit {
     let rejected = |error: anyhow::Error| usage(error.context(format!("cannot shrink {}", args.dir.display())));
     if !processes::is_process_run(&args.dir) {
-        return Ok(make_small(&args, record::load_plan(&args.dir).map_err(rejected)?)?);
+        return Ok(shrink_simulation(
+            &args,
+            record::load_test(&args.dir).map_err(rejected)?,
+        )?);
     }
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let shrunk = processes::shrink(&args.dir, args.system.clone(), &args.runs_dir, budget, &mut Terminal);
@@ -69,7 +72,7 @@ pub fn run(args: ShrinkArgs) -> Exit {
     answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
     list(&shrunk.steps);
     for trigger in &shrunk.triggers {
-        answer!("  --trigger {}", tribunal_runner::plan::shell_word(trigger));
+        answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
     }
     if !shrunk.steps.is_empty() || !shrunk.triggers.is_empty() {
         let tries = processes::TRIES;
@@ -79,19 +82,19 @@ pub fn run(args: ShrinkArgs) -> Exit {
     Ok(0)
 }
 
-fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
+fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     run_dir::writable(&args.runs_dir, FOLDER)?;
     say_if_slow("shrinking");
     let policy = ExitPolicy::default();
     let interrupted = interrupt::flag()?;
     let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
-    let tried = |looked: Looked| Tried {
-        report: looked.report,
-        events: looked.events,
-        clients: looked.clients,
+    let tried = |run: InMemoryRun| Tried {
+        report: run.report,
+        events: run.events,
+        clients: run.clients,
     };
-    let original = record::of(&plan, &plan.schedule()).context("the run was not simulated")?;
-    let first = tried(simulated::look(&plan, &policy, &Quiet, &interrupted, false));
+    let original = test.simulation_record().context("the run was not simulated")?;
+    let first = tried(run_in_memory(&test, &policy, RunOptions::new(&interrupted)));
     let Some(mode) = chosen(&first.report) else {
         say!(
             "error: nothing to shrink, because the run does not fail: {}",
@@ -105,18 +108,15 @@ fn make_small(args: &ShrinkArgs, mut plan: Plan) -> anyhow::Result<u8> {
         if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
             return None;
         }
-        let mut candidate = plan.clone();
-        record::apply(smaller, &mut candidate).ok()?;
-        let looked = simulated::look_until_found(&candidate, property, &interrupted);
+        let options = RunOptions::until_violated(property, &interrupted);
+        let run = run_in_memory(&test.replaying(smaller).ok()?, &policy, options);
         // A run that was cut short proves nothing.
-        (!interrupted.load(Ordering::SeqCst)).then(|| tried(looked))
+        (!interrupted.load(Ordering::SeqCst)).then(|| tried(run))
     });
     let shrunk = shrunk.context("the run does not fail")?;
-    record::apply(&shrunk.plan, &mut plan)?;
-    plan.runs_dir = args.runs_dir.clone();
-    plan.name = FOLDER.to_owned();
-    plan.argv = std::env::args().collect();
-    let (report, dir, _) = simulated::run(&plan, &policy, &Quiet, &interrupted, false)?;
+    let mut test = test.replaying(&shrunk.plan)?;
+    test.write_into(&args.runs_dir, FOLDER);
+    let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &interrupted, false)?;
     if failure_modes(&report)
         .iter()
         .all(|other| other.property != mode.property)

@@ -9,7 +9,7 @@ use tribunal_store::real::{RestoreConfig, RestoreError, restore_with_bump};
 use super::exit::{Exit, usage};
 use super::interrupt::block_on;
 use super::node::initial_cluster;
-use tribunal_runner::plan::shell_word;
+use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.

@@ -171,7 +171,7 @@ impl Execution<'_> {
 
     /// Returns true if a run would end within the budget.
     fn fits(&self, test: &Test) -> bool {
-        let takes = match test.backend.is_simulated() {
+        let takes = match test.has_virtual_time() {
             true => Duration::ZERO,
             false => test.time_limit() + lock(&self.state).overhead.unwrap_or(OVERHEAD),
         };
@@ -181,8 +181,8 @@ impl Execution<'_> {
 
     /// Executes one test. Returns `None` if it was interrupted without a violation.
     fn execute(&self, mut test: Test, began: Instant) -> anyhow::Result<Option<CampaignRun>> {
-        test.plan.runs_dir.clone_from(&self.runs_dir);
-        let (report, dir) = if test.backend.is_simulated() {
+        test.spec.config.runs_dir.clone_from(&self.runs_dir);
+        let (report, dir) = if test.has_virtual_time() {
             self.simulate(&test)?
         } else {
             let interrupted = Arc::clone(self.interrupted);
@@ -199,7 +199,11 @@ impl Execution<'_> {
 
     /// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
     fn simulate(&self, test: &Test) -> anyhow::Result<(Report, Option<PathBuf>)> {
-        let first = simulated::run_in_memory(test, self.interrupted);
+        let first = simulated::run_in_memory(
+            test,
+            &ExitPolicy::default(),
+            simulated::RunOptions::new(self.interrupted),
+        );
         let is_fine = matches!(
             first.report.verdict.outcome,
             RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted
@@ -231,7 +235,7 @@ impl Execution<'_> {
 }
 
 fn recorded(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
-    let nemesis = test.plan.config.get("nemesis").map_or("", String::as_str);
+    let nemesis = test.spec.record.flags.get("nemesis").map_or("", String::as_str);
     CampaignRun {
         case: 0,
         seed: 0,

@@ -11,7 +11,7 @@ use tribunal_history::names::UnknownName;
 use super::cases::Combination;
 use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
-use crate::{Registry, Settings};
+use crate::{Registry, RunConfig};
 
 /// Flags of `tribunal run` that only the campaign may set.
 pub(crate) const RESERVED: [&str; 11] = [
@@ -34,7 +34,7 @@ pub(super) struct Case {
     /// Name in files.
     pub name: String,
     /// Settings, without a seed.
-    pub settings: Settings,
+    pub settings: RunConfig,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
 }
@@ -55,7 +55,7 @@ pub(super) fn resolve(
 
 /// Returns the names of the flags that a campaign file can set, with their aliases.
 pub(super) fn flags() -> Vec<String> {
-    let command = Settings::augment_args(clap::Command::new("run"));
+    let command = RunConfig::augment_args(clap::Command::new("run"));
     let names = command
         .get_arguments()
         .filter_map(clap::Arg::get_long_and_visible_aliases)
@@ -86,7 +86,7 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
         }
         for (value, at) in &setting.values {
             let word = setting.word(value);
-            if let Err(error) = Settings::parse_words([word]) {
+            if let Err(error) = RunConfig::parse_words([word]) {
                 return Err(file.source.error(at, in_one_line(&error.to_string())));
             }
         }
@@ -109,13 +109,13 @@ fn in_one_line(text: &str) -> String {
 fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
     let own = [format!("--name={name}")];
     let settings =
-        Settings::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
+        RunConfig::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
     let test = settings.with_seed(1).test(&Registry::default());
     let test = test.map_err(|error| format!("{error:#}"))?;
     Ok(Case {
         name: name.to_owned(),
         settings,
-        is_simulated: test.backend.is_simulated(),
+        is_simulated: test.has_virtual_time(),
     })
 }
 

@@ -15,8 +15,8 @@ use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::failure;
 
 use super::failure::is_of_invariant;
-use crate::judge::{counted, grouped, property};
 use crate::outcome::{ExitPolicy, outcome};
+use crate::verdict::{counted, grouped, property};
 
 /// Largest number of runs that are named for each failure and case.
 const EXAMPLES_MAX: usize = 3;

@@ -12,7 +12,7 @@ use super::Status;
 use crate::extensions::Extensions;
 use crate::outcome::ExitPolicy;
 use crate::threads::block_on_until;
-use crate::{Quiet, Registry, Settings};
+use crate::{Quiet, Registry, RunConfig};
 
 /// Length of each run: some hundred operations at the default rate.
 const TIME_LIMIT: &str = "2s";
@@ -26,12 +26,12 @@ pub(super) fn check(
     interrupted: &AtomicBool,
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<u32>> {
-    let extensions = Extensions::load(file)?;
+    let extensions = Extensions::load(file, &Registry::default())?;
     let built_in = file.functions().keys().map(|workload| workload.name());
     let extended = built_in.filter(|name| !extensions.is_empty_for(name));
     let mut count = 0;
     for name in extensions.workload_names().chain(extended) {
-        let mut settings = Settings::parse_words([
+        let mut settings = RunConfig::parse_words([
             format!("--system={}", file.path.display()),
             format!("--workload={name}"),
             format!("--op-timeout={}", humantime::format_duration(op_timeout)),

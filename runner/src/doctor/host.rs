@@ -13,7 +13,7 @@ use tribunal_nemesis::{is_certain, kinds_in};
 use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::{helper, try_own_disks};
 
-use crate::{Plan, Settings, Test, TestRunner};
+use crate::{Registry, RunConfig, Test, TestRunner};
 
 /// Flags of the run. Some faults need five nodes.
 const FLAGS: [&str; 6] = [
@@ -71,9 +71,9 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
     let binary = helper::path();
     // The other version is the same program again, in a process of its own.
     let other = format!("--upgrade-to={}", binary.display());
-    let mut settings = Settings::from_words(&[&FLAGS[..], &[other.as_str()]].concat());
+    let mut settings = RunConfig::from_words(&[&FLAGS[..], &[other.as_str()]].concat());
     settings.write_into(runs_dir.to_owned());
-    let Some((faults, dir)) = try_each(&settings.plan()?, |plan| inject(plan, runner))? else {
+    let Some((faults, dir)) = try_each(&settings.test(&Registry::default())?, |test| inject(test, runner))? else {
         return Ok(None);
     };
     let disk_error = try_own_disks(&binary).err();
@@ -98,49 +98,53 @@ type Injected = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
 /// effect and did not are tried once more, for longer.
-fn try_each(plan: &Plan, mut inject: impl FnMut(&Plan) -> Injected) -> Injected {
-    let Some((faults, dir)) = inject(&one_of_each(plan.clone(), 1))? else {
+fn try_each(test: &Test, mut inject: impl FnMut(Test) -> Injected) -> Injected {
+    let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
         return Ok(None);
     };
-    let mut again = plan.clone();
+    let mut again = test.clone();
     let best = best_of_each(&faults);
     again
+        .spec
+        .nemesis
         .kinds
         .retain(|kind| is_certain(*kind) && best.get(kind).is_some_and(|fault| !fault.effective));
-    if again.kinds.is_empty() {
+    if again.spec.nemesis.kinds.is_empty() {
         return Ok(Some((faults, dir)));
     }
-    let second = inject(&one_of_each(again, LONGER))?;
+    let second = inject(one_of_each(again, LONGER))?;
     Ok(second.map(|(more, dir)| ([faults, more].concat(), dir)))
 }
 
-/// Runs a plan on the bundled store.
-fn inject(plan: &Plan, runner: &mut dyn TestRunner) -> Injected {
-    let faults = match plan.kinds.len() {
+/// Runs a test on the bundled store.
+fn inject(test: Test, runner: &mut dyn TestRunner) -> Injected {
+    let spec = &test.spec;
+    let faults = match spec.nemesis.kinds.len() {
         1 => "One fault is".to_owned(),
         count => format!("{count} faults are"),
     };
-    let seconds = plan.time_limit.as_secs();
+    let seconds = spec.time_limit.as_secs();
     runner.status(&format!("{faults} tried on the bundled store, for about {seconds} s."));
-    let (report, dir) = runner.run(plan.into())?;
+    let (report, dir) = runner.run(test)?;
     Ok((report.verdict.outcome != RunOutcome::Interrupted).then_some((report.faults, dir)))
 }
 
-/// Returns the same plan with one fault of each kind, one after the other. All times are multiplied by `stretch`.
-fn one_of_each(mut plan: Plan, stretch: u64) -> Plan {
+/// Returns the same test with one fault of each kind, one after the other. All times are multiplied by `stretch`.
+fn one_of_each(mut test: Test, stretch: u64) -> Test {
+    let spec = &mut test.spec;
     let mut faults = Schedule {
-        seed: plan.seed,
+        seed: spec.seed,
         ..Schedule::default()
     };
     let mut at_ms = 1_000;
     // Other faults may be aimed at any of the first members, so changes of members come last.
     let is_change = |kind: &&FaultKind| kind.group() == "membership";
-    let (changes, others): (Vec<&FaultKind>, Vec<&FaultKind>) = plan.kinds.iter().partition(is_change);
+    let (changes, others): (Vec<&FaultKind>, Vec<&FaultKind>) = spec.nemesis.kinds.iter().partition(is_change);
     for kind in others.into_iter().chain(changes) {
         let drawn = tribunal_nemesis::Plan {
-            spares: Test::from(&plan).spares(),
+            spares: spec.spares(),
             aims_at_single_links: *kind == FaultKind::Bridge,
-            ..tribunal_nemesis::Plan::new(plan.seed, plan.nodes, [*kind].into(), Duration::from_secs(20))
+            ..tribunal_nemesis::Plan::new(spec.seed, spec.cluster.nodes, [*kind].into(), Duration::from_secs(20))
         };
         let Some(mut step) = tribunal_nemesis::draw(&drawn).steps.into_iter().next() else {
             faults.not_tried.push(*kind);
@@ -156,9 +160,9 @@ fn one_of_each(mut plan: Plan, stretch: u64) -> Plan {
         at_ms += step.duration_ms + stretch * PAUSE_MS;
         faults.steps.push(step);
     }
-    plan.faults = Some(faults);
-    plan.time_limit = Duration::from_millis(at_ms + 1_000);
-    plan
+    spec.nemesis.fixed_schedule = Some(faults);
+    spec.time_limit = Duration::from_millis(at_ms + 1_000);
+    test
 }
 
 /// Raises the probability of faults that only strike now and then.
@@ -206,10 +210,10 @@ mod tests {
     /// Tries kills and pauses, of which pauses take effect only from run `works_from` on. Returns the kinds and
     /// durations of each run, and whether pauses count as working.
     fn runs(works_from: usize) -> (Vec<Vec<(FaultKind, u64)>>, bool) {
-        let plan = Settings::from_words(&["--nemesis=kill,pause", "--seed=1"]).plan();
+        let test = RunConfig::from_words(&["--nemesis=kill,pause", "--seed=1"]).test(&Registry::default());
         let mut runs = Vec::new();
-        let tried = try_each(&plan.expect("valid flags"), |plan| {
-            let steps = &plan.faults.as_ref().expect("a schedule").steps;
+        let tried = try_each(&test.expect("valid flags"), |test| {
+            let steps = test.schedule().steps;
             runs.push(steps.iter().map(|step| (step.fault.kind(), step.duration_ms)).collect());
             let faults = steps.iter().map(|step| FaultSummary {
                 step: 0,

@@ -60,7 +60,11 @@ pub struct Diagnosis {
 pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
     let file = SystemFile::load(path)?;
     file.require_installed()?;
-    if Extensions::load(&file)?.workload_names().next().is_none() {
+    if Extensions::load(&file, &crate::Registry::default())?
+        .workload_names()
+        .next()
+        .is_none()
+    {
         file.require_functions()?;
     }
     Ok(file)

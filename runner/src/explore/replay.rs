@@ -10,9 +10,9 @@ use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{Difference, replay, shorten};
 use super::report::{in_one_line, sequence};
-use crate::judge::{coverage, grouped, safety};
 use crate::report::ReportWithoutHistory;
 use crate::threads::{cores, find_first};
+use crate::verdict::{coverage, grouped, safety};
 
 /// Traces that take every transition of the model, to be replayed on the bundled store.
 #[derive(Debug)]

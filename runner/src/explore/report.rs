@@ -14,8 +14,8 @@ use tribunal_history::{
     AnomalyClass, Finding, LogIndex, MemberId, NodeId, Outcome, Picture, Property, Sequence, SequenceStep, Term,
 };
 
-use crate::judge::{coverage, grouped, safety};
 use crate::report::ReportWithoutHistory;
+use crate::verdict::{coverage, grouped, safety};
 
 /// Why the exploration of a layer ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

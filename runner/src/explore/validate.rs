@@ -14,14 +14,30 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
 
 use crate::evidence::{RunEvidence, read_folder};
-use crate::judge::{coverage, grouped, safety};
 use crate::outcome::outcome;
 use crate::report::ReportWithoutHistory;
 use crate::threads::{lock, on_threads};
-use crate::{Registry, Settings, Test, nanos, record, simulated};
+use crate::verdict::{coverage, grouped, safety};
+use crate::{Registry, RunConfig, Test, nanos, record, simulated};
 
 /// The result for a run: its explained events, or why they could not be checked.
-type RunResult = Result<Validated, String>;
+type RunResult = Result<Validated, Unchecked>;
+
+/// The reason why the evidence of a run could not be compared with the model.
+#[derive(Debug, thiserror::Error)]
+enum Unchecked {
+    #[error("there is no evidence; only the bundled store records it")]
+    NoEvidence,
+    #[error("{0} ends in the middle of an event")]
+    Truncated(String),
+    #[error("the evidence of {0} belongs to another run: no other node knows its member ID")]
+    Foreign(tribunal_history::NodeId),
+    #[error("the evidence of {0} is incomplete: it ends before the node did")]
+    Incomplete(tribunal_history::NodeId),
+    /// The run did not start, or its files cannot be read.
+    #[error("{0}")]
+    Unavailable(String),
+}
 
 /// Largest number of unexplained events with a finding of their own, and of runs with a line in the report.
 const LISTED_MAX: usize = 20;
@@ -58,8 +74,8 @@ impl<'a> Validation<'a> {
                 bail!("{name} is not a run directory");
             }
             let result = if dir.join(record::PLAN_FILE).exists() {
-                let plan = record::load_plan(dir).with_context(|| format!("{name} cannot be repeated"))?;
-                simulate(&Test::from(&plan), self.interrupted)
+                let test = record::load_test(dir).with_context(|| format!("{name} cannot be repeated"))?;
+                simulate(&test, self.interrupted)
             } else {
                 of_files(dir)
             };
@@ -72,16 +88,16 @@ impl<'a> Validation<'a> {
     ///
     /// # Errors
     /// Returns an error if the settings are invalid, or are not those of a simulation.
-    pub fn seeds(&self, settings: &Settings, seeds: RangeInclusive<u64>, threads: usize) -> anyhow::Result<()> {
+    pub fn seeds(&self, settings: &RunConfig, seeds: RangeInclusive<u64>, threads: usize) -> anyhow::Result<()> {
         let test = |seed| settings.with_seed(seed).test(&Registry::default());
-        if !test(*seeds.start())?.backend.is_simulated() {
+        if !test(*seeds.start())?.has_virtual_time() {
             bail!("seeds can be validated only in simulation");
         }
         let left = Mutex::new(seeds);
         let next = || lock(&left).next().filter(|_| !self.is_interrupted());
         on_threads(threads, || {
             while let Some(seed) = next() {
-                let test = test(seed).map_err(|error| error.to_string());
+                let test = test(seed).map_err(|error| Unchecked::Unavailable(error.to_string()));
                 self.add(
                     format!("seed {seed}"),
                     test.and_then(|test| simulate(&test, self.interrupted)),
@@ -157,7 +173,7 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
     let validated = lock(&validator).validated().clone();
     // A fault that could not be undone does not invalidate the evidence of the nodes.
     match ended.seen.harness_errors.first() {
-        Some(error) if !ended.seen.started => Err(error.clone()),
+        Some(error) if !ended.seen.started => Err(Unchecked::Unavailable(error.clone())),
         _ => Ok(validated),
     }
 }
@@ -166,26 +182,22 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
 fn of_files(dir: &Path) -> RunResult {
     let folder = dir.join("evidence");
     if !folder.is_dir() {
-        return Err("there is no evidence; only the bundled store records it".to_owned());
+        return Err(Unchecked::NoEvidence);
     }
-    let RunEvidence { lives, cut } = read_folder(&folder)?;
+    let RunEvidence { lives, cut } = read_folder(&folder).map_err(Unchecked::Unavailable)?;
     if let Some(name) = cut.first() {
-        return Err(format!("{name} ends in the middle of an event"));
+        return Err(Unchecked::Truncated(name.clone()));
     }
     let lives: Vec<_> = lives
         .iter()
         .map(|log| (log.node, log.incarnation, log.events.as_slice()))
         .collect();
     if let Some(node) = strangers(&lives).first() {
-        return Err(format!(
-            "the evidence of {node} belongs to another run: no other node knows its member ID"
-        ));
+        return Err(Unchecked::Foreign(*node));
     }
     let validated = validate(&lives);
     match validated.incomplete.first() {
-        Some(node) => Err(format!(
-            "the evidence of {node} is incomplete: it ends before the node did"
-        )),
+        Some(node) => Err(Unchecked::Incomplete(*node)),
         None => Ok(validated),
     }
 }
@@ -400,7 +412,7 @@ mod tests {
     #[test]
     fn evidence_that_is_not_as_it_was_left_proves_nothing() {
         let [one, two] = [1, 2].map(|node| file(&said(node, 0)));
-        let why = |files: &[(&str, Vec<u8>)]| validate_files(files).expect_err("nothing is proved");
+        let why = |files: &[(&str, Vec<u8>)]| validate_files(files).expect_err("nothing is proved").to_string();
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-0.bin", two[..two.len() - 3].to_vec())]),
             "n2-0.bin ends in the middle of an event"

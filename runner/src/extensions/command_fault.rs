@@ -1,13 +1,12 @@
 //! A fault that a system file defines under a name of its own.
 
-use std::io;
-
 use tribunal_history::FaultKind;
 use tribunal_world_process::system::file::NamedFault;
 
-use crate::{Fault, Node};
+use crate::fault::on_nodes;
+use crate::{Fault, FaultTarget, Injection};
 
-/// The entry of such a fault in the registry. The process world runs its commands.
+/// The entry of such a fault in the registry.
 pub(super) struct CommandFault {
     pub name: String,
     pub definition: NamedFault,
@@ -26,9 +25,15 @@ impl Fault for CommandFault {
         self.definition.during
     }
 
-    fn start(&self, _: &Node) -> io::Result<String> {
-        Err(io::Error::other(
-            "only the cluster of its system file can run this fault",
-        ))
+    fn target(&self) -> FaultTarget {
+        self.definition.target.clone().unwrap_or(FaultTarget::Random)
+    }
+
+    fn inject(&self, injection: &mut Injection<'_>) {
+        if let Some(fault) = self.during().and_then(on_nodes) {
+            injection.apply(fault, injection.targets());
+        }
+        // The cluster runs the commands, because only it knows their hosts and the values of their placeholders.
+        injection.apply_scheduled();
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value as Json};
 use tribunal_workload::Generator;
 use tribunal_workload::definition::Demand;
 
-use super::table_workload::{Frame, check_field};
+use super::table_workload::{OperationError, WorkloadBase, check_field};
 use crate::threads::lock;
 use crate::user_program::UserProgram;
 use crate::{Draw, GeneratorContext, MessageWorkload, Profile, Protocol, Request, Workload};
@@ -32,15 +32,15 @@ const TYPES_MAX: usize = 1_000;
 pub(super) struct CommandWorkload {
     command: Vec<OsString>,
     directory: PathBuf,
-    frame: Arc<Frame>,
+    base: Arc<WorkloadBase>,
     /// The share of the first client; empty until the workload is prepared.
-    printed: Arc<Mutex<Share>>,
+    printed: Arc<Mutex<ClientOperations>>,
 }
 
 impl CommandWorkload {
-    pub fn new(frame: Frame, command: Vec<OsString>, directory: &Path) -> Self {
-        let share = Share {
-            frame: Arc::new(frame),
+    pub fn new(base: WorkloadBase, command: Vec<OsString>, directory: &Path) -> Self {
+        let share = ClientOperations {
+            base: Arc::new(base),
             lines: Arc::default(),
             next: 0,
             clients: 1,
@@ -48,7 +48,7 @@ impl CommandWorkload {
         Self {
             command,
             directory: directory.to_owned(),
-            frame: Arc::clone(&share.frame),
+            base: Arc::clone(&share.base),
             printed: Arc::new(Mutex::new(share)),
         }
     }
@@ -56,7 +56,7 @@ impl CommandWorkload {
 
 impl Workload for CommandWorkload {
     fn name(&self) -> &str {
-        &self.frame.name
+        &self.base.name
     }
 
     fn supports(&self, protocol: Protocol) -> bool {
@@ -88,7 +88,7 @@ impl Workload for CommandWorkload {
                     lines.len() + 1
                 ))
             };
-            types.insert(request(&self.frame, fields).map_err(invalid)?.function());
+            types.insert(request(&self.base, fields).map_err(invalid)?.function());
             if types.len() > TYPES_MAX {
                 return Err(program.error(format_args!("printed more than {TYPES_MAX} types of operations")));
             }
@@ -111,13 +111,13 @@ impl Workload for CommandWorkload {
 }
 
 /// Converts a line of the command's output.
-fn request(frame: &Frame, mut fields: Map<String, Json>) -> Result<Request, String> {
+fn request(base: &WorkloadBase, mut fields: Map<String, Json>) -> Result<Request, OperationError> {
     let Some(Json::String(function)) = fields.shift_remove("type") else {
-        return Err("it has no string `type`".to_owned());
+        return Err(OperationError::NoType);
     };
     fields
         .into_iter()
-        .try_fold(frame.request(&function)?, |request, (name, value)| {
+        .try_fold(base.request(&function)?, |request, (name, value)| {
             check_field(&name, &value)?;
             Ok(request.with(&name, value))
         })
@@ -125,23 +125,23 @@ fn request(frame: &Frame, mut fields: Map<String, Json>) -> Result<Request, Stri
 
 /// The operations of one client: every `clients`-th line, from `next` on.
 #[derive(Clone)]
-struct Share {
-    frame: Arc<Frame>,
+struct ClientOperations {
+    base: Arc<WorkloadBase>,
     /// Kept as text, which takes a tenth of the memory of parsed requests.
     lines: Arc<[String]>,
     next: usize,
     clients: usize,
 }
 
-impl MessageWorkload for Share {
+impl MessageWorkload for ClientOperations {
     fn name(&self) -> &str {
-        &self.frame.name
+        &self.base.name
     }
 
     fn next(&mut self, _: &mut Draw<'_>) -> Request {
         let fields = serde_json::from_str(&self.lines[self.next]).expect("the line was parsed before");
         self.next += self.clients;
-        request(&self.frame, fields).expect("the line was validated before")
+        request(&self.base, fields).expect("the line was validated before")
     }
 
     fn is_exhausted(&self) -> bool {
@@ -149,10 +149,10 @@ impl MessageWorkload for Share {
     }
 
     fn setup(&self) -> Vec<Request> {
-        self.frame.setup.clone()
+        self.base.setup.clone()
     }
 
     fn final_reads(&self) -> Vec<Request> {
-        self.frame.last.clone()
+        self.base.last.clone()
     }
 }

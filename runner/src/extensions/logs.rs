@@ -10,7 +10,7 @@ use tribunal_maelstrom::excerpt;
 use tribunal_reports::plural;
 use tribunal_world_process::system::file::Spanned;
 
-use super::{Mistake, property_id};
+use super::{SpannedError, property_id};
 use crate::CheckResult;
 
 /// A longer line is read in pieces of this size.
@@ -26,7 +26,7 @@ struct Rule {
 }
 
 impl LogRules {
-    pub fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, Mistake> {
+    pub fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, SpannedError> {
         let never = never.iter().map(|pattern| (pattern, true));
         let rules = never.chain(at_least_once.iter().map(|pattern| (pattern, false)));
         let rules = rules.map(|(written, is_forbidden)| match Regex::new(written.get_ref()) {

@@ -32,7 +32,7 @@ use crate::nemesis::tables::NemesisTables;
 use crate::{Check, CheckResult, ExternalModel, Registry};
 
 /// The position and the text of an error.
-type Mistake = (Range<usize>, String);
+type SpannedError = (Range<usize>, String);
 
 /// The extensions in a system file.
 #[derive(Clone, Default)]
@@ -127,15 +127,16 @@ struct AssertionsTable {
 }
 
 impl Extensions {
-    /// Reads the extensions of a system file.
-    pub fn load(file: &SystemFile) -> Result<Self, SystemFileError> {
-        Ok(Self {
-            faults: file.details()?.named_faults,
-            ..Self::parse(file, &SystemFile::text(&file.path)?)?
-        })
+    /// Reads the extensions of a system file. Its triggers can start its own faults and those in `registry`.
+    pub fn load(file: &SystemFile, registry: &Registry) -> Result<Self, SystemFileError> {
+        let faults = file.details()?.named_faults;
+        let mut custom = registry.faults().custom_names();
+        custom.extend(faults.keys().map(String::as_str));
+        let extensions = Self::parse(file, &SystemFile::text(&file.path)?, &custom)?;
+        Ok(Self { faults, ..extensions })
     }
 
-    fn parse(file: &SystemFile, text: &str) -> Result<Self, SystemFileError> {
+    fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
         let document = toml::from_str::<Document>(text).map_err(|error| {
             (
                 error.span().unwrap_or_default(),
@@ -145,11 +146,11 @@ impl Extensions {
         let extensions = document.and_then(|document| Self::from_document(file, document));
         let mut extensions =
             extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
-        extensions.nemesis = NemesisTables::parse(&file.path, text)?;
+        extensions.nemesis = NemesisTables::parse(&file.path, text, custom_faults)?;
         Ok(extensions)
     }
 
-    fn from_document(file: &SystemFile, document: Document) -> Result<Self, Mistake> {
+    fn from_document(file: &SystemFile, document: Document) -> Result<Self, SpannedError> {
         let mut extensions = Self::default();
         let mut models = vec![(None, document.model)];
         // The first workload in the file is the default one.
@@ -263,7 +264,7 @@ fn own_workload(
     file: &SystemFile,
     name: &Spanned<String>,
     table: WorkloadTable,
-) -> Result<Option<OwnWorkload>, Mistake> {
+) -> Result<Option<OwnWorkload>, SpannedError> {
     plain_name(name)?;
     let mistake = |message: &str| Err((name.span(), message.to_owned()));
     if name.get_ref().parse::<BuiltIn>().is_ok() {
@@ -276,11 +277,11 @@ fn own_workload(
     if !matches!(file.client, ClientKind::Command(..)) {
         return mistake("your own workload needs a table [client] with a `command`");
     }
-    let frame = table_workload::Frame::new(name.get_ref(), table.reads, table.setup, table.last)?;
+    let base = table_workload::WorkloadBase::new(name.get_ref(), table.reads, table.setup, table.last)?;
     match (table.operations, table.command) {
-        (Some(operations), None) => Ok(Some(OwnWorkload::Table(TableWorkload::new(frame, operations)?))),
+        (Some(operations), None) => Ok(Some(OwnWorkload::Table(TableWorkload::new(base, operations)?))),
         (None, Some(words)) => Ok(Some(OwnWorkload::Command(CommandWorkload::new(
-            frame,
+            base,
             command(words)?,
             &file.folder,
         )))),
@@ -288,7 +289,7 @@ fn own_workload(
     }
 }
 
-fn command(words: Spanned<Words>) -> Result<Vec<OsString>, Mistake> {
+fn command(words: Spanned<Words>) -> Result<Vec<OsString>, SpannedError> {
     let span = words.span();
     match words.into_inner().split() {
         Ok(words) if words.first().is_some_and(|program| !program.is_empty()) => {
@@ -308,7 +309,7 @@ fn property_id(prefix: &str, text: &str) -> String {
 }
 
 /// Names become property ids and parts of file names.
-fn plain_name(name: &Spanned<String>) -> Result<(), Mistake> {
+fn plain_name(name: &Spanned<String>) -> Result<(), SpannedError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     match !name.get_ref().is_empty() && name.get_ref().chars().all(is_plain) {
         true => Ok(()),

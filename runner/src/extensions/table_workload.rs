@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use tribunal_history::Value;
 use tribunal_world_process::system::file::Spanned;
 
-use super::Mistake;
+use super::SpannedError;
 use crate::threads::lock;
 use crate::{Draw, MessageWorkload, Request};
 
@@ -33,7 +33,7 @@ pub(super) struct OperationTable {
 
 /// What all workloads of a system file have, however their operations are generated.
 #[derive(Clone)]
-pub(super) struct Frame {
+pub(super) struct WorkloadBase {
     pub name: String,
     /// The types of operations that change nothing.
     reads: Vec<String>,
@@ -41,34 +41,34 @@ pub(super) struct Frame {
     pub last: Vec<Request>,
 }
 
-impl Frame {
+impl WorkloadBase {
     pub fn new(
         name: &str,
         reads: Vec<String>,
         setup: Vec<Spanned<OperationTable>>,
         last: Vec<Spanned<OperationTable>>,
-    ) -> Result<Self, Mistake> {
-        let mut frame = Self {
+    ) -> Result<Self, SpannedError> {
+        let mut base = Self {
             name: name.to_owned(),
             reads,
             setup: Vec::new(),
             last: Vec::new(),
         };
-        frame.setup = setup
+        base.setup = setup
             .into_iter()
-            .map(|table| frame.constant(table))
+            .map(|table| base.constant(table))
             .collect::<Result<_, _>>()?;
-        frame.last = last
+        base.last = last
             .into_iter()
-            .map(|table| frame.constant(table))
+            .map(|table| base.constant(table))
             .collect::<Result<_, _>>()?;
-        Ok(frame)
+        Ok(base)
     }
 
     /// Returns a request of this type without fields.
-    pub fn request(&self, function: &str) -> Result<Request, String> {
+    pub fn request(&self, function: &str) -> Result<Request, OperationError> {
         if function.is_empty() || function == "init" {
-            return Err(format!("{function:?} cannot be the type of an operation"));
+            return Err(OperationError::Type(function.to_owned()));
         }
         Ok(match self.reads.iter().any(|read| read == function) {
             true => Request::read(intern(function)),
@@ -76,7 +76,7 @@ impl Frame {
         })
     }
 
-    fn constant(&self, table: Spanned<OperationTable>) -> Result<Request, Mistake> {
+    fn constant(&self, table: Spanned<OperationTable>) -> Result<Request, SpannedError> {
         let span = table.span();
         let Operation { request, args, .. } = Operation::new(self, table)?;
         args.into_iter()
@@ -99,15 +99,33 @@ fn intern(name: &str) -> &'static str {
     name
 }
 
+/// A mistake in an operation of the user's workload.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OperationError {
+    #[error("it has no string `type`")]
+    NoType,
+    #[error("{0:?} cannot be the type of an operation")]
+    Type(String),
+    #[error("the protocol uses the field `{0}`; choose another name")]
+    ReservedField(String),
+    #[error("`{0}` cannot be recorded: {1}")]
+    Unrecordable(String, serde_json::Error),
+    #[error(
+        "expected a constant, {{ unique = true }}, {{ range = [1, 9] }}, {{ choice = [\"a\", \"b\"] }} or \
+         {{ last = \"TYPE.FIELD\" }}"
+    )]
+    Argument,
+}
+
 /// Returns an error if a field cannot be sent and recorded.
-pub(super) fn check_field(name: &str, value: &Json) -> Result<(), String> {
+pub(super) fn check_field(name: &str, value: &Json) -> Result<(), OperationError> {
     if ["type", "msg_id", "in_reply_to"].contains(&name) {
-        return Err(format!("the protocol uses the field `{name}`; choose another name"));
+        return Err(OperationError::ReservedField(name.to_owned()));
     }
     let recorded = Value::deserialize(value);
     recorded
         .map(drop)
-        .map_err(|error| format!("`{name}` cannot be recorded: {error}"))
+        .map_err(|error| OperationError::Unrecordable(name.to_owned(), error))
 }
 
 /// The generator of one argument.
@@ -125,11 +143,9 @@ enum Argument {
 }
 
 impl Argument {
-    fn new(name: &str, written: Json) -> Result<Self, String> {
-        const FORMS: &str = "expected a constant, { unique = true }, { range = [1, 9] }, { choice = [\"a\", \"b\"] } \
-                             or { last = \"TYPE.FIELD\" }";
+    fn new(name: &str, written: Json) -> Result<Self, OperationError> {
         let argument = match written {
-            Json::Object(_) => Self::deserialize(written).map_err(|_| FORMS)?,
+            Json::Object(_) => Self::deserialize(written).map_err(|_| OperationError::Argument)?,
             constant => Self::Choice(vec![constant]),
         };
         check_field(name, &Json::Null)?;
@@ -140,7 +156,7 @@ impl Argument {
                 values.iter().try_for_each(|value| check_field(name, value))?
             }
             Self::Last(path) if path.contains('.') => {}
-            _ => return Err(FORMS.to_owned()),
+            _ => return Err(OperationError::Argument),
         }
         Ok(argument)
     }
@@ -161,7 +177,7 @@ struct Operation {
 }
 
 impl Operation {
-    fn new(frame: &Frame, table: Spanned<OperationTable>) -> Result<Self, Mistake> {
+    fn new(base: &WorkloadBase, table: Spanned<OperationTable>) -> Result<Self, SpannedError> {
         let (span, table) = (table.span(), table.into_inner());
         if let Some(weight) = table
             .weight
@@ -172,13 +188,16 @@ impl Operation {
         }
         let args = table.args.into_iter().map(|(name, value)| {
             let span = value.span();
-            let argument = Argument::new(name.get_ref(), value.into_inner()).map_err(|message| (span, message))?;
+            let argument =
+                Argument::new(name.get_ref(), value.into_inner()).map_err(|error| (span, error.to_string()))?;
             Ok((name.into_inner(), argument))
         });
         Ok(Self {
-            request: frame.request(&table.function).map_err(|message| (span, message))?,
+            request: base
+                .request(&table.function)
+                .map_err(|error| (span, error.to_string()))?,
             weight: table.weight.map_or(1, Spanned::into_inner),
-            args: args.collect::<Result<_, Mistake>>()?,
+            args: args.collect::<Result<_, SpannedError>>()?,
         })
     }
 
@@ -190,19 +209,19 @@ impl Operation {
 /// The workload, with the state of one client.
 #[derive(Clone)]
 pub(super) struct TableWorkload {
-    frame: Arc<Frame>,
+    base: Arc<WorkloadBase>,
     operations: Arc<[Operation]>,
     /// The latest successful response of each type.
     responses: BTreeMap<String, Value>,
 }
 
 impl TableWorkload {
-    pub fn new(frame: Frame, tables: Spanned<Vec<Spanned<OperationTable>>>) -> Result<Self, Mistake> {
+    pub fn new(base: WorkloadBase, tables: Spanned<Vec<Spanned<OperationTable>>>) -> Result<Self, SpannedError> {
         let (all, spans): (_, Vec<_>) = (tables.span(), tables.get_ref().iter().map(Spanned::span).collect());
         let operations = tables
             .into_inner()
             .into_iter()
-            .map(|table| Operation::new(&frame, table));
+            .map(|table| Operation::new(&base, table));
         let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
         for (operation, span) in operations.iter().zip(spans) {
             let is_listed = |function: &str| operations.iter().any(|other| other.request.function() == function);
@@ -220,7 +239,7 @@ impl TableWorkload {
             ));
         }
         Ok(Self {
-            frame: Arc::new(frame),
+            base: Arc::new(base),
             operations: operations.into(),
             responses: BTreeMap::new(),
         })
@@ -237,7 +256,7 @@ impl TableWorkload {
 
 impl MessageWorkload for TableWorkload {
     fn name(&self) -> &str {
-        &self.frame.name
+        &self.base.name
     }
 
     fn next(&mut self, draw: &mut Draw<'_>) -> Request {
@@ -267,11 +286,11 @@ impl MessageWorkload for TableWorkload {
     }
 
     fn setup(&self) -> Vec<Request> {
-        self.frame.setup.clone()
+        self.base.setup.clone()
     }
 
     fn final_reads(&self) -> Vec<Request> {
-        self.frame.last.clone()
+        self.base.last.clone()
     }
 
     fn observe(&mut self, function: &str, output: &Value) {

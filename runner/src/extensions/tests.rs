@@ -30,7 +30,7 @@ at_least_once = ["^ready$"]
 fn parse(tables: &str) -> Result<Extensions, String> {
     let (path, text) = (Path::new("store.toml"), format!("{HEAD}{tables}"));
     let file = SystemFile::parse(path, Path::new("/toy/store.toml"), &text).map_err(|error| error.to_string())?;
-    Extensions::parse(&file, &text).map_err(|error| error.to_string())
+    Extensions::parse(&file, &text, &[]).map_err(|error| error.to_string())
 }
 
 #[test]

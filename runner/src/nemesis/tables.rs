@@ -25,7 +25,20 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MAX_MS: u64 = 365 * 86_400_000;
 
 /// The position and the text of an error.
-type Mistake = (Range<usize>, String);
+type SpannedError = (Range<usize>, String);
+
+/// An invalid value in a step.
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error("expected \"both\", \"inbound\" or \"outbound\"")]
+    Direction,
+    #[error("expected a time of up to a year, such as \"500ms\", or a range such as \"1s..3s\"")]
+    Time,
+    #[error("the range is empty; put the shorter time first")]
+    EmptyRange,
+    #[error("{0}")]
+    Target(String),
+}
 
 /// A parameter with its key and its position.
 type KeyedParameter = (&'static str, Range<usize>, Parameter);
@@ -122,7 +135,7 @@ pub(crate) struct SequenceFile {
 fn parse<T: for<'a> Deserialize<'a>, R>(
     path: &Path,
     text: &str,
-    check: impl FnOnce(T) -> Result<R, Mistake>,
+    check: impl FnOnce(T) -> Result<R, SpannedError>,
 ) -> Result<R, SystemFileError> {
     let table = toml::from_str::<T>(text);
     let table = table.map_err(|error| {
@@ -136,8 +149,8 @@ fn parse<T: for<'a> Deserialize<'a>, R>(
 }
 
 impl NemesisTables {
-    /// Parses the tables in the text of a system file.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, SystemFileError> {
+    /// Parses the tables in the text of a system file. Triggers can start the `custom` faults.
+    pub fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
         parse(path, text, |Document { nemesis, sequence }| {
             let (mut sequences, text) = (BTreeMap::new(), Arc::from(text));
             for (name, table) in sequence {
@@ -162,7 +175,7 @@ impl NemesisTables {
                 triggers: nemesis
                     .triggers
                     .iter()
-                    .map(|text| value(text, str::parse))
+                    .map(|text| value(text, |text| Trigger::parse(text, custom)))
                     .collect::<Result<_, _>>()?,
                 sequences,
             })
@@ -197,12 +210,12 @@ impl SequenceFile {
     }
 
     /// Checks that each step names one of the `known` faults.
-    pub(super) fn check_names(&self, known: &[&str]) -> Result<(), SystemFileError> {
+    pub fn check_names(&self, known: &[&str]) -> Result<(), SystemFileError> {
         self.check_steps(|step| (!known.contains(&step.fault.as_str())).then(|| unknown_fault(&step.fault, known)))
     }
 
     /// Checks that the cluster has enough nodes for each step.
-    pub(super) fn check_cluster(&self, plan: &Plan) -> Result<(), SystemFileError> {
+    pub fn check_cluster(&self, plan: &Plan) -> Result<(), SystemFileError> {
         let (applicable, last) = (plan.applicable(), plan.nodes + plan.spares);
         self.check_steps(|step| {
             let receivers = step.parameters.iter().filter_map(|parameter| match parameter {
@@ -230,12 +243,12 @@ impl SequenceFile {
 }
 
 /// Returns the message for an unknown name of a fault.
-pub(super) fn unknown_fault(name: &str, known: &[&str]) -> String {
+pub(crate) fn unknown_fault(name: &str, known: &[&str]) -> String {
     UnknownName::new("fault", name, known).listed_as("faults").to_string()
 }
 
 impl SequenceTable {
-    fn check(self, path: &Path, text: &Arc<str>) -> Result<SequenceFile, Mistake> {
+    fn check(self, path: &Path, text: &Arc<str>) -> Result<SequenceFile, SpannedError> {
         if self.steps.get_ref().is_empty() {
             let example = "add a step, such as { fault = \"kill\", target = \"leader\" }";
             return Err((self.steps.span(), format!("the sequence is empty; {example}")));
@@ -257,7 +270,7 @@ impl SequenceTable {
 
 impl StepTable {
     /// Checks the step that follows `index` others.
-    fn check(&self, index: usize) -> Result<SequenceStep, Mistake> {
+    fn check(&self, index: usize) -> Result<SequenceStep, SpannedError> {
         let mut step = SequenceStep::new(self.fault.get_ref().clone());
         if let Some(target) = &self.target {
             let role = value(target, str::parse)?;
@@ -311,11 +324,13 @@ impl StepTable {
         Ok(step)
     }
 
-    fn parameters(&self) -> Result<Vec<KeyedParameter>, Mistake> {
-        type Parser = fn(&str) -> Result<Parameter, String>;
+    fn parameters(&self) -> Result<Vec<KeyedParameter>, SpannedError> {
+        type Parser = fn(&str) -> Result<Parameter, ValueError>;
         let texts: [(_, _, Parser); 4] = [
             ("direction", &self.direction, direction),
-            ("to", &self.to, |text| text.parse().map(Parameter::To)),
+            ("to", &self.to, |text| {
+                text.parse().map(Parameter::To).map_err(ValueError::Target)
+            }),
             ("delay", &self.delay, |text| times(text).map(Parameter::Delay)),
             ("by", &self.by, |text| match text.strip_prefix('-') {
                 Some(text) => time(text).map(|ms| Parameter::By(-ms.cast_signed())),
@@ -342,14 +357,14 @@ impl StepTable {
     }
 }
 
-fn value<T>(text: &Spanned<String>, parser: impl Fn(&str) -> Result<T, String>) -> Result<T, Mistake> {
-    parser(text.get_ref()).map_err(|message| (text.span(), message))
+fn value<T, E: ToString>(text: &Spanned<String>, parser: impl Fn(&str) -> Result<T, E>) -> Result<T, SpannedError> {
+    parser(text.get_ref()).map_err(|error| (text.span(), error.to_string()))
 }
 
 fn within<T: Copy + PartialOrd + std::fmt::Display>(
     number: &Spanned<T>,
     range: RangeInclusive<T>,
-) -> Result<T, Mistake> {
+) -> Result<T, SpannedError> {
     if range.contains(number.get_ref()) {
         return Ok(*number.get_ref());
     }
@@ -357,28 +372,27 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(
     Err((number.span(), message))
 }
 
-fn direction(text: &str) -> Result<Parameter, String> {
+fn direction(text: &str) -> Result<Parameter, ValueError> {
     Ok(Parameter::Direction(match text {
         "both" => Direction::Both,
         "inbound" => Direction::Inbound,
         "outbound" => Direction::Outbound,
-        _ => return Err("expected \"both\", \"inbound\" or \"outbound\"".to_owned()),
+        _ => return Err(ValueError::Direction),
     }))
 }
 
 /// Parses a time or a range of times, in milliseconds.
-fn times(text: &str) -> Result<RangeInclusive<u64>, String> {
+fn times(text: &str) -> Result<RangeInclusive<u64>, ValueError> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
     let range = time(least)?..=time(most)?;
     if range.is_empty() {
-        return Err("the range is empty; put the shorter time first".to_owned());
+        return Err(ValueError::EmptyRange);
     }
     Ok(range)
 }
 
-fn time(text: &str) -> Result<u64, String> {
+fn time(text: &str) -> Result<u64, ValueError> {
     let duration = humantime::parse_duration(text.trim()).ok();
     let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
-    ms.filter(|ms| *ms <= TIME_MAX_MS)
-        .ok_or_else(|| "expected a time of up to a year, such as \"500ms\", or a range such as \"1s..3s\"".to_owned())
+    ms.filter(|ms| *ms <= TIME_MAX_MS).ok_or(ValueError::Time)
 }

@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tribunal_history::{Fault, LinkEffect, Select};
 
 use super::tables::{NemesisTables, SequenceFile};
-use crate::{Registry, Settings, Test};
+use crate::{Registry, RunConfig, Test};
 
 const SEQUENCE: &str = r#"rest = "1s..2s"
 steps = [
@@ -29,7 +29,7 @@ fn resolve(flags: &str, sequence: &str) -> Result<Test, String> {
     let words = flags
         .split(' ')
         .map(|word| word.replace("SEQUENCE", &file.to_string_lossy()));
-    let settings = Settings::parse_words(words.chain([format!("--system={}", store.display())]));
+    let settings = RunConfig::parse_words(words.chain([format!("--system={}", store.display())]));
     let test = settings.and_then(|settings| settings.test(&Registry::default()));
     test.map_err(|error| format!("{error:#}"))
 }
@@ -124,7 +124,7 @@ fn a_damaged_sequence_is_an_error_or_can_be_drawn() {
             start..start + rng.random_range(0..3),
             pieces.choose(rng).expect("a piece"),
         );
-        let _ = NemesisTables::parse(Path::new("s.toml"), &format!("[sequence.s]\n{text}"));
+        let _ = NemesisTables::parse(Path::new("s.toml"), &format!("[sequence.s]\n{text}"), &[]);
         if let Ok(file) = SequenceFile::parse(Path::new("s.toml"), &text) {
             let steps = file.sequence.draw(&plan).schedule.steps;
             assert!(steps.iter().all(|step| step.at_ms + step.duration_ms <= 19_000));

@@ -26,11 +26,11 @@ use tribunal_workload::{Call, Client as _};
 use tribunal_world::{NoRecorder, World as _};
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
 
-use crate::judge::safety;
 use crate::outcome::outcome;
 use crate::report::ReportWithoutHistory;
 use crate::run_dir::{RunDir, STAMP};
 use crate::threads::block_on_until;
+use crate::verdict::safety;
 
 /// Time limit for a majority to elect a leader and acknowledge a write, on a busy machine too.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);

@@ -27,7 +27,7 @@ use tribunal_workload::{Call, Client as _, Response};
 use tribunal_world::World as _;
 use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
-use crate::judge::{grouped, safety};
+use crate::verdict::{grouped, safety};
 
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;

@@ -8,9 +8,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::AnomalyClass;
 
-use crate::Settings;
+use crate::RunConfig;
 use crate::campaigns::file::{Block, CampaignFile, FileError, Setting, Source};
-use crate::plan::shell_word;
+use tribunal_reports::shell_word;
 
 /// The bugs that Tribunal includes. The file is a link to the one in `campaigns/`.
 const BUILT_IN: &str = include_str!("rediscover.toml");
@@ -112,7 +112,7 @@ impl Case {
             let [(value, at)] = setting.values.as_slice() else {
                 return Err(source.error(&setting.at, "the runs of a bug take one value for each key"));
             };
-            if let Err(error) = Settings::parse_words([setting.word(value)]) {
+            if let Err(error) = RunConfig::parse_words([setting.word(value)]) {
                 let text = error.to_string();
                 let first = text.lines().next().unwrap_or_default();
                 return Err(source.error(at, first.trim_start_matches("error: ")));

@@ -17,7 +17,7 @@ use tribunal_history::{AnomalyClass, Report};
 pub use self::compat::{BUGS, Bug};
 pub use self::file::Case;
 use crate::program::program;
-use crate::{Registry, Settings, TestRunner};
+use crate::{Registry, RunConfig, TestRunner};
 
 /// The distance between the seeds of consecutive runs, so that searches with neighboring seeds share no run.
 const SEED_STEP: u64 = 1_000;
@@ -119,7 +119,7 @@ impl Search {
                 .words()
                 .chain(own)
                 .chain(fail_fast.then(|| "--fail-fast".to_owned()));
-            let mut settings = Settings::parse_overriding(words.map(Into::into))?;
+            let mut settings = RunConfig::parse_overriding(words.map(Into::into))?;
             settings.write_into(self.runs_dir.clone());
             let test = settings.test(&Registry::default())?;
             runner.status(&format!(
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn the_flags_of_each_bug_are_those_of_a_run() {
         for case in Case::built_in() {
-            Settings::parse_words(case.words()).unwrap_or_else(|error| panic!("{}: {error}", case.name));
+            RunConfig::parse_words(case.words()).unwrap_or_else(|error| panic!("{}: {error}", case.name));
         }
     }
 

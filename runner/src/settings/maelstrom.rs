@@ -14,7 +14,7 @@ use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{Config, Distribution, Printer, Topology};
 
 use super::values::{PerNode, consistency, duration as seconds, per_node, positive_duration as positive_seconds};
-use crate::plan::shell_word;
+use tribunal_reports::shell_word;
 
 /// The settings of a test of nodes that were written for Maelstrom.
 #[derive(Clone, Debug, Args)]

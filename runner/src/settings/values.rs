@@ -8,7 +8,8 @@ use tribunal_history::Value;
 use tribunal_history::names::UnknownName;
 
 /// Names of worlds in flags.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum WorldName {
     /// Real processes in real time

@@ -17,10 +17,11 @@ use tribunal_checker::minimise::smallest;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Manifest, Record as _, Report, Schedule, Step};
 
-use crate::judge::counted;
 use crate::nemesis::triggers::record::{self as trigger_record, TriggerRecord};
 use crate::nemesis::triggers::syntax::Trigger;
-use crate::{Registry, Settings, Test, TestRunner, record};
+use crate::spec::NemesisSpec;
+use crate::verdict::counted;
+use crate::{Registry, RunConfig, Test, TestRunner, record};
 
 /// Number of runs without a failure after which a schedule counts as passing.
 pub const TRIES: u32 = 3;
@@ -74,12 +75,13 @@ pub fn shrink(
             report.verdict.headline
         );
     };
-    let mut test = Settings::of_run(dir, system, runs_dir.to_owned())?.test(&Registry::default())?;
-    (test.plan.name, test.plan.fail_fast, test.plan.sensitivity) = ("shrink".to_owned(), true, false);
+    let mut test = RunConfig::of_run(dir, system, runs_dir.to_owned())?.test(&Registry::default())?;
+    let config = &mut test.spec.config;
+    (config.name, config.fail_fast, config.no_sensitivity) = ("shrink".to_owned(), true, true);
     runner.status(&format!("it failed: {}", report.verdict.headline));
     runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
     let (began, faults_before) = (Instant::now(), steps.len());
-    let candidates = candidates(dir, &report, &steps, &test.composition.triggers.triggers);
+    let candidates = candidates(dir, &report, &steps, &test.spec.nemesis);
     let triggers_before = candidates.iter().map(|causes| split(causes).1.len()).max().unwrap_or(0);
     let mut shrinker = Shrinker {
         test,
@@ -132,7 +134,8 @@ fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
 }
 
 /// Returns the sets of causes to start from, the most promising first. The last one is the original run.
-fn candidates(dir: &Path, report: &Report, steps: &[Step], triggers: &[Trigger]) -> Vec<Vec<Cause>> {
+fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<Cause>> {
+    let (triggers, custom) = (&nemesis.triggers.triggers, nemesis.custom_names());
     let with = |triggers: Vec<Trigger>| {
         let steps = steps.iter().cloned().map(Cause::Step);
         steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
@@ -150,11 +153,14 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], triggers: &[Trigger])
             .into_iter()
             .dedup()
         {
-            let tried: Vec<Trigger> = texts.into_iter().filter_map(|text| text.parse().ok()).collect();
+            let tried: Vec<Trigger> = texts
+                .into_iter()
+                .filter_map(|text| Trigger::parse(text, &custom).ok())
+                .collect();
             candidates.extend((!tried.is_empty()).then(|| with(tried)));
         }
     }
-    candidates.push(with(triggers.to_vec()));
+    candidates.push(with(triggers.clone()));
     candidates
 }
 
@@ -220,20 +226,18 @@ impl Shrinker<'_> {
         self.runs += 1;
         let mut test = self.test.clone();
         let (steps, triggers) = split(causes);
-        test.replace_triggers(triggers);
-        let plan = &mut test.plan;
+        let spec = &mut test.spec;
+        spec.replace_triggers(triggers);
         if steps.is_empty() {
             // `--from` draws the schedule again from these settings.
-            for settings in [&mut plan.config, &mut plan.given] {
-                settings.insert("nemesis".to_owned(), "none".to_owned());
-            }
+            spec.record.set_flag("nemesis", "none");
         }
         let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
-        if let Some(last) = last.filter(|_| test.composition.triggers.is_empty()) {
-            plan.time_limit = plan.time_limit.min(Duration::from_millis(last) + AFTERMATH);
+        if let Some(last) = last.filter(|_| spec.nemesis.triggers.is_empty()) {
+            spec.time_limit = spec.time_limit.min(Duration::from_millis(last) + AFTERMATH);
         }
-        plan.faults = Some(Schedule {
-            seed: plan.seed,
+        spec.nemesis.fixed_schedule = Some(Schedule {
+            seed: spec.seed,
             steps,
             not_tried: Vec::new(),
         });

@@ -30,7 +30,7 @@ use self::totals::Totals;
 pub use self::totals::ineffective_faults;
 use crate::outcome::ExitPolicy;
 use crate::threads::{cores, lock};
-use crate::{Quiet, Registry, Settings, simulated};
+use crate::{Quiet, Registry, RunConfig, simulated};
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
 const DIRS_MAX: usize = 50;
@@ -118,18 +118,18 @@ impl Sweep {
 /// # Panics
 /// If the settings are not those of a simulation.
 pub fn run_seed(
-    settings: &Settings,
+    settings: &RunConfig,
     seed: u64,
     runs_dir: Option<&Path>,
     interrupted: &AtomicBool,
 ) -> anyhow::Result<SeedOutcome> {
     let mut test = settings.with_seed(seed).test(&Registry::default())?;
     let (report, dir, ended) = if let Some(runs_dir) = runs_dir {
-        runs_dir.clone_into(&mut test.plan.runs_dir);
+        runs_dir.clone_into(&mut test.spec.config.runs_dir);
         let (report, dir, ended) = simulated::run_test(&test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
         (report, Some(dir.display().to_string()), ended)
     } else {
-        let run = simulated::run_in_memory(&test, interrupted);
+        let run = simulated::run_in_memory(&test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
         (run.report, None, run.ended)
     };
     let mut faults: BTreeMap<FaultKind, [u64; 2]> = BTreeMap::new();
@@ -202,7 +202,7 @@ impl Execution<'_> {
                     let failing = self.confirm(&outcome);
                     (Some(outcome), failing)
                 }
-                Err(why) => (None, Some(failing(seed, why))),
+                Err(error) => (None, Some(failing(seed, error.to_string()))),
             };
             let mut totals = lock(&self.totals);
             if failing.is_some() {

@@ -1,8 +1,8 @@
 //! A process that runs seeds for a sweep, one after the other (`tribunal __seeds`).
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 
 use tribunal_history::{Record as _, SeedOutcome};
@@ -15,6 +15,19 @@ use crate::threads::lock;
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
+/// The reason why a seed has no result.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WorkerError {
+    #[error("cannot start a worker process: {0}")]
+    Start(io::Error),
+    #[error("cannot read the result of a job: {0}")]
+    Response(String),
+    #[error("the worker process exited: {0}")]
+    Exited(ExitStatus),
+    #[error("lost contact with the worker process: {0}")]
+    Wait(io::Error),
+}
+
 /// The process of a job.
 pub(super) struct Worker<'a> {
     sweep: &'a Execution<'a>,
@@ -25,7 +38,7 @@ pub(super) struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     /// Starts a process, which writes the run directories of its seeds into `write`, if given.
-    pub fn start(sweep: &'a Execution<'a>, write: Option<&Path>) -> Result<Self, String> {
+    pub fn start(sweep: &'a Execution<'a>, write: Option<&Path>) -> Result<Self, WorkerError> {
         // Between fork and exec, a second child would inherit the first one's ends of its pipes.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let mut command = Command::new(helper::path());
@@ -45,10 +58,10 @@ impl<'a> Worker<'a> {
         let one_at_a_time = lock(&ONE_AT_A_TIME);
         let spawned = command.spawn();
         drop(one_at_a_time);
-        let mut child = spawned.map_err(|error| format!("cannot start a worker process: {error}"))?;
+        let mut child = spawned.map_err(WorkerError::Start)?;
         lock(&sweep.processes).insert(child.id());
         let pipes = child.stdin.take().zip(child.stdout.take());
-        let (to, from) = pipes.ok_or("the worker process has no standard input or output")?;
+        let (to, from) = pipes.expect("both are piped");
         Ok(Self {
             sweep,
             child,
@@ -58,24 +71,21 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs a seed in the process, and returns its result.
-    pub fn run(&mut self, seed: u64) -> Result<SeedOutcome, String> {
+    pub fn run(&mut self, seed: u64) -> Result<SeedOutcome, WorkerError> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {
-            return SeedOutcome::from_json(&line).map_err(|error| format!("cannot read the result of a job: {error}"));
+            return SeedOutcome::from_json(&line).map_err(|error| WorkerError::Response(error.to_string()));
         }
         lock(&self.sweep.processes).remove(&self.child.id());
-        Err(match self.child.wait() {
-            Ok(status) => format!("the worker process exited: {status}"),
-            Err(error) => format!("lost contact with the worker process: {error}"),
-        })
+        Err(self.child.wait().map_or_else(WorkerError::Wait, WorkerError::Exited))
     }
 }
 
 impl Drop for Worker<'_> {
     fn drop(&mut self) {
         lock(&self.sweep.processes).remove(&self.child.id());
-        // Whatever it answered is on disk, and a running seed is not waited for.
+        // Its results are on disk, and a running seed is not needed. Both calls fail only if it is already gone.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_history::report::RunOutcome;
+use tribunal_reports::shell_word;
 use tribunal_reports::{plural, visible};
 use tribunal_runner::campaigns::{Campaign, folder};
-use tribunal_runner::judge::counted;
-use tribunal_runner::plan::shell_word;
 use tribunal_runner::program::program;
+use tribunal_runner::verdict::counted;
 
 use super::exit::{Exit, usage};
 use super::interrupt;

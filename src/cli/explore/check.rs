@@ -14,7 +14,7 @@ use crate::cli::bare::ReportArgs;
 use crate::cli::values::{positive_duration, size};
 use crate::cli::{interrupt, limits};
 use tribunal_runner::explore::{Exploration, StopReason};
-use tribunal_runner::judge::grouped;
+use tribunal_runner::verdict::grouped;
 
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]

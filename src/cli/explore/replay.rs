@@ -6,7 +6,7 @@ use anyhow::ensure;
 use clap::Args;
 use tribunal_exploration::{Layer, Settings};
 use tribunal_runner::explore::Replay;
-use tribunal_runner::judge::grouped;
+use tribunal_runner::verdict::grouped;
 use tribunal_store::defect::Defect;
 
 use super::print_steps;

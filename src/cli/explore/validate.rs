@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use anyhow::bail;
 use clap::Args;
 use itertools::Itertools as _;
+use tribunal_reports::shell_word;
 use tribunal_runner::explore::Validation;
-use tribunal_runner::plan::shell_word;
 use tribunal_runner::threads::cores;
 
 use crate::cli::bare::ReportArgs;
 use crate::cli::interrupt;
-use crate::cli::simulate::Passed;
+use crate::cli::simulate::ForwardedFlags;
 use crate::cli::values::{Seeds, seeds};
 
 /// Flags of `tribunal explore validate`.
@@ -24,7 +24,7 @@ pub struct ValidateArgs {
     #[arg(long, value_parser = seeds, value_name = "A..B")]
     seeds: Option<Seeds>,
     #[command(flatten)]
-    passed: Passed,
+    passed: ForwardedFlags,
     /// Number of concurrent simulations [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,

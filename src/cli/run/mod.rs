@@ -1,4 +1,4 @@
-//! `tribunal run`: tests a cluster, from the plan to the report.
+//! `tribunal run`: tests a cluster, from its settings to the report.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use clap::Args;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
-use tribunal_runner::{Backend, Registry, RunError, Settings, Test, TestRunner, simulated};
+use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
 use self::tally::Tally;
 use super::exit::{Exit, usage};
@@ -15,7 +15,6 @@ use super::{complain, interrupt, progress, results, terminal};
 mod tally;
 
 pub(super) use super::interrupt::interrupted;
-pub(super) use tribunal_runner::Settings as RunArgs;
 pub(super) use tribunal_runner::settings::draw_seed;
 
 /// Headings of the groups of flags in the help.
@@ -26,7 +25,7 @@ const RESULTS: &str = "Results";
 #[derive(Clone, Debug, Args)]
 pub struct RunCommand {
     #[command(flatten)]
-    settings: Settings,
+    settings: RunConfig,
     /// Use the settings and seed of this run directory; --system replaces its system
     #[arg(help_heading = RESULTS, hide_short_help = true, long, value_name = "DIR", conflicts_with_all = ["world", "nodes", "workload", "seed", "defect", "nemesis", "time_limit", "concurrency", "rate", "keys", "value_bytes"])]
     from: Option<PathBuf>,
@@ -70,7 +69,7 @@ pub fn run(args: RunCommand) -> Exit {
     let (mut tally, mut to_open) = (Tally::default(), args.open);
     for round in 1..=args.repeat {
         let test = settings.test(&Registry::default()).map_err(usage)?;
-        if args.trace.is_some() && !matches!(test.backend(), Backend::Simulation(_)) {
+        if args.trace.is_some() && !test.has_virtual_time() {
             return Err(usage(anyhow::anyhow!("--trace requires --world simulation")));
         }
         match announced(test, &policy, args.trace.as_deref()) {
@@ -118,15 +117,15 @@ pub fn with_progress(
 ) -> anyhow::Result<(Report, PathBuf)> {
     let test = test.into();
     let shown = progress::Shown::new(test.time_limit());
-    let result = match test.backend() {
-        Backend::Simulation(_) => interrupt::flag().and_then(|interrupted| {
+    let result = match test.has_virtual_time() {
+        true => interrupt::flag().and_then(|interrupted| {
             let (report, dir, ended) = simulated::run_test(&test, policy, &shown, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
                 tribunal_history::output::write(path, &[], bytes).map_err(RunError::write(path))?;
             }
             Ok((report, dir))
         }),
-        _ => interrupt::block_on(test.run_processes(policy, &shown, Box::pin(interrupted()))),
+        false => interrupt::block_on(test.run_processes(policy, &shown, Box::pin(interrupted()))),
     };
     shown.finish();
     result.inspect(|(_, dir)| results::add_to_index(dir))

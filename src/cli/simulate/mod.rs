@@ -16,9 +16,10 @@ use tribunal_store::defect::Defect;
 
 use super::exit::{Exit, usage_unless_unwritable};
 use super::progress::ManyRuns;
-use super::run::{RunArgs, draw_seed};
+use super::run::draw_seed;
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
 use super::{interrupt, output, results, say_if_slow, terminal};
+use tribunal_runner::RunConfig;
 pub use worker::{WorkerArgs, run as run_worker};
 
 /// Flags of `tribunal simulate`.
@@ -34,7 +35,7 @@ pub struct SimulateArgs {
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
     #[command(flatten)]
-    passed: Passed,
+    passed: ForwardedFlags,
     /// Replace data directories with older copies, and check that the nodes that keep serving agree
     #[arg(long)]
     old_copies: bool,
@@ -69,7 +70,7 @@ const OLD_COPIES: &str = "--old-copies";
 
 /// Flags that are passed to the run of each seed, like those of `tribunal run`.
 #[derive(Clone, Debug, Args)]
-pub struct Passed {
+pub struct ForwardedFlags {
     /// Simulated time under faults, per seed
     #[arg(visible_alias = "duration", long, default_value = TIME_LIMIT, value_name = "TIME")]
     time_limit: String,
@@ -108,7 +109,7 @@ pub struct Passed {
     election_timeout: Option<String>,
 }
 
-impl Passed {
+impl ForwardedFlags {
     /// Returns true if any flag was given.
     pub(in crate::cli) fn is_any(&self) -> bool {
         self.words() != [format!("--time-limit={TIME_LIMIT}")]
@@ -140,9 +141,9 @@ impl Passed {
     }
 
     /// Returns the settings of a run.
-    pub(in crate::cli) fn run(&self) -> anyhow::Result<RunArgs> {
+    pub(in crate::cli) fn run(&self) -> anyhow::Result<RunConfig> {
         let own = ["--world=simulation".to_owned(), format!("--name={FOLDER}")];
-        RunArgs::parse_words(own.into_iter().chain(self.words()))
+        RunConfig::parse_words(own.into_iter().chain(self.words()))
     }
 }
 

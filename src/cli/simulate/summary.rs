@@ -6,10 +6,10 @@ use std::time::Duration;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
-use tribunal_runner::judge::grouped;
-use tribunal_runner::plan::shell_word;
+use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
 use tribunal_runner::sweep::ineffective_faults;
+use tribunal_runner::verdict::grouped;
 
 use super::OLD_COPIES;
 use crate::cli::terminal;

@@ -8,7 +8,7 @@ use clap::Args;
 use tribunal_history::Record as _;
 use tribunal_runner::sweep::{run_seed, run_seed_with_old_copies};
 
-use super::Passed;
+use super::ForwardedFlags;
 use crate::cli::exit::{Exit, usage};
 use crate::cli::interrupt;
 
@@ -19,7 +19,7 @@ pub struct WorkerArgs {
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
     #[command(flatten)]
-    passed: Passed,
+    passed: ForwardedFlags,
     /// Replace the data directories with older copies
     #[arg(long)]
     old_copies: bool,

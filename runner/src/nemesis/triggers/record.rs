@@ -8,7 +8,7 @@ use tribunal_history::{NodeId, Outcome, Property, Record, Schedule};
 use tribunal_reports::plural;
 
 use super::points::{Points, is_log};
-use crate::judge::coverage;
+use crate::verdict::coverage;
 
 /// The name of the file in the run directory.
 pub(crate) const FILE: &str = "triggers.json";

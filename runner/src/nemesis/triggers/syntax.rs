@@ -5,9 +5,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use regex_lite::Regex;
-use tribunal_history::FaultKind;
+use tribunal_history::{Fault, FaultKind};
+use tribunal_nemesis::fault_name;
 
-/// The faults that a trigger can start. A sequence can start any other fault on an event.
+use crate::fault::on_nodes;
+
+/// The built-in faults that a trigger can start. The others have parameters, which only a step of a sequence can set.
 const FAULTS: [FaultKind; 5] = [
     FaultKind::Kill,
     FaultKind::Pause,
@@ -30,7 +33,8 @@ const EVENTS: &str = "`before|after [3rd] OPERATION [GLOB]`, `on log REGEX`, `on
 /// A fault that starts whenever an event occurs.
 #[derive(Clone, Debug)]
 pub(crate) struct Trigger {
-    pub fault: FaultKind,
+    /// The fault, without its target.
+    pub fault: Fault,
     /// `None` means the node of the event. For crash points it means that the search chooses.
     pub target: Option<Target>,
     pub duration: Option<Duration>,
@@ -80,7 +84,45 @@ pub(crate) enum Event {
     CrashPoints,
 }
 
+/// A mistake in the text of a trigger.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyntaxError {
+    #[error("a trigger is one line of at most {LENGTH_MAX} bytes")]
+    TooLong,
+    #[error(
+        "expected {known} at the start, found {found:?}; for example, `kill before rename *.snap` or `crash-points`"
+    )]
+    Fault { found: String, known: String },
+    #[error("expected a time of up to 1h after `{keyword}`, such as 500ms, found {found:?}")]
+    Time { keyword: String, found: String },
+    #[error("crash points are tried in recoveries anyway; remove `in-recovery`")]
+    CrashPointsInRecovery,
+    #[error("{0} hits one node; use the target `node`, `other` or `leader`")]
+    TooManyNodes(FaultKind),
+    #[error("expected an event, found {0:?}; events are {EVENTS}")]
+    Event(String),
+    #[error("expected a pattern, as in `on log became leader`")]
+    NoPattern,
+    #[error("invalid regular expression {0:?}: {1}")]
+    Pattern(String, regex_lite::Error),
+    #[error("expected an ordinal such as 1st or 3rd, found {0:?}")]
+    Ordinal(String),
+    #[error("unknown file operation {0:?}; expected {known}", known = OPERATIONS.join(", "))]
+    Operation(String),
+    #[error("the glob {0:?} must be the last word; put `for`, `delay` and `once` before the event")]
+    GlobNotLast(String),
+    #[error("the glob {0:?} must be relative to the node's data directory")]
+    AbsoluteGlob(String),
+    #[error("invalid glob {0:?}: {1}")]
+    Glob(String, &'static str),
+}
+
 impl Trigger {
+    /// Returns the name of its fault, unless that is a built-in kind.
+    pub fn custom_fault(&self) -> Option<&str> {
+        (self.fault.kind() == FaultKind::Recorded).then(|| fault_name(&self.fault))
+    }
+
     /// Returns true if it chooses its own events.
     pub fn is_search(&self) -> bool {
         matches!(self.event, Event::CrashPoints)
@@ -93,31 +135,36 @@ fn word(text: &str) -> (&str, &str) {
     (word, rest.trim_start())
 }
 
-fn time(keyword: &str, text: &str) -> Result<Duration, String> {
+fn time(keyword: &str, text: &str) -> Result<Duration, SyntaxError> {
     let time = humantime::parse_duration(text).ok().filter(|time| *time <= TIME_MAX);
-    time.ok_or_else(|| format!("expected a time of up to 1h after `{keyword}`, such as 500ms, found {text:?}"))
+    time.ok_or_else(|| SyntaxError::Time {
+        keyword: keyword.to_owned(),
+        found: text.to_owned(),
+    })
 }
 
-fn check_line(text: &str) -> Result<&str, String> {
+fn check_line(text: &str) -> Result<&str, SyntaxError> {
     if text.len() > LENGTH_MAX || text.trim().contains(['\n', '\r']) {
-        return Err(format!("a trigger is one line of at most {LENGTH_MAX} bytes"));
+        return Err(SyntaxError::TooLong);
     }
     Ok(text.trim())
 }
 
-impl FromStr for Trigger {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
+impl Trigger {
+    /// Parses a trigger whose fault is a built-in one, or has one of the `custom` names.
+    pub fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
         let (name, mut rest) = match check_line(text)? {
             "crash-points" => ("kill", "at crash-points"),
             text => word(text),
         };
-        let fault = FAULTS.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
-            format!(
-                "expected {} at the start, found {name:?}; for example, `kill before rename *.snap` or `crash-points`",
-                FAULTS.map(FaultKind::name).join(", ")
-            )
+        let built_in = FAULTS.into_iter().find(|kind| kind.name() == name);
+        let fault = match custom.contains(&name) {
+            true => Some(Fault::Recorded { name: name.to_owned() }),
+            false => built_in.and_then(on_nodes),
+        };
+        let fault = fault.ok_or_else(|| SyntaxError::Fault {
+            found: name.to_owned(),
+            known: [&FAULTS.map(FaultKind::name)[..], custom].concat().join(", "),
         })?;
         let (mut target, mut duration, mut delay) = (None, None, None);
         let (mut is_once, mut is_in_recovery) = (false, false);
@@ -152,12 +199,11 @@ impl FromStr for Trigger {
         }
         let event = rest.parse()?;
         if is_in_recovery && matches!(event, Event::CrashPoints) {
-            return Err("crash points are tried in recoveries anyway; remove `in-recovery`".to_owned());
+            return Err(SyntaxError::CrashPointsInRecovery);
         }
-        if fault != FaultKind::Kill && matches!(target, Some(Target::Majority | Target::All)) {
-            return Err(format!(
-                "{fault} hits one node; use the target `node`, `other` or `leader`"
-            ));
+        let hits_one_node = !matches!(fault.kind(), FaultKind::Kill | FaultKind::Recorded);
+        if hits_one_node && matches!(target, Some(Target::Majority | Target::All)) {
+            return Err(SyntaxError::TooManyNodes(fault.kind()));
         }
         Ok(Self {
             fault,
@@ -172,57 +218,46 @@ impl FromStr for Trigger {
 }
 
 impl FromStr for Event {
-    type Err = String;
+    type Err = SyntaxError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let (first, rest) = word(check_line(text)?);
         match (first, word(rest)) {
             ("before" | "after", _) => file_event(first == "before", rest),
-            ("on", ("log" | "log-kind", "")) => Err("expected a pattern, as in `on log became leader`".to_owned()),
+            ("on", ("log" | "log-kind", "")) => Err(SyntaxError::NoPattern),
             ("on", ("log", pattern)) => Regex::new(pattern)
                 .map(Self::Log)
-                .map_err(|error| format!("invalid regular expression {pattern:?}: {error}")),
+                .map_err(|error| SyntaxError::Pattern(pattern.to_owned(), error)),
             ("on", ("log-kind", kind)) => Ok(Self::LogKind(kind.to_owned())),
             ("on", ("leader-change", "")) => Ok(Self::LeaderChange),
             ("on", ("restart", "")) => Ok(Self::Restart),
             ("on", ("catch-up", "")) => Ok(Self::CatchUp),
             ("at", ("crash-points", "")) => Ok(Self::CrashPoints),
-            _ => Err(format!(
-                "expected an event, found {:?}; events are {EVENTS}",
-                text.trim()
-            )),
+            _ => Err(SyntaxError::Event(text.trim().to_owned())),
         }
     }
 }
 
-fn file_event(is_before: bool, text: &str) -> Result<Event, String> {
+fn file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
     let (nth, text) = match word(text) {
         (ordinal, rest) if ordinal.starts_with(|c: char| c.is_ascii_digit()) => {
             let suffixes = ["st", "nd", "rd", "th"];
             let digits = suffixes.iter().find_map(|suffix| ordinal.strip_suffix(suffix));
             let nth = digits.unwrap_or(ordinal).parse().ok().filter(|nth| *nth > 0);
-            (
-                nth.ok_or_else(|| format!("expected an ordinal such as 1st or 3rd, found {ordinal:?}"))?,
-                rest,
-            )
+            (nth.ok_or_else(|| SyntaxError::Ordinal(ordinal.to_owned()))?, rest)
         }
         _ => (1, text),
     };
     let (name, glob) = word(text);
     let operation = OPERATIONS.into_iter().find(|operation| *operation == name);
-    let operation =
-        operation.ok_or_else(|| format!("unknown file operation {name:?}; expected {}", OPERATIONS.join(", ")))?;
+    let operation = operation.ok_or_else(|| SyntaxError::Operation(name.to_owned()))?;
     if glob.contains(char::is_whitespace) {
-        return Err(format!(
-            "the glob {glob:?} must be the last word; put `for`, `delay` and `once` before the event"
-        ));
+        return Err(SyntaxError::GlobNotLast(glob.to_owned()));
     }
     if glob.starts_with('/') {
-        return Err(format!(
-            "the glob {glob:?} must be relative to the node's data directory"
-        ));
+        return Err(SyntaxError::AbsoluteGlob(glob.to_owned()));
     }
-    glob::Pattern::new(glob).map_err(|error| format!("invalid glob {glob:?}: {}", error.msg))?;
+    glob::Pattern::new(glob).map_err(|error| SyntaxError::Glob(glob.to_owned(), error.msg))?;
     let glob = if glob.is_empty() { "*" } else { glob }.to_owned();
     Ok(Event::File {
         is_before,
@@ -234,7 +269,7 @@ fn file_event(is_before: bool, text: &str) -> Result<Event, String> {
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.fault.name())?;
+        f.write_str(fault_name(&self.fault))?;
         if let Some((name, _)) = TARGETS.iter().find(|(_, target)| Some(*target) == self.target) {
             write!(f, " {name}")?;
         }
@@ -292,7 +327,8 @@ mod tests {
     use super::*;
 
     fn parsed(text: &str) -> Result<String, String> {
-        text.parse::<Trigger>().map(|trigger| trigger.to_string())
+        let trigger = Trigger::parse(text, &["wipe"]).map_err(|error| error.to_string())?;
+        Ok(trigger.to_string())
     }
 
     #[test]
@@ -303,6 +339,7 @@ mod tests {
             "pause leader on log became (pre-)?leader at term \\d+",
             "isolate-inbound node on catch-up",
             "kill after 22nd write *",
+            "wipe majority on restart",
             "kill other in-recovery on restart",
             "kill on log-kind # became leader",
         ] {
@@ -315,6 +352,7 @@ mod tests {
     fn mistakes_name_the_remedy() {
         for (text, remedy) in [
             ("before sync", "expected kill, pause"),
+            ("wipes on restart", "isolate-outbound, wipe at the start"),
             ("kill", "events are"),
             ("kill for soon on restart", "such as 500ms"),
             ("kill before fsync", "expected create, write"),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId};
-use tribunal_nemesis::links::{Pair, pairs};
+use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
@@ -45,6 +45,7 @@ impl LinkFault {
     /// Returns how the links are degraded, if they are not cut.
     fn effect(&self) -> Option<LinkEffect> {
         match self.fault {
+            Fault::DirectedLink { effect: CUT, .. } => None,
             Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => Some(effect),
             _ => None,
         }

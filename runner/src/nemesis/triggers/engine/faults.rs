@@ -8,7 +8,6 @@ use tribunal_history::{Fault, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::{Firing, Triggers};
 
 use super::{Engine, Episode, MARGIN, Pending, Phase, RESPONSE_MAX, State, step_name};
-use crate::fault::surrounding;
 use crate::nemesis::triggers::record::FiringRecord;
 use crate::nemesis::triggers::search::Cue;
 use crate::nemesis::triggers::syntax::{Event, Target, Trigger};
@@ -18,23 +17,23 @@ const SHORT_CRASH: Duration = Duration::from_millis(100);
 
 impl State {
     /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
-    fn settle(&self, trigger: &Trigger, pending: &Pending) -> Trigger {
-        let mut settled = trigger.clone();
-        let is_kill = trigger.fault == FaultKind::Kill;
+    fn make_concrete(&self, trigger: &Trigger, pending: &Pending) -> Trigger {
+        let mut concrete = trigger.clone();
+        let is_kill = trigger.fault.kind() == FaultKind::Kill;
         let mut duration = if is_kill { MARGIN } else { self.config.failover };
         if let Some(crash) = self
             .search
             .crash(self.episode().0.len())
             .filter(|_| trigger.is_search())
         {
-            settled.event = match (&pending.point, crash.cue) {
+            concrete.event = match (&pending.point, crash.cue) {
                 (Some(point), _) => point.parse().unwrap_or(Event::CrashPoints),
                 (None, Cue::CatchUp) => Event::CatchUp,
                 (None, _) => Event::Restart,
             };
-            settled.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
-            settled.is_in_recovery = self.episode().1.contains(&pending.node);
-            settled.target = trigger
+            concrete.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
+            concrete.is_in_recovery = self.episode().1.contains(&pending.node);
+            concrete.target = trigger
                 .target
                 .or((crash.target != Target::Node).then_some(crash.target));
             duration = if is_kill && !crash.is_long {
@@ -43,12 +42,12 @@ impl State {
                 self.config.failover
             };
         }
-        settled.duration = trigger.duration.or(Some(duration));
-        settled
+        concrete.duration = trigger.duration.or(Some(duration));
+        concrete
     }
 
-    /// Returns the fault of the trigger with this index when it fires on `node`, or `None` if it has no target.
-    fn fault_of(&mut self, index: usize, trigger: &Trigger, node: NodeId) -> Option<Fault> {
+    /// Returns the target of the trigger with this index when it fires on `node`, or `None` if there is none.
+    fn target_of(&mut self, index: usize, trigger: &Trigger, node: NodeId) -> Option<Select> {
         let permitted = &self.config.permitted[index];
         let running = permitted
             .iter()
@@ -73,11 +72,7 @@ impl State {
                 nodes => Select::Nodes { nodes },
             },
         };
-        Some(match surrounding(trigger.fault, &[])? {
-            Fault::Pause { .. } => Fault::Pause { select },
-            Fault::Isolate { direction, .. } => Fault::Isolate { select, direction },
-            _ => Fault::Kill { select },
-        })
+        Some(select)
     }
 }
 
@@ -120,12 +115,15 @@ impl Triggers for Engine {
             .pending
             .take_if(|pending| pending.taken.is_none() && now >= pending.due)?;
         let trigger = state.config.triggers.get(pending.index).cloned();
-        let trigger = trigger.map(|trigger| state.settle(&trigger, &pending));
-        let fault = trigger.as_ref().and_then(|trigger| {
-            let fault = state.fault_of(pending.index, trigger, pending.node)?;
-            Some((fault, trigger.duration?.as_millis() as u64))
-        });
-        let firing = (trigger.is_none() || fault.is_some()).then(|| Firing::new(pending.node, fault));
+        let trigger = trigger.map(|trigger| state.make_concrete(&trigger, &pending));
+        let firing = match &trigger {
+            // The event is that of a step, which has its own fault.
+            None => Some(Firing::new(pending.node, None)),
+            Some(trigger) => state.target_of(pending.index, trigger, pending.node).map(|target| {
+                let duration_ms = trigger.duration.unwrap_or_default().as_millis() as u64;
+                Firing::aimed(pending.node, trigger.fault.clone(), target, duration_ms)
+            }),
+        };
         pending.taken = Some((now, trigger));
         state.pending = Some(pending);
         if firing.is_none() {

@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::log::{self, LogLine};
-use tribunal_history::{Fault, FaultKind, NodeId, Step};
+use tribunal_history::{FaultKind, NodeId, Step};
 use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
 use super::points::LOG_PREFIX;
@@ -184,7 +184,7 @@ impl Engine {
         };
         let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
         let chooses_kills = |trigger: &Trigger| {
-            trigger.fault == FaultKind::Kill && trigger.target.is_none() && trigger.duration.is_none()
+            trigger.fault.kind() == FaultKind::Kill && trigger.target.is_none() && trigger.duration.is_none()
         };
         let mut searches = config.triggers.iter().filter(|trigger| trigger.is_search());
         let has_scenarios = config.nodes.len() > 1 && searches.all(chooses_kills);
@@ -252,10 +252,7 @@ impl Engine {
 }
 
 fn step_name(step: &Step, event: &Event) -> String {
-    match &step.fault {
-        Fault::Recorded { name } => format!("{name} {event}"),
-        fault => format!("{} {event}", fault.kind()),
-    }
+    format!("{} {event}", tribunal_nemesis::fault_name(&step.fault))
 }
 
 impl State {
@@ -266,6 +263,7 @@ impl State {
     /// Returns the events that start a fault if they occur on `node` now, each with its index in the record.
     fn armed(&self, node: NodeId) -> Vec<(usize, &Event, Moment)> {
         let now = self.now();
+        // One event is handled at a time, so that every fault can be attributed to its event.
         let Some((opened, _)) = self.span.filter(|(_, end)| now < *end && self.pending.is_none()) else {
             return Vec::new();
         };
@@ -284,9 +282,12 @@ impl State {
             let moment = match self.phase {
                 Phase::Healthy(_) if trigger.is_in_recovery => return None,
                 Phase::Healthy(since) => {
+                    // A trigger is armed only after three waits, so that frequent events do not crowd out rare ones:
+                    // a rest if it fired last, a head start for each trigger that has fired less often, and for
+                    // crash points a head start for the favored node.
                     let default = if is_search { Duration::ZERO } else { MARGIN };
                     let rest = self.config.interval.unwrap_or(default) * u32::from(was_last);
-                    let rivals = self
+                    let less_fired = self
                         .record
                         .triggers
                         .iter()
@@ -294,11 +295,13 @@ impl State {
                         .count()
                         .min(10);
                     let learned = if is_search { opened + MARGIN } else { opened };
-                    let handicap = NODE_HEAD_START * u32::from(is_search && self.favored != Some(node));
-                    let start = learned.max(since + rest + HEAD_START * rivals as u32) + handicap;
+                    let node_delay = NODE_HEAD_START * u32::from(is_search && self.favored != Some(node));
+                    let start = learned.max(since + rest + HEAD_START * less_fired as u32) + node_delay;
                     Moment::Healthy(now.checked_sub(start)?)
                 }
                 Phase::Disturbed(ref episode) => {
+                    // During a recovery, a search follows its scenario. Any other trigger fires at most once, or
+                    // one that matches on every start would keep the cluster down.
                     let is_restarted = episode.recovering.contains(&node);
                     if !episode.is_open(self.config.may_kill_all) || !is_search && episode.fired.contains(&index) {
                         return None;
@@ -455,7 +458,8 @@ impl State {
         if episode.active > 0 || !episode.recovering.iter().all(is_ready) {
             episode.ok_before = ok;
         }
-        // The run keeps ahead of the number of operations that it needs.
+        // Triggers rest until the run is well ahead of the operations that it needs to pass, so that they cannot
+        // cause a verdict of insufficient coverage.
         let progress = now
             .saturating_sub(opened)
             .div_duration_f64(end.saturating_sub(opened).max(MARGIN));

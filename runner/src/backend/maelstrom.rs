@@ -2,31 +2,32 @@
 //! reports for every workload.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
-use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Schedule};
-use tribunal_reports::{function_counts, plural};
+use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Report};
+use tribunal_reports::{function_counts, plural, shell_word};
 use tribunal_workload::maelstrom::MaelstromWorkload;
-use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, schedule};
-use tribunal_world_process::{Snapshots, ToolEnv};
+use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, journal, schedule};
 
-use crate::client::SystemClient;
-use crate::extensions::Extensions;
-use crate::judge::{Observed, coverage, grouped, property, troubles};
+use super::{
+    ActiveRun, Capabilities, DiskModel, Driver, Leadership, ReplicaComparison, SystemTraits, command_on, directory_name,
+};
 use crate::phases::Phases;
-use crate::plan::shell_word;
 use crate::program::program;
-use crate::recorder::Recorder;
+use crate::resolve::Selection;
 use crate::run::unless;
-use crate::run_dir::{RunDir, STAMP};
 use crate::settings::draw_seed;
 use crate::settings::maelstrom::MaelstromSettings;
-use crate::{Backend, Check, CheckResult, History, Plan, Progress, Protocol, Registry, Stage, Test};
+use crate::spec::RunSpec;
+use crate::verdict::{Observed, coverage, grouped, property, troubles};
+use crate::{Backend, Check, CheckResult, History, Protocol, Registry, RunConfig, RunError, Stage, Test};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
 const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);
@@ -58,91 +59,102 @@ impl MaelstromSettings {
         if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {
             workload.set_recovery_time(self.recovery_time);
         }
-        let specification = kind.specification();
-        let mut checks = vec![Registry::default().checks().get(specification)?];
-        for model in models.iter().skip(1) {
-            checks.push(Arc::new(ModelCheck(specification, *model)));
-        }
-        checks.push(Arc::new(FunctionsSucceed));
-        checks.extend(self.availability.map(|wanted| Arc::new(Availability(wanted)) as _));
-        let mut config = BTreeMap::from([
+        let (mut registry, specification) = (Registry::default(), kind.specification());
+        registry.add_workload(workload);
+        let config = RunConfig {
+            runs_dir: self.runs_dir.clone(),
+            name: format!("maelstrom-{kind}"),
+            workload: Some(kind.name().to_owned()),
+            nodes: Some(nodes),
+            keys: Some(self.key_count.unwrap_or(1)),
+            concurrency: Some(self.concurrency),
+            // For clients, a rate of 0 means no limit. At this one, the first operation is centuries away.
+            rate: Some(self.rate.max(1e-10)),
+            time_limit: Some(self.time_limit),
+            op_timeout: kind.timeout(cluster.latency),
+            // Maelstrom's own schedule replaces the one that would be drawn.
+            nemesis: Some("none".to_owned()),
+            consistency: models.first().map(|model| model.name().to_owned()),
+            liveness_bound: Some(match kind.is_eventually_consistent() {
+                true => CONVERGENCE_WITHIN,
+                false => FINAL_READS_WITHIN,
+            }),
+            min_ok: Some(1),
+            ..RunConfig::from_words(&[])
+        };
+        let mut flags = BTreeMap::from([
             ("workload".to_owned(), specification.to_owned()),
             ("system".to_owned(), cluster.program.display().to_string()),
         ]);
-        config.extend((!models.is_empty()).then(|| ("consistency".to_owned(), models.iter().join(","))));
-        let argv = self.argv(seed);
-        let command = format!("{} {}", program(), argv.iter().map(|word| shell_word(word)).join(" "));
-        let plan = Plan {
-            runs_dir: self.runs_dir.clone(),
-            name: format!("maelstrom-{kind}"),
-            seed,
-            defendant: (),
-            nodes,
-            workload: (),
-            keys: self.key_count.unwrap_or(1),
-            value_bytes: 0,
-            clients: self.concurrency.resolve(nodes),
-            // For clients, a rate of 0 means no limit. At this one, the first operation is centuries away.
-            rate: self.rate.max(1e-10),
-            time_limit: self.time_limit,
-            op_timeout: kind.timeout(cluster.latency),
-            kinds,
-            faults: Some(faults),
-            interval: None,
-            heartbeat: Duration::ZERO,
-            election: Duration::ZERO,
-            snapshots: Snapshots::default(),
-            liveness_bound: match kind.is_eventually_consistent() {
-                true => CONVERGENCE_WITHIN,
-                false => FINAL_READS_WITHIN,
-            },
-            ok_min: 1,
-            check: Options {
-                consistency: models.first().copied(),
-                ..Options::default()
-            },
-            sensitivity: true,
-            own_disks: false,
-            upgrade_to: None,
-            keep_data: false,
-            fail_fast: false,
-            lie: None,
-            argv,
-            config,
-            given: BTreeMap::new(),
-            started: jiff::Timestamp::now().strftime(STAMP).to_string(),
-        };
-        Ok(Test {
-            plan,
-            backend: Backend::Maelstrom(Box::new(cluster)),
-            workload: Arc::new(workload),
+        flags.extend((!models.is_empty()).then(|| ("consistency".to_owned(), models.iter().join(","))));
+        let backend = Backend::Maelstrom(Box::new(cluster));
+        let mut test = Test::on(backend, &config, seed, &registry, &Selection::default())?;
+
+        let RunSpec {
+            nemesis,
             checks,
-            client: Arc::new(SystemClient(Protocol::Messages)),
-            faults: Vec::new(),
-            composition: crate::nemesis::Composition::default(),
-            extensions: Extensions::default(),
-            repeat_command: Some(command),
-        })
+            record,
+            ..
+        } = &mut test.spec;
+        (nemesis.kinds, nemesis.fixed_schedule) = (kinds, Some(faults));
+        for model in models.iter().skip(1) {
+            checks.history.push(Arc::new(ModelCheck(specification, *model)));
+        }
+        checks.history.push(Arc::new(FunctionsSucceed));
+        let availability = self.availability.map(|wanted| Arc::new(Availability(wanted)) as _);
+        checks.history.extend(availability);
+        // Such a run is repeated with Maelstrom's flags, not with those of `tribunal run`.
+        (record.argv, record.flags) = (self.argv(seed), flags);
+        let words = record.argv.iter().map(|word| shell_word(word)).join(" ");
+        record.command = Some(format!("{} {words}", program()));
+        Ok(test)
     }
 }
 
-/// Everything between the start and the end of the cluster. Also returns the properties of its network.
-pub(crate) async fn run_cluster(
-    test: &Test,
-    config: &Config,
-    env: ToolEnv,
-    (dir, schedule): (&RunDir, &Schedule),
-    (recorder, stop): (&Recorder, &Arc<AtomicBool>),
-    shown: &dyn Progress,
-) -> (Observed, Vec<Property>) {
-    let mut seen = Observed::default();
+impl Driver for Config {
+    fn traits(&self) -> SystemTraits {
+        SystemTraits {
+            program: Some(self.program.clone()),
+            protocol: Protocol::Messages,
+            leadership: Leadership::Ignored,
+            replica_comparison: ReplicaComparison::Never,
+            disk: DiskModel::Unused,
+            // Released reports of Maelstrom tests have this id.
+            final_reads_id: "last-reads",
+            ..SystemTraits::new(self.program.display().to_string())
+        }
+    }
+
+    fn probe(&self, _config: &RunConfig, _seed: u64) -> anyhow::Result<Capabilities> {
+        Ok(Capabilities::new(self.traits(), Faults::kinds()))
+    }
+
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
+        Box::pin(run_cluster(self, run))
+    }
+
+    fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
+        let commands = vec![spec.record.command(), command_on("check", dir)];
+        (directory_name(dir), commands)
+    }
+
+    /// Completes the journal of messages, in which the operations of the first finding are marked.
+    fn attach(&self, spec: &RunSpec, dir: &Path, report: &Report, _seen: &Observed) -> Result<(), RunError> {
+        let marked = report.findings.first().map_or(&[][..], |finding| &finding.operations);
+        journal::finish(dir, spec.total_clients(), marked).map_err(RunError::write(dir))
+    }
+}
+
+/// Does everything between the start and the end of the cluster. Also returns the properties of its network.
+async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observed, Vec<Property>) {
+    let (recorder, stop, mut seen) = (run.recorder, run.stop, Observed::default());
     let not_started = |error: String| format!("the nodes could not be started: {error}");
-    shown.stage(Stage::Start);
+    run.progress.stage(Stage::Start);
     let world = match Cluster::start(
         config,
-        (env, recorder.origin()),
-        dir.path(),
-        test.client_count(),
+        (run.env.clone(), recorder.origin()),
+        run.dir.path(),
+        run.spec.total_clients(),
         Arc::new(recorder.clone()),
     ) {
         Ok(cluster) => cluster,
@@ -154,13 +166,7 @@ pub(crate) async fn run_cluster(
     match unless(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
-            let phases = Phases {
-                test,
-                world: &world,
-                recorder,
-                stop,
-                shown,
-            };
+            let phases = Phases::of(run, &world);
             // As in Maelstrom, a node that exits ends the test.
             let supervised = async {
                 world.supervise().await;
@@ -168,7 +174,7 @@ pub(crate) async fn run_cluster(
                 std::future::pending().await
             };
             tokio::select! {
-                () = phases.run(schedule, &mut seen) => {}
+                () = phases.run(run.schedule, &mut seen) => {}
                 () = supervised => {}
             }
             seen.unexpected_exits = world.failures();

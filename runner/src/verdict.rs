@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+#[cfg(feature = "bundled")]
 use tribunal_checker::raft::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
 use tribunal_history::report::{FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
@@ -15,23 +16,19 @@ use tribunal_history::{
 use tribunal_nemesis::Coverage;
 pub use tribunal_reports::grouped;
 use tribunal_reports::{failure, plural};
-use tribunal_store::defect::Defect;
 use tribunal_workload::{NodeProgress, NodeReads, progress_property};
 
 use super::agreement::{Agreement, Difference};
+use super::backend::Leadership;
 use super::evidence::Snapshots;
 use super::headline::{cause_first, of_finding};
-use super::holdings::Holdings;
-use super::narrow::Small;
+use super::holdings::NodeDumps;
+use super::narrow::MinimalRepro;
 use super::outcome::{ExitPolicy, outcome};
-use super::plan::shell_word;
-use super::program::program;
 use super::report::Draft;
-use super::{CheckResult, History, Test, check, exercised};
-#[doc(hidden)]
-#[expect(deprecated, reason = "a released name")]
-pub use crate::compat::{Recording, Told, report};
-use tribunal_world_process::System;
+use super::spec::RunSpec;
+use super::{CheckResult, History, Test, check, exercised, planted};
+#[cfg(feature = "bundled")]
 use tribunal_world_simulation::Audited;
 
 /// Observations of the runner that are not in the history.
@@ -50,14 +47,15 @@ pub struct Observed {
     /// Errors that the simulator found in the code that ran in it; none in other worlds.
     pub faulty_code: Option<Vec<FaultyCode>>,
     /// Results of a simulation's auditor; none in other worlds.
+    #[cfg(feature = "bundled")]
     pub audited: Option<Audited>,
     /// The comparison of the members; none if the run did not get there.
     pub agreement: Option<Agreement>,
     /// The contents of each node at the end, by the system's own
     /// command; none if it has none or the run did not get there.
-    pub holdings: Option<Holdings>,
+    pub holdings: Option<NodeDumps>,
     /// The request that makes the members differ, if it was found.
-    pub narrowed: Option<Small>,
+    pub narrowed: Option<MinimalRepro>,
     /// The property that acknowledged writes were durable; none for nodes that record no evidence.
     pub acknowledged: Option<Property>,
     /// Counts of snapshots and purges, if the run has any.
@@ -102,22 +100,20 @@ pub(crate) struct Checked<'a> {
     pub results: Vec<CheckResult>,
 }
 
-impl Test {
-    /// Applies every check to a history that is held in memory.
-    pub(crate) fn check<'a>(&self, events: &'a [Event]) -> Checked<'a> {
-        let history = History::new(events, &self.plan.check).with_sensitivity(self.measures_sensitivity());
-        Checked {
+impl<'a> Checked<'a> {
+    /// Applies every check of a run to a history that is held in memory.
+    pub fn of(spec: &RunSpec, events: &'a [Event]) -> Self {
+        let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
+        let checks = spec.checks.history.iter();
+        Self {
             events,
-            results: self.checks.iter().map(|each| check::run(&**each, &history)).collect(),
+            results: checks.map(|each| check::run(&**each, &history)).collect(),
             counts: tribunal_reports::function_counts(history.operations()),
         }
     }
+}
 
-    /// A simulated run's report depends on its plan alone, so it has no measurement with a time limit.
-    pub(crate) fn measures_sensitivity(&self) -> bool {
-        self.plan.sensitivity && !self.backend.is_simulated()
-    }
-
+impl Test {
     /// Creates the report of a run.
     pub(crate) fn report(
         &self,
@@ -132,27 +128,33 @@ impl Test {
             counts,
             results,
         } = checked;
-        let plan = &self.plan;
+        let spec = &self.spec;
         let end_ns = events.last().map_or(0, Event::time_ns);
-        let (name, commands) = naming(self, dir);
+        let (name, commands) = self.backend.driver().name_and_commands(spec, dir);
         let run = RunSummary {
             name,
-            seed: Some(plan.seed),
-            workload: self.workload.name().to_owned(),
-            system: self.backend.title(),
-            nodes: usize::from(plan.nodes),
-            clients: plan.clients as usize,
-            defect: plan.config.get("defect").or_else(|| plan.config.get("lie")).cloned(),
-            started: (!self.backend.is_simulated()).then(|| plan.started.clone()),
+            seed: Some(spec.seed),
+            workload: spec.clients.workload.name().to_owned(),
+            system: spec.system.title.clone(),
+            nodes: usize::from(spec.cluster.nodes),
+            clients: spec.clients.count as usize,
+            defect: spec
+                .record
+                .flags
+                .get("defect")
+                .or_else(|| spec.record.flags.get("lie"))
+                .cloned(),
+            started: (!spec.system.has_virtual_time).then(|| spec.record.started.clone()),
             duration_ns: end_ns,
-            disk: Some(self.backend.disk(plan.own_disks).to_owned()),
+            disk: Some(spec.disk().description().to_owned()),
         };
         let mut draft = Draft::new(run, events, end_ns);
         let ok: u64 = counts.iter().map(|count| count.ok).sum();
         let summary = results.first().map(|main| {
             let model = main.model.map(Consistency::adjective).unwrap_or_default();
-            self.workload
-                .summary(&model, plan.keys)
+            spec.clients
+                .workload
+                .summary(&model, spec.clients.keys)
                 .unwrap_or_else(|| main.summary.clone())
         });
 
@@ -166,16 +168,17 @@ impl Test {
             findings.extend(result.findings);
             sensitivities.extend(result.sensitivity);
         }
-        if let Some(specification) = self.specification() {
+        if let Some(specification) = spec.checks.specification() {
             exercised::add_durability(specification, events, &mut properties, &mut findings);
         }
-        let not_exercised = exercised::property(&properties, &counts, self.backend.functions(self.workload.name()));
+        let not_exercised = exercised::property(&properties, &counts, spec.functions());
+        #[cfg(feature = "bundled")]
         if let Some(audited) = &seen.audited {
             properties.extend(audited.judged.iter().map(invariant));
             findings.extend(audited.findings.iter().cloned());
         }
         if let Some(agreement) = &seen.agreement {
-            properties.push(agreement.property(usize::from(plan.nodes)));
+            properties.push(agreement.property(usize::from(spec.cluster.nodes)));
             let small = seen.narrowed.as_ref().map(|small| small.finding.clone());
             let found = small.or_else(|| agreement.difference.as_ref().map(Difference::finding));
             findings.splice(..0, found);
@@ -185,18 +188,19 @@ impl Test {
             findings.extend(holdings.finding(end_ns));
         }
         properties.extend(seen.acknowledged.clone());
-        let profile = self.workload.profile();
-        properties.extend(profile.checks_liveness.then(|| progress(plan.liveness_bound, seen)));
+        let profile = spec.clients.workload.profile();
+        properties.extend(
+            profile
+                .checks_liveness
+                .then(|| progress(spec.checks.liveness_bound, seen)),
+        );
         properties.push(no_crash(seen));
         properties.extend(seen.faulty_code.as_deref().map(no_panic));
         let mut at_the_end = final_reads(seen);
         if at_the_end.verdict == Outcome::Fail && !profile.needs_final_reads {
             at_the_end.verdict = Outcome::Vacuous;
         }
-        if self.backend.is_maelstrom() {
-            // The released id of this property in a Maelstrom test.
-            "last-reads".clone_into(&mut at_the_end.id);
-        }
+        spec.system.final_reads_id.clone_into(&mut at_the_end.id);
         if profile.is_grow_only_set {
             at_the_end.detail.extend(set_sizes(events));
             at_the_end
@@ -206,29 +210,25 @@ impl Test {
         properties.push(at_the_end);
         let mut coverage = Coverage::of(schedule, events);
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
-        properties.push(coverage.property_with(&self.fault_names(), events));
+        properties.push(coverage.property_with(&spec.nemesis.custom_names(), events));
         properties.extend(seen.snapshots.map(Snapshots::property));
-        let has_leaders = !self.backend.is_maelstrom();
+        let has_leaders = spec.system.leadership != Leadership::Ignored;
         // Without terms, a primary that restarts is seen as a new leader, but nothing was elected.
-        let is_change = |pair: &&[LeaderSpan]| self.backend.file().is_none() || pair[0].node != pair[1].node;
+        let is_change =
+            |pair: &&[LeaderSpan]| spec.system.leadership == Leadership::Elected || pair[0].node != pair[1].node;
         let changes = draft.leaders.windows(2).filter(is_change).count();
-        properties.extend(has_leaders.then(|| leader_change(self, schedule, changes)));
-        properties.push(tested(ok, plan.ok_min));
+        properties.extend(has_leaders.then(|| leader_change(spec, schedule, changes)));
+        properties.push(tested(ok, spec.checks.ok_min));
         properties.extend(not_exercised);
-        if seen.started && self.backend.system().is_some() {
-            let is_volatile = plan.own_disks || self.backend.has_volatile_disks();
-            properties.extend(exercised::power_failure(
-                is_volatile,
-                self.backend.is_running(),
-                &draft.faults,
-            ));
+        if seen.started {
+            properties.extend(exercised::power_failure(spec.disk(), &draft.faults));
         }
         properties.extend(sensitivities);
-        properties.extend(self.backend.file().map(|_| clients(seen)));
+        properties.extend(spec.system.has_configured_client.then(|| clients(seen)));
         properties.push(harness(seen));
 
         let verdict = outcome(&properties, seen.interrupted);
-        let planted = plan.config.get("defect").filter(|_| verdict == RunOutcome::Pass);
+        let planted = spec.record.flags.get("defect").filter(|_| verdict == RunOutcome::Pass);
         properties.extend(planted.map(|names| not_caught(names)));
         if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
             properties.iter_mut().for_each(not_exercised_if_cut_short);
@@ -274,20 +274,7 @@ fn inconclusive_for_stalls(property: &mut Property) {
 
 /// Returns the property for a planted bug that did not show, with the commands that find it.
 fn not_caught(names: &str) -> Property {
-    let program = program();
-    let planted = names.split(',').filter_map(|name| name.parse::<Defect>().ok());
-    let mut commands = planted.map(|defect| {
-        let copies = if defect == Defect::OtherPastKept {
-            " --old-copies"
-        } else {
-            ""
-        };
-        let simulated = format!("`{program} simulate --defect {defect}{copies} --seeds 1..1000 --fail-fast`");
-        match defect.flags() {
-            Some(flags) => format!("`{program} run --defect {defect} {flags}` or {simulated}"),
-            None => simulated,
-        }
-    });
+    let mut commands = names.split(',').filter_map(planted::commands);
     let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
     coverage(
         "planted-bug-caught",
@@ -302,42 +289,6 @@ fn not_exercised_if_cut_short(property: &mut Property) {
     if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
         property.verdict = Outcome::Vacuous;
         property.detail = format!("the run ended early ({})", property.detail);
-    }
-}
-
-/// Returns the name of a run, and the commands that repeat it. The files of a simulated run depend only on its plan,
-/// not on where or when it is written. A run whose plan is more than a seed can only be named by its directory.
-fn naming(test: &Test, dir: &Path) -> (String, Vec<String>) {
-    let plan = &test.plan;
-    let word = shell_word(&dir.display().to_string());
-    match test.backend.simulated() {
-        Some(simulated) if simulated.is_drawn => (format!("seed {}", plan.seed), vec![test.command()]),
-        Some(_) => {
-            let commands = ["replay", "check"].map(|verb| format!("{} {verb} {word}", program()));
-            (format!("seed {}, modified", plan.seed), commands.into())
-        }
-        None => {
-            let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
-            if test.repeat_command.is_some() {
-                let check = test
-                    .backend
-                    .is_maelstrom()
-                    .then(|| format!("{} check {word}", program()));
-                return (
-                    name.unwrap_or_default(),
-                    [test.command()].into_iter().chain(check).collect(),
-                );
-            }
-            // `run --from` starts a program only if the command line names it.
-            let system = plan.config.get("system").filter(|system| System::names_program(system));
-            let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
-            let commands = vec![
-                format!("{} run --from {word}{system} --repeat 10", program()),
-                format!("{} check {word}", program()),
-                test.command(),
-            ];
-            (name.unwrap_or_default(), commands)
-        }
     }
 }
 
@@ -390,6 +341,7 @@ pub fn consistent(
 }
 
 /// Returns the property for an invariant of the protocol.
+#[cfg(feature = "bundled")]
 fn invariant(judged: &Judged) -> Property {
     let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
@@ -499,25 +451,24 @@ fn no_panic(found: &[FaultyCode]) -> Property {
 
 /// Returns the property that leadership changed, which is required if a fault was long enough to depose a leader. A
 /// leader that only receives nothing may go on leading, since its followers still hear it.
-fn leader_change(test: &Test, schedule: &Schedule, changes: usize) -> Property {
-    let plan = &test.plan;
+fn leader_change(spec: &RunSpec, schedule: &Schedule, changes: usize) -> Property {
     let deposing = |step: &Step| {
         let aimed = !matches!(step.fault.select(), Select::Nodes { .. });
-        let long = Duration::from_millis(step.duration_ms) > plan.election * 4;
+        let long = Duration::from_millis(step.duration_ms) > spec.cluster.election_timeout * 4;
         let deposes = matches!(
             step.fault.kind(),
             FaultKind::Kill | FaultKind::Crash | FaultKind::Pause | FaultKind::Isolate | FaultKind::IsolateOutbound
         );
-        aimed && long && deposes && plan.nodes > 1
+        aimed && long && deposes && spec.cluster.nodes > 1
     };
-    let (verdict, detail) = match (changes, test.backend.file()) {
+    let (verdict, detail) = match (changes, spec.system.leadership) {
+        (0, Leadership::Unknown) => (Outcome::Vacuous, "the system file has no `leader` command"),
         // The system decides when another leader takes over, so a change is not required.
-        (0, Some(file)) if file.leader.is_none() => (Outcome::Vacuous, "the system file has no `leader` command"),
-        (0, Some(_)) => (Outcome::Vacuous, "the leader never changed"),
-        (0, None) if schedule.steps.iter().any(deposing) => {
+        (0, Leadership::Named) => (Outcome::Vacuous, "the leader never changed"),
+        (0, _) if schedule.steps.iter().any(deposing) => {
             (Outcome::Fail, "the leader never changed, so elections were not tested")
         }
-        (0, None) => (Outcome::Vacuous, "no fault affected the leader for long enough"),
+        (0, _) => (Outcome::Vacuous, "no fault affected the leader for long enough"),
         _ => (Outcome::Pass, &*format!("{} observed", counted(changes, "change"))),
     };
     coverage("leader-change", "Leadership changed", verdict, detail.to_owned())

@@ -1,0 +1,161 @@
+//! The places where a cluster can run. Only this module knows which one a test has.
+//!
+//! Each backend describes itself with [`Capabilities`], and implements [`Driver`] for the steps of a run that differ.
+
+mod capabilities;
+mod maelstrom;
+pub(crate) mod process;
+#[cfg(feature = "bundled")]
+pub(crate) mod simulation;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use futures_util::future::LocalBoxFuture;
+use tribunal_history::{Property, Report, Schedule};
+use tribunal_reports::shell_word;
+use tribunal_world_process::logs::LogFeed;
+use tribunal_world_process::{System, ToolEnv};
+
+pub(crate) use self::capabilities::{
+    Capabilities, Defaults, DiskModel, Feature, Leadership, Probe, ReplicaComparison, SystemTraits,
+};
+use crate::extensions::Extensions;
+use crate::narrow::MinimalRepro;
+use crate::outcome::ExitPolicy;
+use crate::program::program;
+use crate::recorder::Recorder;
+use crate::run_dir::RunDir;
+use crate::settings::values::WorldName;
+use crate::spec::RunSpec;
+use crate::verdict::Observed;
+use crate::{Progress, Quiet, Registry, RunConfig, RunError, Test, block_on};
+
+/// The place where the cluster runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Backend {
+    /// Real processes.
+    Process(System),
+    /// The bundled store in virtual time.
+    #[cfg(feature = "bundled")]
+    Simulation(Box<simulation::Simulated>),
+    /// Processes that were written for Maelstrom, on a network of messages.
+    Maelstrom(Box<tribunal_world_maelstrom::Config>),
+}
+
+impl Backend {
+    /// Returns the name and version of the system.
+    pub fn title(&self) -> String {
+        self.driver().traits().title
+    }
+
+    /// Returns the backend that `--world` and `--system` name.
+    #[cfg_attr(
+        not(feature = "bundled"),
+        expect(unused_variables, reason = "only a simulation needs the seed")
+    )]
+    pub(crate) fn select(config: &RunConfig, seed: u64) -> anyhow::Result<Self> {
+        let system = process::parse_system(config)?;
+        match config.world {
+            WorldName::Process => Ok(Self::Process(system)),
+            #[cfg(feature = "bundled")]
+            WorldName::Simulation => Ok(Self::Simulation(Box::new(simulation::select(&system, config, seed)?))),
+            #[cfg(not(feature = "bundled"))]
+            WorldName::Simulation => anyhow::bail!("simulation needs the feature `bundled` of tribunal-runner"),
+        }
+    }
+
+    /// Fits the backend and a run that was resolved for it to each other.
+    #[cfg_attr(
+        not(feature = "bundled"),
+        expect(unused_variables, reason = "only a simulation adapts")
+    )]
+    pub(crate) fn adapt(&mut self, spec: &mut RunSpec) -> anyhow::Result<()> {
+        #[cfg(feature = "bundled")]
+        if let Self::Simulation(simulated) = self {
+            simulated.adapt(spec)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn driver(&self) -> &dyn Driver {
+        match self {
+            Self::Process(system) => system,
+            #[cfg(feature = "bundled")]
+            Self::Simulation(simulated) => &**simulated,
+            Self::Maelstrom(config) => &**config,
+        }
+    }
+}
+
+/// The steps of a run that depend on its backend, in the order in which they happen.
+pub(crate) trait Driver {
+    /// Returns the facts about the system that do not depend on the machine.
+    fn traits(&self) -> SystemTraits;
+
+    /// Fills settings that the user left out from the system file, registers its workloads and faults, and returns its
+    /// other extensions.
+    fn apply_system_file(&self, _config: &mut RunConfig, _registry: &mut Registry) -> anyhow::Result<Extensions> {
+        Ok(Extensions::default())
+    }
+
+    /// Finds out what the backend can do for this request on this machine.
+    fn probe(&self, config: &RunConfig, seed: u64) -> anyhow::Result<Capabilities>;
+
+    /// Runs a test to its end on the calling thread, without showing its progress.
+    fn run_quietly(&self, test: &Test) -> anyhow::Result<(Report, PathBuf)> {
+        let policy = ExitPolicy::default();
+        block_on(test.run_processes(&policy, &Quiet, Box::pin(std::future::pending())))
+    }
+
+    /// Writes the files that must be in the run directory before the cluster starts.
+    fn prepare(&self, _spec: &RunSpec, _dir: &Path, _schedule: &Schedule) -> Result<(), RunError> {
+        Ok(())
+    }
+
+    /// Starts the cluster in real time, runs the phases, and stops it. Also returns the properties that the backend
+    /// measured itself.
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)>;
+
+    /// Looks for the request that made the replicas diverge, if they did.
+    fn narrow<'a>(&'a self, _run: ActiveRun<'a>, _seen: &'a Observed) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns the name of the run in `dir`, and the commands that repeat it.
+    fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>);
+
+    /// Adds the backend's own files to the directory of a finished run.
+    fn attach(&self, _spec: &RunSpec, _dir: &Path, _report: &Report, _seen: &Observed) -> Result<(), RunError> {
+        Ok(())
+    }
+}
+
+/// A run in real time, from the creation of its directory to its checks.
+#[derive(Clone, Copy)]
+pub(crate) struct ActiveRun<'a> {
+    pub spec: &'a RunSpec,
+    pub env: &'a ToolEnv,
+    pub dir: &'a RunDir,
+    pub schedule: &'a Schedule,
+    pub recorder: &'a Recorder,
+    pub logs: &'a LogFeed,
+    /// Ends the run early when set.
+    pub stop: &'a Arc<AtomicBool>,
+    pub progress: &'a dyn Progress,
+}
+
+/// Returns the last component of the path of a run directory.
+fn directory_name(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Returns a command such as `tribunal check DIR`.
+fn command_on(subcommand: &str, dir: &Path) -> String {
+    format!("{} {subcommand} {}", program(), shell_word(&dir.display().to_string()))
+}
+
+/// The error for triggers on a backend that cannot observe its nodes.
+const NO_TRIGGERS: &str = "triggers need processes that Tribunal starts; in simulation, use --nemesis crash-at-point";

@@ -1,0 +1,183 @@
+//! Starts a cluster of processes, runs the phases on it, and collects what it observed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::anyhow;
+use tribunal_history::{FaultKind, NodeId, jsonl};
+use tribunal_nemesis::Target as _;
+use tribunal_nemesis::triggers::Triggers;
+use tribunal_workload::Liar;
+use tribunal_workload::definition::Demand;
+use tribunal_world::{TaskLost, World};
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, UnexpectedExit};
+
+use crate::backend::ActiveRun;
+use crate::evidence::{self, Snapshots};
+use crate::fault::RegistryTarget;
+use crate::holdings::NodeDumps;
+use crate::narrow::{self, MinimalRepro};
+use crate::nemesis::triggers::RunningTriggers;
+use crate::phases::Phases;
+use crate::run::unless;
+use crate::spec::RunSpec;
+use crate::threads::blocking;
+use crate::verdict::Observed;
+use crate::{BoxClient, ClientContext, Node, Stage};
+
+/// Does everything between the start and the end of the cluster.
+pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observed {
+    let (spec, dir, mut seen) = (run.spec, run.dir.path(), Observed::default());
+    run.progress.stage(Stage::Start);
+    let config = ClusterConfig {
+        heartbeat: spec.cluster.heartbeat,
+        election: spec.cluster.election_timeout,
+        spares: spec.spares(),
+        seed: spec.seed,
+        snapshots: spec.config.snapshots(),
+        own_disks: spec.cluster.has_volatile_disks || spec.nemesis.triggers.needs_disks,
+        upgrade_to: spec.cluster.upgrade_to.clone(),
+        // The verdict decides later whether the data is kept.
+        keep_data: true,
+        ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
+    };
+    let start = Cluster::start_on(config, spec.cluster.network, Arc::new(run.recorder.clone()));
+    let cluster = match unless(run.stop, start).await {
+        Some(Ok(cluster)) => cluster,
+        Some(Err(error)) => {
+            let error = format!("the system could not be started: {error}");
+            seen.harness_errors.push(error);
+            return seen;
+        }
+        // The run was interrupted. Dropping the future has stopped the nodes that had started.
+        None => return seen,
+    };
+    seen.started = true;
+    run_phases(&cluster, run, &mut seen).await;
+    if !run.stop.load(Ordering::SeqCst) {
+        seen.holdings = NodeDumps::at_rest(&cluster, spec.checks.liveness_bound).await;
+    }
+    seen.troubles = cluster.troubles().all();
+    seen.unexpected_exits = cluster.unexpected_exits().iter().map(describe_exit).collect();
+    if let Err(error) = cluster.shutdown().await {
+        let error = format!("the cluster did not shut down cleanly: {error}");
+        seen.harness_errors.push(error);
+    }
+    seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
+    seen.snapshots = shortens_logs(system, spec).then(|| Snapshots::count(dir));
+    seen
+}
+
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observed) {
+    let mut world = TestWorld {
+        spec: run.spec,
+        cluster,
+        world: ProcessWorld::new(run.env.clone(), cluster),
+        triggers: None,
+    };
+    let target = world.target();
+    let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
+    world.triggers = triggers.as_ref().map(RunningTriggers::handle);
+    match prepare_workload(run.spec).await {
+        Ok(()) => Phases::of(run, &world).run(run.schedule, seen).await,
+        Err(error) => {
+            seen.harness_errors.push(error.to_string());
+            run.stop.store(true, Ordering::SeqCst);
+        }
+    }
+    if let Some(Err(error)) = triggers.map(|triggers| triggers.finish(run.dir.path())) {
+        seen.harness_errors.push(error.to_string());
+    }
+}
+
+/// Returns true if the nodes make snapshots and purge their logs in this run, and record that they do.
+pub(crate) fn shortens_logs(system: &System, spec: &RunSpec) -> bool {
+    let has_snapshots = spec.config.snapshot_count.is_some() || spec.nemesis.kinds.contains(&FaultKind::Snapshot);
+    matches!(system, System::Builtin(_)) && has_snapshots
+}
+
+/// Lets the workload prepare the run, on a thread on which it may block.
+async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
+    let workload = Arc::clone(&spec.clients.workload);
+    let demand = Demand::new(spec.seed, spec.clients.count, spec.clients.rate, spec.time_limit);
+    let prepared = blocking(move || workload.prepare(&demand)).await?;
+    prepared.map_err(|error| anyhow!(error))
+}
+
+/// Sends the requests of the run again, to find the one that made the replicas diverge.
+pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observed) -> Option<MinimalRepro> {
+    let (dir, agreement) = (run.dir.path(), seen.agreement.as_ref()?);
+    let isolates_divergence = run.spec.clients.workload.profile().isolates_divergence;
+    // The checks read the history next, and report it if that fails.
+    if agreement.difference.is_none() || !isolates_divergence || run.recorder.flush().is_err() {
+        return None;
+    }
+    run.progress.stage(Stage::Narrow);
+    let events = jsonl::read(&dir.join("history.jsonl")).ok()?;
+    let progress = |request, of| run.progress.narrowed(run.recorder.elapsed(), request, of);
+    let _scratch = ScratchDir(dir.join(narrow::FOLDER));
+    narrow::narrow_with(system, dir, &events, agreement, &progress).await
+}
+
+/// A directory that is removed when this is dropped, also after an interruption.
+struct ScratchDir(std::path::PathBuf);
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        // If it cannot be removed, it stays in the run directory and is listed with the other files.
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+/// The process world with the clients and the faults of a run.
+struct TestWorld<'a> {
+    spec: &'a RunSpec,
+    cluster: &'a Cluster,
+    world: ProcessWorld<'a>,
+    triggers: Option<Arc<dyn Triggers>>,
+}
+
+impl World for TestWorld<'_> {
+    type Env = ToolEnv;
+    type Client = Liar<BoxClient>;
+    type Target = RegistryTarget<ClusterTarget>;
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.world.nodes()
+    }
+
+    fn homes(&self) -> Vec<NodeId> {
+        self.world.homes()
+    }
+
+    fn env(&self) -> &ToolEnv {
+        self.world.env()
+    }
+
+    fn target(&self) -> Self::Target {
+        let nodes = self.cluster.hosts().into_iter().map(|id| Node::of(self.cluster, id));
+        RegistryTarget::new(self.world.target(), self.spec, nodes, self.triggers.clone())
+    }
+
+    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
+        let (world, node) = (&self.world, Node::of(self.cluster, node));
+        let client = self.spec.clients.factory.client(&ClientContext { world, number, node });
+        (self.env().clone(), Liar::new(client, self.spec.config.lie))
+    }
+
+    fn spawn<T>(&self, number: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>
+    where
+        T: Future + Send + 'static,
+        T::Output: Send + 'static,
+    {
+        self.world.spawn(number, task)
+    }
+}
+
+/// Describes a node that exited by itself.
+fn describe_exit(exit: &UnexpectedExit) -> String {
+    format!(
+        "{} exited unexpectedly ({}); the last line of its log: {}",
+        exit.node, exit.ending, exit.last_line
+    )
+}

@@ -1,0 +1,98 @@
+//! What each kind of host allows: this machine, containers, SSH hosts, and servers that are already running.
+
+use anyhow::ensure;
+use tribunal_history::FaultKind;
+use tribunal_world_process::network::try_private_network;
+use tribunal_world_process::ssh::Survey;
+use tribunal_world_process::{NetworkMode, System, compose, helper, try_own_disks};
+
+use crate::RunConfig;
+use crate::backend::Probe;
+
+/// The limits that the hosts of a system put on a run.
+pub(super) struct Hosts {
+    /// The network that the nodes get, if the user or the system chose one. Never [`NetworkMode::Auto`].
+    pub network: Option<NetworkMode>,
+    /// The reason why `--network auto` did not get the private network.
+    pub network_fallback: Option<String>,
+    pub volatile_disks: Probe,
+    /// The error for `--disk volatile`, if no machine could allow it for such hosts.
+    pub volatile_disk_error: Option<String>,
+    /// Returns what a fault would need that the hosts do not have.
+    pub lacks: Box<dyn Fn(FaultKind) -> Option<String>>,
+}
+
+/// Inspects the hosts of a system.
+pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<Hosts> {
+    let network = config.network.or(NetworkMode::of(system));
+    if system.is_running() {
+        let name = system.name();
+        ensure!(
+            config.network.is_none(),
+            "--network applies to nodes that Tribunal starts, and {name} is already running"
+        );
+        let error = format!("--disk volatile needs nodes that Tribunal starts, but {name} is already running");
+        return Ok(local(network)?.without_volatile_disks(error));
+    }
+    if let Some(project) = system.details()?.compose {
+        ensure!(
+            config.network != Some(NetworkMode::Proxy),
+            "containers cannot use proxies; remove --network"
+        );
+        let count = config.nodes.map_or(Ok(()), |nodes| project.require_count(nodes));
+        count.map_err(anyhow::Error::msg)?;
+        let error = "containers cannot have a volatile disk; remove --disk, or run the image with [node]";
+        return Ok(Hosts {
+            // The cluster checks that it can attach the switch before it starts a container.
+            network: Some(NetworkMode::Private),
+            lacks: Box::new(compose::lacks),
+            ..local(None)?.without_volatile_disks(error.to_owned())
+        });
+    }
+    if let Some(survey) = Survey::of(system)? {
+        let mut hosts = local(network.map(|mode| survey.network(mode)).transpose()?)?;
+        let mode = hosts.network.unwrap_or_default();
+        let lack = survey.lacks(FaultKind::Isolate, mode);
+        hosts.network_fallback = lack
+            .filter(|_| network == Some(NetworkMode::Auto))
+            .map(|lack| format!("the nodes use the network of their hosts; network faults need {lack}"));
+        let obstacle = survey.disk_error();
+        hosts.volatile_disks = Probe::new(|| obstacle);
+        hosts.lacks = Box::new(move |kind| survey.lacks(kind, mode));
+        return Ok(hosts);
+    }
+    local(network)
+}
+
+/// Inspects this machine.
+fn local(requested: Option<NetworkMode>) -> anyhow::Result<Hosts> {
+    let (mut network, mut network_fallback) = (requested, None);
+    if requested.is_some_and(|mode| mode != NetworkMode::Proxy) {
+        network = Some(NetworkMode::Private);
+        if let Err(error) = try_private_network(&helper::path()) {
+            ensure!(
+                requested == Some(NetworkMode::Auto),
+                "this machine does not allow the private network: {error}"
+            );
+            network = Some(NetworkMode::Proxy);
+            network_fallback = Some(format!("using proxies instead of the private network: {error}"));
+        }
+    }
+    Ok(Hosts {
+        network,
+        network_fallback,
+        volatile_disks: Probe::new(|| try_own_disks(&helper::path()).err()),
+        volatile_disk_error: None,
+        lacks: Box::new(|_| None),
+    })
+}
+
+impl Hosts {
+    fn without_volatile_disks(self, error: String) -> Self {
+        Self {
+            volatile_disks: Probe::new(|| Some("Tribunal does not start these nodes itself".to_owned())),
+            volatile_disk_error: Some(error),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Systems whose nodes are real processes: the bundled store, etcd, and those that a system file describes.
+
+mod cluster;
+mod hosts;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+use futures_util::future::LocalBoxFuture;
+use tribunal_history::file::replace;
+use tribunal_history::{AnomalyClass, FaultKind, NodeId, Property, Report, Schedule};
+use tribunal_reports::shell_word;
+use tribunal_world_process::cluster::observer::keep_all_writes;
+use tribunal_world_process::network::PRIVATE_FAULTS;
+use tribunal_world_process::system::file::{ClientKind, Nodes};
+use tribunal_world_process::{DiskMode, NetworkMode, System, SystemFile, helper};
+
+#[cfg(feature = "bundled")]
+pub(crate) use self::cluster::shortens_logs;
+use super::{
+    ActiveRun, Capabilities, DiskModel, Driver, Feature, Leadership, ReplicaComparison, SystemTraits, command_on,
+    directory_name,
+};
+use crate::extensions::Extensions;
+use crate::narrow::MinimalRepro;
+use crate::settings::values::PerNode;
+use crate::spec::RunSpec;
+use crate::verdict::Observed;
+use crate::{Protocol, Registry, RunConfig, RunError, reproduce};
+
+/// The faults that every store must tolerate, and that need nothing but its processes and their links.
+const BASIC_FAULTS: [FaultKind; 6] = [
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Isolate,
+    FaultKind::IsolateInbound,
+    FaultKind::IsolateOutbound,
+    FaultKind::LinkDelay,
+];
+
+/// Returns the system that `--system` names.
+pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
+    let disk = config.disk.as_deref().unwrap_or(DiskMode::Volatile.name());
+    let system = System::parse(config.system(), disk, &config.defect)?;
+    crate::planted::check_names(&config.defect)?;
+    Ok(system)
+}
+
+impl Driver for System {
+    fn traits(&self) -> SystemTraits {
+        let mut traits = SystemTraits::new(format!("{} {}", self.name(), self.version()).trim_end().to_owned());
+        traits.program = Some(self.program().to_owned());
+        match self {
+            Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
+            Self::Builtin(_) | Self::Etcd(_) => {}
+            Self::File(file) => describe_file(file, &mut traits),
+        }
+        traits
+    }
+
+    fn apply_system_file(&self, config: &mut RunConfig, registry: &mut Registry) -> anyhow::Result<Extensions> {
+        let Some(file) = self.file() else {
+            return Ok(Extensions::default());
+        };
+        file.require_installed()?;
+        let (extensions, details) = (Extensions::load(file, registry)?, file.details()?);
+        extensions.register(registry);
+        let own = extensions.workload_names().next();
+        let workload = own.filter(|_| file.functions().is_empty());
+        let workload = workload.unwrap_or(file.default_workload().name());
+        config.workload.get_or_insert_with(|| workload.to_owned());
+        config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
+        config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
+        config.nemesis = config.nemesis.take().or_else(|| extensions.nemesis.faults.clone());
+        if let Nodes::Running(endpoints) = &file.nodes
+            && config.nodes.map(usize::from) != Some(endpoints.len())
+        {
+            let (path, count) = (file.path.display(), endpoints.len());
+            bail!("{path} lists {count} endpoints; remove --nodes");
+        }
+        Ok(extensions)
+    }
+
+    fn probe(&self, config: &RunConfig, _seed: u64) -> anyhow::Result<Capabilities> {
+        ensure!(
+            !matches!(self, Self::Builtin(_)) || helper::is_tribunal(&helper::path()),
+            "cannot run the bundled store: {}",
+            helper::INSTALL
+        );
+        let hosts = hosts::probe(self, config)?;
+        let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
+        let commanded = BTreeSet::from_iter(self.file().iter().flat_map(|file| file.faults.keys().copied()));
+        let supported = self.kinds();
+        for kind in supported.iter().copied().chain(PRIVATE_FAULTS) {
+            let needs_switch = !supported.contains(&kind);
+            // A fault that the system file implements with its own commands needs nothing from the hosts.
+            let error = match (hosts.lacks)(kind).filter(|_| !commanded.contains(&kind)) {
+                Some(lack) => format!("{kind} needs {lack}"),
+                None if needs_switch && hosts.network != Some(NetworkMode::Private) => {
+                    format!("{kind} is not possible with proxies; use --network private")
+                }
+                None => {
+                    capabilities.faults.insert(kind);
+                    continue;
+                }
+            };
+            capabilities.missing_faults.insert(kind, error);
+        }
+        let (defaults, unfair) = (&mut capabilities.defaults, &mut capabilities.unfair_faults);
+        match self {
+            Self::Builtin(_) => defaults.disk = Some(DiskMode::Volatile.name()),
+            // etcd takes a truncated log for one that a crash tore, and forgets writes that it had acknowledged.
+            Self::Etcd(_) => unfair.extend([FaultKind::CutFile, FaultKind::OldFiles]),
+            Self::File(file) => {
+                // Older files have valid checksums, and few stores promise to detect them.
+                unfair.insert(FaultKind::OldFiles);
+                // Each client is a process of its own.
+                defaults.concurrency = PerNode::each(2);
+                defaults.prefers_volatile_disk = file.has_volatile_disk();
+                defaults.nemesis = "all";
+                defaults.default_faults_within = Some(commanded.into_iter().chain(BASIC_FAULTS).collect());
+            }
+        }
+        let missing = &mut capabilities.missing_features;
+        missing.extend(hosts.volatile_disk_error.map(|error| (Feature::VolatileDisk, error)));
+        if let Some(Err(error)) = self.file().map(SystemFile::require_functions) {
+            missing.insert(Feature::BuiltInWorkloads, error.to_string());
+        }
+        if self.is_running() {
+            missing.insert(Feature::Triggers, super::NO_TRIGGERS.to_owned());
+        }
+        if !self.keeps_entries() {
+            let version = self.version();
+            let error = format!("--snapshot-catchup-entries needs etcd 3.6 or later, but this is etcd {version}");
+            missing.insert(Feature::CatchupEntries, error);
+        }
+        let other_version = config.upgrade_to.as_deref().map(|other| self.other_version(other));
+        Ok(Capabilities {
+            volatile_disks: Some(hosts.volatile_disks),
+            network: hosts.network,
+            network_fallback: hosts.network_fallback,
+            upgrade_to: other_version.transpose()?,
+            ..capabilities
+        })
+    }
+
+    /// Makes disks that exist only to show file operations to triggers keep every write, as the real disk would.
+    fn prepare(&self, spec: &RunSpec, dir: &Path, _schedule: &Schedule) -> Result<(), RunError> {
+        if !spec.nemesis.triggers.needs_disks || spec.disk().loses_unsynced_writes() {
+            return Ok(());
+        }
+        let mut nodes = (1..=spec.cluster.nodes + spec.spares()).map(NodeId);
+        let prepared = nodes.try_for_each(|node| keep_all_writes(dir, node));
+        prepared.map_err(RunError::write(dir))
+    }
+
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
+        Box::pin(async move { (cluster::run(self, run).await, Vec::new()) })
+    }
+
+    fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observed) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
+        Box::pin(cluster::narrow(self, run, seen))
+    }
+
+    fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
+        let mut commands = Vec::new();
+        // A test in Rust may have parts that the command line does not know.
+        if spec.record.command.is_none() {
+            // `run --from` starts a program only if the command line names it.
+            let system = spec.record.flags.get("system");
+            let system = system.filter(|system| Self::names_program(system));
+            let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
+            commands.push(format!("{}{system} --repeat 10", command_on("run --from", dir)));
+            commands.push(command_on("check", dir));
+        }
+        commands.push(spec.record.command());
+        (directory_name(dir), commands)
+    }
+
+    /// Writes how to reproduce the first finding without Tribunal, if etcd and etcdctl are enough for that.
+    fn attach(&self, _spec: &RunSpec, dir: &Path, report: &Report, seen: &Observed) -> Result<(), RunError> {
+        let Self::Etcd(etcd) = self else { return Ok(()) };
+        let tested = reproduce::Tested {
+            name: &format!("etcd {}", etcd.version),
+            program: &etcd.binary,
+        };
+        let mut findings = report.findings.iter();
+        let ended_lease = findings.find(|finding| finding.class == AnomalyClass::LeaseEndedEarly);
+        let text = match (&seen.narrowed, ended_lease) {
+            (Some(minimal), _) => {
+                let key = minimal.finding.key.as_deref().unwrap_or_default();
+                reproduce::members_differ(tested, &minimal.finding.sentence, &minimal.asked, key)
+            }
+            (None, Some(finding)) => reproduce::lease_ended(tested, &finding.sentence),
+            (None, None) => return Ok(()),
+        };
+        let path = dir.join(reproduce::FILE);
+        replace(&path, text.as_bytes()).map_err(RunError::write(path))
+    }
+}
+
+fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
+    if let ClientKind::Command(..) = file.client {
+        traits.protocol = Protocol::Messages;
+    }
+    traits.has_configured_client = true;
+    for (workload, functions) in file.functions() {
+        traits.functions.insert(workload.to_string(), functions.clone());
+    }
+    for (workload, model) in &file.guarantees {
+        traits.guarantees.insert(workload.to_string(), model.clone());
+    }
+    traits.leadership = match file.leader {
+        Some(_) => Leadership::Named,
+        None => Leadership::Unknown,
+    };
+    traits.replica_comparison = ReplicaComparison::Never;
+    if let Nodes::Running(_) = file.nodes {
+        (traits.disk, traits.may_hold_old_data) = (DiskModel::Unknown, true);
+    }
+}

@@ -1,0 +1,191 @@
+//! The bundled store in virtual time.
+
+pub mod record;
+pub mod run;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures_util::future::LocalBoxFuture;
+use itertools::Itertools as _;
+use tribunal_history::{Environment, FaultKind, Property, Record as _, Report, Schedule};
+use tribunal_nemesis::{Plan, draw, together};
+use tribunal_store::defect::{Defect, Defects};
+use tribunal_store::points;
+use tribunal_world_process::System;
+use tribunal_world_simulation::{ABILITIES, swarm};
+
+use super::{
+    ActiveRun, Capabilities, Defaults, DiskModel, Driver, Feature, NO_TRIGGERS, ReplicaComparison, SystemTraits,
+    command_on,
+};
+use crate::outcome::ExitPolicy;
+use crate::settings::values::PerNode;
+use crate::spec::RunSpec;
+use crate::verdict::Observed;
+use crate::{Quiet, RunConfig, RunError, Test};
+
+/// The features that a simulation lacks, each with the error for requesting it.
+const MISSING_FEATURES: [(Feature, &str); 8] = [
+    (
+        Feature::NetworkChoice,
+        "the simulation has its own network; remove --network",
+    ),
+    (
+        Feature::Upgrade,
+        "--upgrade-to does not work in simulation; remove it or --world",
+    ),
+    (
+        Feature::SnapshotSettings,
+        "in simulation, the seed chooses the snapshot settings; remove the --snapshot-* flags",
+    ),
+    (
+        Feature::Lie,
+        "--lie does not work in simulation; use --defect instead, or remove --world",
+    ),
+    (
+        Feature::FailFast,
+        "--fail-fast does not apply to one simulated run; to stop at the first failing seed, use `tribunal simulate \
+         --fail-fast`",
+    ),
+    (
+        Feature::FaultComposition,
+        "--overlap, --exclude and sequence files need real processes; the simulation overlaps faults by default",
+    ),
+    (Feature::Triggers, NO_TRIGGERS),
+    (Feature::CustomParts, "needs real processes"),
+];
+
+/// The settings that only simulated runs have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Simulated {
+    /// The planted bugs.
+    pub defects: Defects,
+    /// The behavior of the network, the disks and the clocks without any fault.
+    pub weather: Environment,
+    /// See [`tribunal_history::SimulatedPlan::kept`].
+    pub kept: Option<BTreeMap<u32, Vec<u32>>>,
+    /// The faults, if they are not those that the seed draws.
+    pub schedule: Option<Schedule>,
+    /// True if the flags and the seed reproduce the run. Otherwise, its record is needed.
+    pub is_drawn: bool,
+}
+
+/// Returns the simulation of a seed.
+pub(super) fn select(system: &System, config: &RunConfig, seed: u64) -> anyhow::Result<Simulated> {
+    ensure!(
+        matches!(system, System::Builtin(_)),
+        "only the bundled store can be simulated; remove --system or --world"
+    );
+    Ok(Simulated {
+        defects: config.defect.iter().map(|name| name.parse::<Defect>()).try_collect()?,
+        weather: swarm::environment(seed),
+        kept: None,
+        schedule: None,
+        is_drawn: true,
+    })
+}
+
+impl Simulated {
+    /// Steadies the clocks if the workload needs that, and rounds the numbers of the run to those of its record. A
+    /// replay would otherwise differ from the run.
+    pub(super) fn adapt(&mut self, spec: &mut RunSpec) -> anyhow::Result<()> {
+        if spec.clients.workload.profile().needs_steady_clocks {
+            self.weather.drift_max_ppm = 0;
+        }
+        if let Some(record) = self.record(spec, &spec.schedule()) {
+            *self = record::apply_to(&record, spec)?;
+            self.is_drawn = true;
+        }
+        Ok(())
+    }
+}
+
+impl Driver for Simulated {
+    fn traits(&self) -> SystemTraits {
+        SystemTraits {
+            // Until the end, the auditor compares them at every step.
+            replica_comparison: ReplicaComparison::AtEnd,
+            disk: DiskModel::Simulated,
+            has_virtual_time: true,
+            draw_schedule,
+            spares: |spec| swarm::spares(spec.seed, spec.cluster.nodes),
+            client_mix: swarm::role,
+            ..SystemTraits::new(format!("builtin {} in simulation", env!("CARGO_PKG_VERSION")))
+        }
+    }
+
+    fn probe(&self, _config: &RunConfig, seed: u64) -> anyhow::Result<Capabilities> {
+        let shape = swarm::shape(seed);
+        Ok(Capabilities {
+            defaults: Defaults {
+                nodes: shape.nodes,
+                keys: shape.keys,
+                value_bytes: shape.value_bytes,
+                rate: shape.rate,
+                heartbeat: shape.heartbeat,
+                election_timeout: shape.election,
+                depend_on_seed: true,
+                concurrency: PerNode::all(5),
+                time_limit: Duration::from_secs(60),
+                nemesis: "all",
+                workload_chooses_faults: false,
+                ..Defaults::default()
+            },
+            missing_features: MISSING_FEATURES
+                .map(|(feature, error)| (feature, error.to_owned()))
+                .into(),
+            ..Capabilities::new(self.traits(), ABILITIES.into())
+        })
+    }
+
+    fn run_quietly(&self, test: &Test) -> anyhow::Result<(Report, PathBuf)> {
+        let (report, dir, _) = run::run_test(test, &ExitPolicy::default(), &Quiet, &AtomicBool::new(false), false)?;
+        Ok((report, dir))
+    }
+
+    fn prepare(&self, spec: &RunSpec, dir: &Path, schedule: &Schedule) -> Result<(), RunError> {
+        let path = dir.join(record::PLAN_FILE);
+        let saved = self.record(spec, schedule).map_or(Ok(()), |record| record.save(&path));
+        saved.map_err(RunError::write(path))
+    }
+
+    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
+        let seen = Observed {
+            harness_errors: vec!["a simulation does not run on processes; use `Test::run`".to_owned()],
+            ..Observed::default()
+        };
+        Box::pin(async { (seen, Vec::new()) })
+    }
+
+    /// The files of a simulated run depend only on its settings, not on where or when it is written. Only a run that
+    /// was changed after it was drawn is named by its directory.
+    fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
+        if self.is_drawn {
+            return (format!("seed {}", spec.seed), vec![spec.record.command()]);
+        }
+        let commands = ["replay", "check"].map(|subcommand| command_on(subcommand, dir));
+        (format!("seed {}, modified", spec.seed), commands.into())
+    }
+}
+
+/// Draws overlapping faults of some of the requested kinds.
+fn draw_schedule(spec: &RunSpec) -> Schedule {
+    let mix = swarm::faults(spec.seed, &spec.nemesis.kinds);
+    let rare_points = points::ALL.iter().filter(|point| point.is_rare);
+    let faults = draw(&Plan {
+        kinds: mix.kinds,
+        tracks: mix.tracks,
+        interval: spec.config.nemesis_interval.or(Some(mix.interval)),
+        points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
+        rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
+        ..crate::schedule::plan(spec)
+    });
+    match spec.nemesis.kinds.contains(&FaultKind::Compact) {
+        true => together([faults, swarm::upkeep(spec.seed, spec.time_limit)]),
+        false => faults,
+    }
+}

@@ -1,0 +1,206 @@
+//! The record from which a simulated run is replayed exactly.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use itertools::Itertools as _;
+use tribunal_history::{Manifest, Record as _, RecordError, Schedule, SimulatedPlan};
+use tribunal_store::defect::{Defect, Defects};
+use tribunal_workload::Workload;
+
+use super::Simulated;
+use crate::backend::Driver as _;
+#[doc(hidden)]
+pub use crate::compat::record::*;
+use crate::spec::RunSpec;
+use crate::{Backend, Registry, RunConfig, Test};
+
+/// Name of the record's file in a run directory.
+pub const PLAN_FILE: &str = "simulation.json";
+
+/// Name of the summary's file in a run directory.
+pub const TRACE_FILE: &str = "trace.json";
+
+/// Returns the name and version of this program.
+pub fn program() -> String {
+    format!("tribunal {}", env!("CARGO_PKG_VERSION"))
+}
+
+impl Test {
+    /// Returns the record from which this run can be replayed. Only a simulation of a built-in workload has one.
+    pub fn simulation_record(&self) -> Option<SimulatedPlan> {
+        let Backend::Simulation(simulated) = &self.backend else {
+            return None;
+        };
+        simulated.record(&self.spec, &self.schedule())
+    }
+
+    /// Returns the simulation that `record` describes, with the output directory and the checker options of this test.
+    ///
+    /// # Errors
+    /// Returns an error if another version made the record, or if it has unknown names or numbers out of range.
+    pub fn replaying(&self, record: &SimulatedPlan) -> anyhow::Result<Self> {
+        let mut spec = self.spec.clone();
+        let simulated = apply_to(record, &mut spec)?;
+        let (registry, workload): (_, Workload) = (Registry::default(), record.workload.parse()?);
+        spec.clients.workload = Arc::new(workload);
+        spec.checks.history = vec![registry.checks().get(workload.specification())?];
+        spec.system = simulated.traits();
+        let backend = Backend::Simulation(Box::new(simulated));
+        Ok(Self { backend, spec })
+    }
+
+    /// Makes the test write its run directory into `runs_dir/name`.
+    pub fn write_into(&mut self, runs_dir: &Path, name: &str) {
+        (self.spec.config.runs_dir, self.spec.config.name) = (runs_dir.to_owned(), name.to_owned());
+    }
+}
+
+impl Simulated {
+    pub(crate) fn record(&self, spec: &RunSpec, schedule: &Schedule) -> Option<SimulatedPlan> {
+        let workload: Workload = spec.clients.workload.name().parse().ok()?;
+        Some(SimulatedPlan {
+            program: program(),
+            seed: spec.seed,
+            defects: self.defects.iter().map(ToString::to_string).collect(),
+            workload: workload.to_string(),
+            nodes: spec.cluster.nodes,
+            clients: spec.clients.count,
+            keys: spec.clients.keys,
+            value_bytes: spec.clients.value_bytes,
+            rate_milli: (spec.clients.rate * 1e3).round() as u64,
+            time_limit_ms: millis(spec.time_limit),
+            op_timeout_ms: millis(spec.config.op_timeout),
+            heartbeat_ms: millis(spec.cluster.heartbeat),
+            election_ms: millis(spec.cluster.election_timeout),
+            liveness_bound_ms: millis(spec.checks.liveness_bound),
+            ok_min: spec.checks.ok_min,
+            weather: self.weather.clone(),
+            kept: self.kept.clone(),
+            schedule: schedule.clone(),
+        })
+    }
+}
+
+/// Copies the numbers and the schedule of `record` into `spec`, and returns the rest of it.
+pub(super) fn apply_to(record: &SimulatedPlan, spec: &mut RunSpec) -> anyhow::Result<Simulated> {
+    if record.program != program() {
+        bail!(
+            "it was recorded by {}, but this is {}; different versions produce different runs from the same plan",
+            record.program,
+            program()
+        );
+    }
+    let defects: Defects = record.defects.iter().map(|name| name.parse::<Defect>()).try_collect()?;
+    for (name, value, possible) in numbers(record) {
+        if !possible.contains(&value) {
+            let (first, last) = possible.into_inner();
+            bail!("its {name} is {value}, but must be between {first} and {last}");
+        }
+    }
+    if !record.defects.is_empty() {
+        spec.record.flags.insert("defect".to_owned(), record.defects.join(","));
+    }
+    spec.seed = record.seed;
+    spec.cluster.nodes = record.nodes;
+    spec.clients.count = record.clients;
+    spec.clients.keys = record.keys.max(1);
+    spec.clients.value_bytes = record.value_bytes;
+    spec.clients.rate = record.rate_milli.max(1) as f64 / 1e3;
+    spec.time_limit = Duration::from_millis(record.time_limit_ms);
+    spec.config.op_timeout = Duration::from_millis(record.op_timeout_ms.max(1));
+    spec.cluster.heartbeat = Duration::from_millis(record.heartbeat_ms);
+    spec.cluster.election_timeout = Duration::from_millis(record.election_ms);
+    spec.checks.liveness_bound = Duration::from_millis(record.liveness_bound_ms);
+    spec.checks.ok_min = record.ok_min;
+    spec.clients.kept_operations.clone_from(&record.kept);
+    spec.nemesis.fixed_schedule = Some(record.schedule.clone());
+    Ok(Simulated {
+        defects,
+        weather: record.weather.clone(),
+        kept: record.kept.clone(),
+        schedule: Some(record.schedule.clone()),
+        is_drawn: false,
+    })
+}
+
+/// The numbers in a record that decide the length and size of a run, with their valid ranges: what the command line
+/// allows, and for the environment far more than a seed draws. Other numbers could make runs that never end or never
+/// start.
+fn numbers(record: &SimulatedPlan) -> [(&'static str, u64, RangeInclusive<u64>); 16] {
+    const MONTH_MS: u64 = 30 * 24 * 3_600_000;
+    const MINUTE_US: u64 = 60_000_000;
+    let world = &record.weather;
+    [
+        ("nodes", record.nodes.into(), 1..=9),
+        ("clients", record.clients.into(), 0..=90_000),
+        ("keys", record.keys.into(), 0..=100_000),
+        ("value_bytes", record.value_bytes.into(), 0..=1 << 16),
+        ("rate_milli", record.rate_milli, 0..=1_000_000_000),
+        ("time_limit_ms", record.time_limit_ms, 0..=MONTH_MS),
+        ("op_timeout_ms", record.op_timeout_ms, 0..=MONTH_MS),
+        ("liveness_bound_ms", record.liveness_bound_ms, 0..=MONTH_MS),
+        ("heartbeat_ms", record.heartbeat_ms, 1..=MONTH_MS),
+        ("election_ms", record.election_ms, record.heartbeat_ms..=MONTH_MS),
+        ("segment_bytes", world.segment_bytes, 1 << 10..=1 << 30),
+        ("snapshot_count", world.snapshot_count, 1..=u64::MAX),
+        (
+            "delay_tail_max_us",
+            world.delay_tail_max_us.max(world.delay_max_us),
+            0..=MINUTE_US,
+        ),
+        (
+            "sync_tail_max_us",
+            world.sync_tail_max_us.max(world.sync_max_us),
+            0..=MINUTE_US,
+        ),
+        (
+            "delay_min_us and sync_min_us",
+            world.delay_min_us.max(world.sync_min_us),
+            0..=MINUTE_US,
+        ),
+        // Half the speed at most: a clock that is slower by all of it would stand still.
+        ("drift_max_ppm", world.drift_max_ppm.into(), 0..=500_000),
+    ]
+}
+
+/// Reads the record in a run directory.
+///
+/// # Errors
+/// If it is no run directory, belongs to a run on processes, or was written by another version.
+pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
+    let saved = SimulatedPlan::load_within(dir, PLAN_FILE);
+    if let Err(RecordError::Read { source, .. }) = &saved
+        && source.kind() == io::ErrorKind::NotFound
+    {
+        let manifest = Manifest::load_within(dir, "run.json")
+            .with_context(|| format!("{} is not a run directory", dir.display()))?;
+        let name = dir.display();
+        bail!(
+            "{name} is a run on real processes ({}), which cannot be replayed exactly; repeat it with \
+             `{tribunal} run --from {name} --repeat 10`, or check its history again with `{tribunal} check \
+             {name}`",
+            manifest.system_version,
+            tribunal = crate::program::program()
+        );
+    }
+    Ok(saved?)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the test that repeats the simulated run in `dir` exactly.
+///
+/// # Errors
+/// Returns the errors of [`load`] and [`Test::replaying`].
+pub fn load_test(dir: &Path) -> anyhow::Result<Test> {
+    let saved = load(dir)?;
+    let config = RunConfig::from_words(&["--world=simulation"]).with_seed(saved.seed);
+    config.test(&Registry::default())?.replaying(&saved)
+}

@@ -1,0 +1,69 @@
+//! The former name of [`crate::verdict`], with its functions that take a [`Plan`].
+
+use std::path::Path;
+
+use tribunal_checker::{JudgeError, Judgement};
+use tribunal_history::report::FunctionCounts;
+use tribunal_history::{Event, Report, Schedule};
+
+use super::plan::Plan;
+use crate::outcome::ExitPolicy;
+pub use crate::verdict::*;
+use crate::{CheckResult, Test, sensitivity};
+
+/// A recorded history with its counts and its judgement.
+pub struct Recording<'a> {
+    /// The events: all of them, or those that are not part of operations.
+    pub events: &'a [Event],
+    /// True if `events` is the whole history.
+    pub is_whole: bool,
+    /// The counts of operations by function.
+    pub counts: Vec<FunctionCounts>,
+    /// The result of the checker.
+    pub judgement: Result<Judgement, JudgeError>,
+}
+
+/// Former name of [`Recording`].
+#[deprecated(note = "renamed to `Recording`")]
+pub type Told<'a> = Recording<'a>;
+
+impl<'a> Recording<'a> {
+    /// Checks a history that is held in memory.
+    pub fn whole(plan: &Plan, events: &'a [Event]) -> Self {
+        let operations = tribunal_history::operation::pair(events).unwrap_or_default();
+        Self {
+            events,
+            is_whole: true,
+            counts: tribunal_reports::function_counts(&operations),
+            judgement: tribunal_checker::judge(plan.workload.specification(), events, &plan.check),
+        }
+    }
+}
+
+/// Creates the report of a run.
+pub fn report(
+    plan: &Plan,
+    dir: &Path,
+    schedule: &Schedule,
+    recorded: Recording<'_>,
+    seen: &Observed,
+    policy: &ExitPolicy,
+) -> Report {
+    let (test, events) = (Test::from(plan), recorded.events);
+    let is_measured = test.spec.measures_sensitivity() && recorded.is_whole;
+    let valid = recorded.judgement.as_ref().ok().filter(|_| is_measured);
+    let model = plan
+        .check
+        .consistency
+        .unwrap_or_else(|| strongest(plan.workload.specification()));
+    let result = CheckResult {
+        sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
+        ..CheckResult::of_checker(model, recorded.judgement)
+    };
+    let checked = Checked {
+        events,
+        counts: recorded.counts,
+        results: vec![result],
+    };
+    test.report(dir, schedule, checked, seen, policy)
+}

@@ -1,0 +1,157 @@
+//! The settings in `run.json`: how a [`RunConfig`] becomes flags with their values, and back.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use itertools::Itertools as _;
+use serde::{Serialize as _, Serializer};
+use serde_json::{Map, Value};
+use tribunal_history::{Manifest, Record as _};
+use tribunal_reports::shell_word;
+use tribunal_world_process::System;
+
+use super::RunConfig;
+
+/// The flags that a run records, with their defaults.
+static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::from_words(&[]).fields());
+
+impl RunConfig {
+    fn fields(&self) -> Map<String, Value> {
+        match serde_json::to_value(self) {
+            Ok(Value::Object(fields)) => fields,
+            other => unreachable!("a struct of text and numbers is an object, not {other:?}"),
+        }
+    }
+
+    /// Returns the value of each recorded flag that is set.
+    pub(crate) fn flags(&self) -> BTreeMap<String, String> {
+        let flags = self.fields().into_iter();
+        // Earlier releases, which may read this record, did not write the default world.
+        let flags = flags.filter(|(flag, value)| flag != "world" || value != "process");
+        flags.filter_map(|(flag, value)| Some((flag, text(&value)?))).collect()
+    }
+
+    /// Returns the settings of the run in `from`, with another directory for runs. `system` replaces its system.
+    ///
+    /// # Errors
+    /// Returns the errors of [`RunConfig::repeating`].
+    pub fn of_run(from: &Path, system: Option<String>, runs_dir: PathBuf) -> anyhow::Result<Self> {
+        let config = Self {
+            system,
+            runs_dir,
+            ..Self::from_words(&[])
+        };
+        config.repeating(from)
+    }
+
+    /// Returns the settings of the run in `from`, with the system and the output options of these settings.
+    ///
+    /// # Errors
+    /// Returns an error if it is not a run directory, or names a program that these settings do not name.
+    pub fn repeating(&self, from: &Path) -> anyhow::Result<Self> {
+        let manifest = Manifest::load_within(from, "run.json");
+        let manifest = manifest.with_context(|| format!("{} is not a run directory", from.display()))?;
+        let (mut flags, path) = (manifest.config, from.join("run.json"));
+        let path = path.display();
+        for (flag, own, prefix, verb) in [
+            ("system", &self.system, "", "test"),
+            ("upgrade-to", &self.upgrade_to, "etcd:", "run"),
+        ] {
+            if let Some(own) = own {
+                flags.insert(flag.to_owned(), own.clone());
+            } else if let Some(value) = flags.get(flag)
+                && System::names_program(&format!("{prefix}{}", value.trim_start_matches(prefix)))
+            {
+                let value = shell_word(value);
+                bail!("{path} names a program to {verb}; if you trust it, add --{flag} {value}");
+            }
+        }
+        let mut words = Vec::new();
+        for (flag, value) in &flags {
+            ensure!(
+                RECORDED.contains_key(flag),
+                "{path} sets --{flag}, which a run directory cannot set; pass it on the command line instead"
+            );
+            words.push(match is_switch(flag) {
+                true => format!("--{flag}"),
+                false => format!("--{flag}={value}"),
+            });
+        }
+        let restored = Self::parse_words(words);
+        Ok(Self {
+            keep_data: self.keep_data,
+            no_sensitivity: self.no_sensitivity,
+            fail_fast: self.fail_fast,
+            runs_dir: self.runs_dir.clone(),
+            ..restored.with_context(|| format!("{path} has settings that this version does not know"))?
+        })
+    }
+}
+
+/// Formats recorded flags for a shell, each with a space before it.
+pub(crate) fn shell_flags(flags: &BTreeMap<String, String>) -> String {
+    // A flag that was given several times has a line for each value.
+    let words = flags.iter().flat_map(|(flag, values)| {
+        values.split('\n').map(move |value| match is_switch(flag) {
+            true => format!(" --{flag}"),
+            false => format!(" --{flag} {}", shell_word(value)),
+        })
+    });
+    words.collect()
+}
+
+/// Returns true if the flag takes no value.
+fn is_switch(flag: &str) -> bool {
+    RECORDED.get(flag).is_some_and(Value::is_boolean)
+}
+
+/// Formats a field as the value of its flag; `None` if the flag is not set.
+fn text(value: &Value) -> Option<String> {
+    match value {
+        Value::Null | Value::Bool(false) => None,
+        Value::String(text) => Some(text.clone()),
+        // JSON would print a whole rate as `200.0`.
+        Value::Number(number) if number.is_f64() => Some(number.as_f64()?.to_string()),
+        Value::Bool(true) | Value::Number(_) => Some(value.to_string()),
+        Value::Array(items) => (!items.is_empty()).then(|| items.iter().filter_map(text).join(",")),
+        Value::Object(_) => {
+            let time: Duration = serde_json::from_value(value.clone()).ok()?;
+            Some(humantime::format_duration(time).to_string().replace(' ', ""))
+        }
+    }
+}
+
+/// Serializes a value as it is displayed.
+pub(super) fn as_text<S: Serializer>(value: &Option<impl Display>, serializer: S) -> Result<S::Ok, S::Error> {
+    value.as_ref().map(ToString::to_string).serialize(serializer)
+}
+
+/// Serializes the values of a repeated flag, which may contain commas, as lines.
+pub(super) fn as_lines<S: Serializer>(values: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+    (!values.is_empty()).then(|| values.join("\n")).serialize(serializer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
+    const REVIEWED: &str = "concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
+        exclude=n1,kill:all heartbeat-interval=50ms keys=7 lie=stale-read liveness-bound=1m5s min-ok=3 \
+        nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
+        snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \
+        upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation";
+
+    #[test]
+    fn exactly_the_reviewed_flags_are_recorded_as_they_are_written() {
+        let pairs = REVIEWED.split(' ').filter_map(|word| word.split_once('='));
+        let flags: BTreeMap<String, String> = pairs.map(|(flag, value)| (flag.into(), value.into())).collect();
+        assert!(RECORDED.keys().sorted().eq(flags.keys()), "{RECORDED:?}");
+        let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}")));
+        assert_eq!(config.expect("valid flags").flags(), flags);
+    }
+}

@@ -1,0 +1,268 @@
+//! The complete description of a run. [`resolve`](crate::resolve) creates it, and everything after that reads it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribunal_checker::{Consistency, Options};
+use tribunal_history::{FaultKind, Schedule};
+use tribunal_nemesis::Exclusion;
+use tribunal_nemesis::sequence::DrawnSequence;
+use tribunal_workload::definition::GeneratorContext;
+use tribunal_workload::{Generator, Lane, RegisterSettings};
+use tribunal_world_process::{NetworkMode, System};
+
+use crate::backend::{DiskModel, SystemTraits};
+use crate::extensions::Extensions;
+use crate::nemesis::triggers::TriggerSet;
+use crate::{Check, ClientFactory, Entries, Fault, RunConfig, Workload};
+
+/// A run with every name looked up and every default filled in.
+#[derive(Clone)]
+pub(crate) struct RunSpec {
+    /// The request. Read only those settings from it that have no field of their own here.
+    pub config: RunConfig,
+    pub system: SystemTraits,
+    pub seed: u64,
+    /// Length of the phase under faults.
+    pub time_limit: Duration,
+    pub cluster: ClusterSpec,
+    pub clients: ClientSpec,
+    pub nemesis: NemesisSpec,
+    pub checks: CheckSpec,
+    pub record: RunRecord,
+    /// The requests that the run does without. A request that it cannot do without is an error instead.
+    pub unavailable: Vec<Unavailable>,
+}
+
+/// The nodes, their disks and their network.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterSpec {
+    /// Number of members at the start.
+    pub nodes: u16,
+    pub heartbeat: Duration,
+    pub election_timeout: Duration,
+    /// True if the nodes' data is on Tribunal's file system, which loses unsynced writes and can fail.
+    pub has_volatile_disks: bool,
+    /// Never [`NetworkMode::Auto`].
+    pub network: NetworkMode,
+    /// The version that the fault `upgrade` switches to.
+    pub upgrade_to: Option<System>,
+}
+
+/// The clients and their requests.
+#[derive(Clone)]
+pub(crate) struct ClientSpec {
+    pub workload: Arc<dyn Workload>,
+    pub factory: Arc<dyn ClientFactory>,
+    /// Number of clients during the faults.
+    pub count: u32,
+    pub keys: u32,
+    pub value_bytes: u32,
+    /// Operations per second of all clients together.
+    pub rate: f64,
+    /// In a run that was shrunk, the indices of the operations that each client still issues.
+    pub kept_operations: Option<BTreeMap<u32, Vec<u32>>>,
+}
+
+/// The faults, and how they combine.
+#[derive(Clone)]
+pub(crate) struct NemesisSpec {
+    /// The implementation of every fault that a step or a trigger can name.
+    pub registered: Entries<dyn Fault>,
+    /// The built-in faults of the schedule.
+    pub kinds: BTreeSet<FaultKind>,
+    /// The names of the schedule's other faults.
+    pub custom: Vec<String>,
+    /// The schedule, if it is not drawn from the seed.
+    pub fixed_schedule: Option<Schedule>,
+    /// The largest number of simultaneous faults.
+    pub overlap: u16,
+    pub exclusions: Vec<Exclusion>,
+    /// The user's sequence, from which `fixed_schedule` was drawn.
+    pub sequence: Option<DrawnSequence>,
+    pub triggers: TriggerSet,
+}
+
+/// The conditions of a pass.
+#[derive(Clone)]
+pub(crate) struct CheckSpec {
+    /// The checks of the history. There is at least one, and the workload's own comes first.
+    pub history: Vec<Arc<dyn Check>>,
+    /// The system file's checks of logs and assertions.
+    pub extensions: Extensions,
+    pub options: Options,
+    /// Time after the heal within which every node must serve again.
+    pub liveness_bound: Duration,
+    /// Minimum number of successful operations.
+    pub ok_min: u64,
+}
+
+/// The data that a run records so that it can be repeated.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RunRecord {
+    pub argv: Vec<String>,
+    /// The start time in UTC, as in the name of the run directory.
+    pub started: String,
+    /// The value of every flag that decides the run.
+    pub flags: BTreeMap<String, String>,
+    /// Those of the flags that differ from their defaults.
+    pub changed_flags: BTreeMap<String, String>,
+    /// The command that repeats the run, if it is not `tribunal run`.
+    pub command: Option<String>,
+}
+
+/// A request that the backend cannot meet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unavailable {
+    pub request: OptionalRequest,
+    /// The cause, with the remedy if there is one.
+    pub reason: String,
+}
+
+/// Something that a run uses only where it is available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OptionalRequest {
+    /// `--network auto`.
+    PrivateNetwork,
+    /// `disk = "volatile"` in a system file.
+    VolatileDisk,
+    /// The file operations among the crash points.
+    FileEvents,
+    /// One of the faults of `--nemesis all`.
+    Fault(FaultKind),
+}
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = &self.reason;
+        match self.request {
+            OptionalRequest::PrivateNetwork => f.write_str(reason),
+            OptionalRequest::VolatileDisk => write!(f, "using the real disk instead of a volatile one: {reason}"),
+            OptionalRequest::FileEvents => write!(f, "only log lines are crash points: {reason}"),
+            OptionalRequest::Fault(kind) => write!(f, "leaving out the fault {kind}: {reason}"),
+        }
+    }
+}
+
+impl RunSpec {
+    /// Returns the faults of the run.
+    pub fn schedule(&self) -> Schedule {
+        let fixed = self.nemesis.fixed_schedule.clone();
+        fixed.unwrap_or_else(|| (self.system.draw_schedule)(self))
+    }
+
+    /// Returns the number of nodes that can become members in addition to the first ones.
+    pub fn spares(&self) -> u16 {
+        (self.system.spares)(self)
+    }
+
+    /// Returns the largest number of members at a time.
+    pub fn nodes_max(&self) -> u32 {
+        u32::from(self.cluster.nodes) + u32::from(self.spares())
+    }
+
+    /// Returns the number of clients of the whole run: those of the workload, and one for each node in each of the two
+    /// phases after the heal.
+    pub fn total_clients(&self) -> u32 {
+        self.clients.count + self.nodes_max() * 2
+    }
+
+    /// Returns what a kill does to unsynced writes in this run.
+    pub fn disk(&self) -> DiskModel {
+        self.system.disk.with_volatile_disks(self.cluster.has_volatile_disks)
+    }
+
+    /// Returns the functions that the system's client supports for the workload, if it lists them.
+    pub fn functions(&self) -> Option<&BTreeSet<String>> {
+        self.system.functions.get(self.clients.workload.name())
+    }
+
+    /// Returns true if errors are added to a valid history to measure how many the checks find. That measurement has a
+    /// time limit, and the report of a simulation must depend on nothing but its seed.
+    pub fn measures_sensitivity(&self) -> bool {
+        !self.config.no_sensitivity && !self.system.has_virtual_time
+    }
+
+    /// Returns the generator of a client's operations.
+    pub fn generator(&self, settings: RegisterSettings, client: Lane) -> Box<dyn Generator> {
+        let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
+        context.functions = self.functions().cloned();
+        context.is_simulated = self.system.has_virtual_time;
+        context.allows_stale_reads = self.checks.allows_stale_reads();
+        if self.system.may_hold_old_data {
+            context.key_prefix = format!("{}-{}/", self.record.started, self.seed);
+        }
+        self.clients.workload.generator(&context)
+    }
+}
+
+impl ClientSpec {
+    /// Returns the indices of the operations that client `number` may issue, or `None` if it may issue all.
+    pub fn kept_operations_of(&self, number: u32) -> Option<BTreeSet<u32>> {
+        let kept = self.kept_operations.as_ref()?;
+        Some(kept.get(&number).into_iter().flatten().copied().collect())
+    }
+}
+
+impl NemesisSpec {
+    /// Creates a nemesis that draws one of these faults at a time.
+    pub fn new(registered: Entries<dyn Fault>, kinds: BTreeSet<FaultKind>) -> Self {
+        Self {
+            registered,
+            kinds,
+            custom: Vec::new(),
+            fixed_schedule: None,
+            overlap: 1,
+            exclusions: Vec::new(),
+            sequence: None,
+            triggers: TriggerSet::default(),
+        }
+    }
+
+    /// Returns the names of the custom faults that the schedule or a trigger starts.
+    pub fn custom_names(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = self.custom.iter().map(String::as_str).collect();
+        for name in self
+            .triggers
+            .triggers
+            .iter()
+            .filter_map(|trigger| trigger.custom_fault())
+        {
+            names.extend((!names.contains(&name)).then_some(name));
+        }
+        names
+    }
+}
+
+impl CheckSpec {
+    /// Returns the specification of the workload's own check, which can follow operations while they arrive.
+    pub fn specification(&self) -> Option<&str> {
+        self.history.first()?.specification()
+    }
+
+    /// Returns true if the system guarantees a model under which a read need not show the latest writes.
+    pub fn allows_stale_reads(&self) -> bool {
+        let real_time = [Consistency::Linearizable, Consistency::StrongSnapshotIsolation];
+        let model = self.options.consistency;
+        model.is_some_and(|model| !real_time.iter().any(|strong| model.implies(*strong)))
+    }
+}
+
+impl RunRecord {
+    /// Records another value for a flag.
+    pub fn set_flag(&mut self, flag: &str, value: &str) {
+        for flags in [&mut self.flags, &mut self.changed_flags] {
+            flags.insert(flag.to_owned(), value.to_owned());
+        }
+    }
+
+    /// Returns the command that repeats the run, with its seed.
+    pub fn command(&self) -> String {
+        self.command.clone().unwrap_or_else(|| {
+            let flags = crate::settings::shell_flags(&self.changed_flags);
+            format!("{} run{flags}", crate::program::program())
+        })
+    }
+}
