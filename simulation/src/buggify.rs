@@ -1,8 +1,8 @@
 //! Named fault points in the code under simulation, at which rare events can be made common.
 //!
-//! As in FoundationDB, each run enables some points, which are then triggered now and then. A rarely passed point has a
-//! much higher probability than one that is passed all the time, and would otherwise hardly ever be triggered. Each
-//! node and point has its own random stream.
+//! As in FoundationDB, each run enables some points, which are then triggered occasionally. A point that the code
+//! rarely reaches gets a much higher probability, because it would otherwise almost never be triggered. Each node and
+//! point has its own random stream.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,12 +22,13 @@ pub struct Buggify {
     pub enabled: f64,
     /// Probability that an enabled point is triggered when it is passed.
     pub acts: f64,
-    /// The same for a point that the node has not passed for [`SELDOM`], if it is higher.
+    /// Probability for a point that the node has not reached for [`RARE_POINT_INTERVAL`]. The higher of the two
+    /// applies.
     pub acts_seldom: f64,
 }
 
-/// Time without a pass after which a point is a rare one.
-pub const SELDOM: Duration = Duration::from_millis(100);
+/// A fault point counts as rare if a node has not reached it for this long.
+pub const RARE_POINT_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Buggify {
     /// No point is triggered.
@@ -39,22 +40,22 @@ impl Buggify {
 }
 
 /// The fault points of a run.
-pub(crate) struct Points {
+pub(crate) struct FaultPoints {
     settings: Buggify,
     /// True for enabled points; only points that were passed are known.
     enabled: BTreeMap<&'static str, bool>,
-    streams: BTreeMap<(Host, &'static str), Passed>,
+    streams: BTreeMap<(Host, &'static str), PointState>,
     acted: BTreeMap<&'static str, u64>,
 }
 
 /// State of a point on one node.
-struct Passed {
+struct PointState {
     stream: ChaCha8Rng,
-    /// Time of the last pass, in nanoseconds; none before the first.
+    /// Time of the last pass, in nanoseconds; `None` before the first.
     last: Option<u64>,
 }
 
-impl Default for Points {
+impl Default for FaultPoints {
     fn default() -> Self {
         Self {
             settings: Buggify::OFF,
@@ -65,7 +66,7 @@ impl Default for Points {
     }
 }
 
-impl Points {
+impl FaultPoints {
     /// Sets the probabilities from now on.
     pub(crate) fn set(&mut self, settings: Buggify) {
         self.settings = settings;
@@ -97,17 +98,17 @@ impl Kernel {
             acts,
             acts_seldom,
         } = points.settings;
-        // The harness has number 0: its stream decides for all nodes.
+        // Use the stream of the harness (host 0), so that a point is enabled on all nodes or on none.
         let decide = || chance(&mut seeded(self.seed, 0, label(0)), enabled);
         if !*points.enabled.entry(point).or_insert_with(decide) {
             return false;
         }
-        let passed = points.streams.entry((owner.host, point)).or_insert_with(|| Passed {
+        let passed = points.streams.entry((owner.host, point)).or_insert_with(|| PointState {
             stream: seeded(self.seed, 0, label(owner.host.number())),
             last: None,
         });
         let before = passed.last.replace(now);
-        let is_rare = before.is_none_or(|before| now.saturating_sub(before) >= nanos(SELDOM));
+        let is_rare = before.is_none_or(|before| now.saturating_sub(before) >= nanos(RARE_POINT_INTERVAL));
         let probability = if is_rare { acts.max(acts_seldom) } else { acts };
         let is_acting = chance(&mut passed.stream, probability);
         if is_acting {

@@ -20,7 +20,7 @@ pub const DRIFT_PPM_MAX: i32 = 900_000;
 
 /// Relation of a host's clocks to the true time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dial {
+pub(crate) struct HostClock {
     /// A true time …
     base_true: u64,
     /// … and the monotonic clock at that time.
@@ -30,7 +30,7 @@ pub(crate) struct Dial {
     wall_offset: i128,
 }
 
-impl Default for Dial {
+impl Default for HostClock {
     fn default() -> Self {
         Self {
             base_true: 0,
@@ -41,7 +41,7 @@ impl Default for Dial {
     }
 }
 
-impl Dial {
+impl HostClock {
     /// Returns the monotonic clock at a true time.
     pub(crate) fn monotonic(&self, now: u64) -> u64 {
         let passed = now - self.base_true;
@@ -115,11 +115,17 @@ pub struct SimClock {
 
 impl Clock for SimClock {
     fn monotonic(&self) -> Duration {
-        Duration::from_nanos(self.kernel.with_dial(self.host, |dial, now| dial.monotonic(now)))
+        Duration::from_nanos(
+            self.kernel
+                .with_clock(self.host, |host_clock, now| host_clock.monotonic(now)),
+        )
     }
 
     fn wall(&self) -> Duration {
-        Duration::from_nanos(self.kernel.with_dial(self.host, |dial, now| dial.wall(now)))
+        Duration::from_nanos(
+            self.kernel
+                .with_clock(self.host, |host_clock, now| host_clock.wall(now)),
+        )
     }
 }
 
@@ -131,35 +137,35 @@ mod tests {
 
     #[test]
     fn a_drifting_clock_keeps_what_it_had_shown() {
-        let mut dial = Dial::default();
-        dial.set_drift(10 * SECOND, 100_000);
-        assert_eq!(dial.monotonic(10 * SECOND), MONOTONIC_START + 10 * SECOND);
-        assert_eq!(dial.monotonic(20 * SECOND), MONOTONIC_START + 21 * SECOND);
-        dial.set_drift(20 * SECOND, -500_000);
-        assert_eq!(dial.monotonic(22 * SECOND), MONOTONIC_START + 22 * SECOND);
+        let mut host_clock = HostClock::default();
+        host_clock.set_drift(10 * SECOND, 100_000);
+        assert_eq!(host_clock.monotonic(10 * SECOND), MONOTONIC_START + 10 * SECOND);
+        assert_eq!(host_clock.monotonic(20 * SECOND), MONOTONIC_START + 21 * SECOND);
+        host_clock.set_drift(20 * SECOND, -500_000);
+        assert_eq!(host_clock.monotonic(22 * SECOND), MONOTONIC_START + 22 * SECOND);
     }
 
     #[test]
     fn a_deadline_is_the_first_moment_that_shows_it() {
-        let mut dial = Dial::default();
+        let mut host_clock = HostClock::default();
         for drift in [-300_000, -1, 0, 7, 333_333] {
-            dial.set_drift(0, drift);
+            host_clock.set_drift(0, drift);
             for local in (0..1000).map(|step| MONOTONIC_START + step * 12_345) {
-                let at = dial.true_time(local);
-                assert!(dial.monotonic(at) >= local, "drift {drift}");
-                assert!(at == 0 || dial.monotonic(at - 1) < local, "drift {drift}");
+                let at = host_clock.true_time(local);
+                assert!(host_clock.monotonic(at) >= local, "drift {drift}");
+                assert!(at == 0 || host_clock.monotonic(at - 1) < local, "drift {drift}");
             }
         }
     }
 
     #[test]
     fn leaps_move_both_clocks_and_settings_the_wall_only() {
-        let mut dial = Dial::default();
-        dial.leap(Duration::from_secs(5));
-        assert_eq!(dial.monotonic(0), MONOTONIC_START + 5 * SECOND);
-        assert_eq!(dial.wall(0), WALL_START + 5 * SECOND);
-        dial.set_wall(-7_000_000_000);
-        assert_eq!(dial.monotonic(0), MONOTONIC_START + 5 * SECOND);
-        assert_eq!(dial.wall(0), WALL_START - 2 * SECOND);
+        let mut host_clock = HostClock::default();
+        host_clock.leap(Duration::from_secs(5));
+        assert_eq!(host_clock.monotonic(0), MONOTONIC_START + 5 * SECOND);
+        assert_eq!(host_clock.wall(0), WALL_START + 5 * SECOND);
+        host_clock.set_wall(-7_000_000_000);
+        assert_eq!(host_clock.monotonic(0), MONOTONIC_START + 5 * SECOND);
+        assert_eq!(host_clock.wall(0), WALL_START - 2 * SECOND);
     }
 }

@@ -6,8 +6,8 @@ pub struct Crash {
     /// True if the machine loses power: unsynced writes may be lost, torn or reordered. Otherwise only the process
     /// dies, and its operating system keeps all writes.
     pub loses_unsynced: bool,
-    /// True if the machine is gone: callers get no answer and wait until they give up. Otherwise its operating system
-    /// answers for the process: open calls break off, and new ones are refused.
+    /// True if the machine is gone: callers get no response and time out. Otherwise its operating system resets open
+    /// calls and refuses new ones.
     pub is_silent: bool,
 }
 

@@ -25,7 +25,7 @@ fn scale(word: u64, bound: u64) -> u64 {
     ((u128::from(word) * u128::from(bound)) >> 64) as u64
 }
 
-/// Distribution of a duration: uniform between `min` and `max`, and now and then, in the tail, up to `tail_max`.
+/// Distribution of a duration: uniform between `min` and `max`, and occasionally, in the tail, up to `tail_max`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Delay {
     /// Shortest duration.
@@ -65,7 +65,7 @@ impl Delay {
     }
 }
 
-/// Converts to nanoseconds; a duration that does not fit lasts for ever.
+/// Converts to nanoseconds; a duration that does not fit saturates.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -15,15 +15,15 @@ use crate::clock::SimClock;
 use crate::disk::SimDisk;
 use crate::executor::Kernel;
 use crate::host::{Host, Owner};
-use crate::network::{Answering, SimStream, SimTransport, Streaming};
+use crate::network::{ResponseFuture, SimStream, SimTransport, StreamFuture};
 use crate::runtime::SimRuntime;
 
 /// The environment of a host in one incarnation; clones share it.
 #[derive(Clone)]
-pub struct SimEnv(Arc<Seams>);
+pub struct SimEnv(Arc<EnvInner>);
 
 /// The shared part, since an environment is cloned into nearly every task.
-struct Seams {
+struct EnvInner {
     kernel: Arc<Kernel>,
     owner: Owner,
     clock: SimClock,
@@ -33,7 +33,7 @@ struct Seams {
 
 impl SimEnv {
     pub(crate) fn new(kernel: &Arc<Kernel>, owner: Owner) -> Self {
-        Self(Arc::new(Seams {
+        Self(Arc::new(EnvInner {
             kernel: Arc::clone(kernel),
             owner,
             clock: SimClock {
@@ -75,7 +75,7 @@ impl SimEnv {
         H: Fn(Host, Method, Bytes) -> F + Send + Sync + 'static,
         F: Future<Output = Result<Bytes, CallError>> + Send + 'static,
     {
-        let handler = move |from, method, body| -> Answering { Box::pin(handler(from, method, body)) };
+        let handler = move |from, method, body| -> ResponseFuture { Box::pin(handler(from, method, body)) };
         self.0.kernel.serve(self.0.owner, Arc::new(handler));
     }
 
@@ -85,7 +85,7 @@ impl SimEnv {
         H: Fn(Host, Method, SimStream) -> F + Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let handler = move |from, method, stream| -> Streaming { Box::pin(handler(from, method, stream)) };
+        let handler = move |from, method, stream| -> StreamFuture { Box::pin(handler(from, method, stream)) };
         self.0.kernel.serve_streams(self.0.owner, Arc::new(handler));
     }
 }

@@ -1,7 +1,7 @@
 //! Evidence of nodes, and its listener.
 //!
 //! The listener gets each event at the instant at which it is recorded, before the node does anything else. It may read
-//! every disk, so an invariant that is violated is noticed at once and not only when somebody reads.
+//! every disk, so an invariant that is violated is noticed at once, and not only at a later read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,34 +31,35 @@ type Listener = Box<dyn FnMut(&Recorded) + Send>;
 
 /// Events that were recorded and not taken yet.
 #[derive(Default)]
-pub(crate) struct Records {
+pub(crate) struct EvidenceBuffer {
     /// Events that are not written to the operating system yet: a crash loses them.
     buffered: Vec<Recorded>,
     written: Vec<Recorded>,
     listener: Option<Listener>,
     /// Reused buffer for the form of an event in the trace.
     frame: Vec<u8>,
-    /// True if events are dropped because nobody takes them.
+    /// True if events are dropped because the harness does not collect them.
     forgets: bool,
 }
 
-impl Records {
+impl EvidenceBuffer {
     /// Sets whether events are dropped instead of kept.
     pub(crate) fn forget(&mut self, forgets: bool) {
         self.forgets = forgets;
     }
 }
 
-/// The listener while it runs: taken out, so that it may use the world, and put back even if it crashes the node.
-struct Lent<'a> {
+/// Holds the listener outside the lock while it runs, so that it can use the world. Puts it back when dropped, even if
+/// it crashed the node.
+struct ListenerGuard<'a> {
     kernel: &'a Kernel,
     listener: Option<Listener>,
 }
 
-impl Drop for Lent<'_> {
+impl Drop for ListenerGuard<'_> {
     fn drop(&mut self) {
         if let Some(listener) = self.listener.take() {
-            // A listener that was set in the meantime stays.
+            // Keep a listener that was installed while this one ran.
             lock(&self.kernel.evidence).listener.get_or_insert(listener);
         }
     }
@@ -69,7 +70,7 @@ impl Kernel {
         let state = self.state();
         if !state.is_alive(owner) {
             drop(state);
-            self.find_act_after_death(owner, "record evidence");
+            self.report_action_after_crash(owner, "record evidence");
             return;
         }
         let at = Duration::from_nanos(state.now);
@@ -86,7 +87,7 @@ impl Kernel {
             incarnation,
             stamped,
         };
-        let mut lent = Lent {
+        let mut lent = ListenerGuard {
             kernel: self,
             listener: lock(&self.evidence).listener.take(),
         };
@@ -116,7 +117,7 @@ impl Kernel {
     }
 
     /// Drops the listener, which may hold this kernel.
-    pub(crate) fn silence(&self) {
+    pub(crate) fn drop_listener(&self) {
         let listener = lock(&self.evidence).listener.take();
         drop(listener);
     }
@@ -131,13 +132,13 @@ impl World {
         drop(before);
     }
 
-    /// Takes the events that nodes have settled so far, in the order of settling. Events that an incarnation did not
-    /// settle before its end are lost, as with a real process.
+    /// Takes the events that nodes have flushed so far, in the order of flushing. Events that an incarnation did not
+    /// flush before it ended are lost, as with a real process.
     pub fn take_evidence(&self) -> Vec<Recorded> {
         std::mem::take(&mut lock(&self.kernel.evidence).written)
     }
 
-    /// Settles what a node has recorded so far, as a process does now and then for events that no response waits for.
+    /// Flushes the events that a node has recorded so far, as a real process does periodically.
     pub fn settle(&self, node: NodeId) {
         let kernel = Arc::clone(&self.kernel);
         if let Some(owner) = kernel.alive(Host::Node(node)) {

@@ -57,13 +57,13 @@ impl fmt::Display for Host {
 }
 
 /// A map from hosts to values. Every poll reads it several times, so the keys are stored side by side.
-pub(crate) struct ByHost<T> {
+pub(crate) struct HostMap<T> {
     /// Numbers of the hosts, sorted.
     numbers: Vec<u64>,
     values: Vec<T>,
 }
 
-impl<T> ByHost<T> {
+impl<T> HostMap<T> {
     pub(crate) fn new() -> Self {
         Self {
             numbers: Vec::new(),
@@ -93,7 +93,7 @@ impl<T> ByHost<T> {
     }
 }
 
-/// An incarnation of a host: tasks of an earlier one cannot act any more.
+/// An incarnation of a host: tasks of an earlier one cannot act anymore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub host: Host,

@@ -55,7 +55,8 @@
 //! # Approximations
 //!
 //! Computing takes no time: between two awaits the clock stands still. Reads and writes of a disk take no time either,
-//! unless [`DiskSettings`] says so. Each call has its own connection. Folders are durable as soon as they are created.
+//! unless [`DiskSettings`] says so. Each call has its own connection. Directories are durable as soon as they are
+//! created.
 
 mod buggify;
 mod clock;
@@ -71,17 +72,17 @@ mod runtime;
 mod simulation;
 mod world;
 
-pub use buggify::{Buggify, SELDOM};
+pub use buggify::{Buggify, RARE_POINT_INTERVAL};
 pub use clock::{DRIFT_PPM_MAX, SimClock};
 pub use crash::Crash;
-pub use disk::{Changed, DiskCounters, DiskImage, DiskSettings, Durable, SimDisk, SimFile, Unsynced};
+pub use disk::{DiskCounters, DiskImage, DiskSettings, DurableChanges, DurableView, SimDisk, SimFile, UnsyncedWeights};
 pub use draw::Delay;
 pub use env::SimEnv;
 pub use evidence::Recorded;
 pub use executor::timer::SimSleep;
-pub use executor::{Finding, FindingKind, Limits, Stopped, trace};
+pub use executor::{Finding, FindingKind, Limits, StopReason, trace};
 pub use host::Host;
-pub use network::{Cut, LinkCounters, LinkSettings, Ruling, SimStream, SimTransport};
+pub use network::{CallDecision, Cut, LinkCounters, LinkSettings, SimStream, SimTransport};
 pub use runtime::{
     Elapsed, JoinError, JoinHandle, SimInstant, SimRuntime, SimWatch, SimWatchReceiver, SimWatchSender, Timeout,
     yield_now,
@@ -92,6 +93,13 @@ pub use world::World;
 /// Former name of [`Host`].
 #[doc(hidden)]
 pub use host::Host as Place;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CallDecision as Ruling, DurableChanges as Changed, DurableView as Durable, RARE_POINT_INTERVAL as SELDOM,
+    StopReason as Stopped, UnsyncedWeights as Unsynced,
+};
 
 /// Runs the example in the README as a test.
 #[cfg(doctest)]

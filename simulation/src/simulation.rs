@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::draw::nanos;
 use crate::executor::trace::Digest;
-use crate::executor::{Kernel, Limits, Stopped, lock};
+use crate::executor::{Kernel, Limits, StopReason, lock};
 use crate::world::World;
 
 /// Settings of a simulation.
@@ -51,16 +51,16 @@ impl Simulation {
     }
 
     /// Lets this much true time pass.
-    pub fn run_for(&mut self, duration: Duration) -> Result<(), Stopped> {
+    pub fn run_for(&mut self, duration: Duration) -> Result<(), StopReason> {
         let until = self.world.kernel.now().saturating_add(nanos(duration));
         self.world.kernel.run::<()>(None, until).map(drop)
     }
 
     /// Lets time pass until the future is ready, but no longer than `within`.
-    pub fn run_until<T>(&mut self, within: Duration, future: impl Future<Output = T>) -> Result<T, Stopped> {
+    pub fn run_until<T>(&mut self, within: Duration, future: impl Future<Output = T>) -> Result<T, StopReason> {
         let until = self.world.kernel.now().saturating_add(nanos(within));
         let value = self.world.kernel.run(Some(pin!(future)), until)?;
-        value.ok_or(Stopped::NotInTime { within })
+        value.ok_or(StopReason::NotInTime { within })
     }
 
     /// Returns the hash of everything that happened so far.

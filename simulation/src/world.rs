@@ -9,7 +9,7 @@ use tribunal_env::Stream;
 use tribunal_history::NodeId;
 
 use crate::buggify::Buggify;
-use crate::clock::Dial;
+use crate::clock::HostClock;
 use crate::crash::Crash;
 use crate::env::SimEnv;
 use crate::executor::trace::Kind;
@@ -32,8 +32,8 @@ impl World {
         self.kernel.seed
     }
 
-    /// Uses another seed from now on for the order of tasks, the delays of messages and disks, and losses. The past
-    /// stays the same, and so do the random numbers that clients, nodes and the harness draw for themselves.
+    /// Uses another seed from now on for the order of tasks, the delays of messages and disks, and losses. The random
+    /// streams of clients, nodes and the harness are not affected.
     pub fn reseed(&self, seed: u64) {
         self.kernel.reseed(seed);
     }
@@ -51,7 +51,7 @@ impl World {
     /// Adds a running client, and returns its environment.
     pub fn client(&self, client: u32) -> SimEnv {
         let host = Host::Client(client);
-        self.kernel.add_host(host, Lifecycle::begun());
+        self.kernel.add_host(host, Lifecycle::running());
         SimEnv::new(&self.kernel, Owner { host, incarnation: 0 })
     }
 
@@ -84,7 +84,7 @@ impl World {
         F: Future<Output = ()> + Send + 'static,
     {
         let host = Host::Node(node);
-        self.kernel.add_host(host, Lifecycle::unborn());
+        self.kernel.add_host(host, Lifecycle::not_booted());
         let kernel = Arc::downgrade(&self.kernel);
         let program = move |incarnation| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
             match kernel.upgrade() {
@@ -111,7 +111,7 @@ impl World {
     /// recovery.
     pub fn crash_at(&self, node: NodeId, point: &'static str, passes: u64, crash: Crash) -> bool {
         // A node that was not booted yet may pass the point before this is disarmed.
-        self.kernel.add_host(Host::Node(node), Lifecycle::unborn());
+        self.kernel.add_host(Host::Node(node), Lifecycle::not_booted());
         self.kernel.arm_point(Host::Node(node), point, passes, crash)
     }
 
@@ -123,7 +123,7 @@ impl World {
     /// Starts the program of a node again after its end.
     #[track_caller]
     pub fn restart(&self, node: NodeId) -> bool {
-        self.kernel.begin_again(Host::Node(node))
+        self.kernel.restart(Host::Node(node))
     }
 
     /// Stops polling a node's tasks until [`World::resume`] (SIGSTOP). Its clock and the network go on.
@@ -148,28 +148,30 @@ impl World {
 
     /// Makes a host's clocks run fast (positive) or slow from now on, in parts per million, at most 900,000.
     pub fn set_drift(&self, host: Host, drift_ppm: i32) -> bool {
-        self.kernel.turn_dial(host, |dial, now| dial.set_drift(now, drift_ppm))
+        self.kernel
+            .adjust_clock(host, |host_clock, now| host_clock.set_drift(now, drift_ppm))
     }
 
     /// Moves a host's monotonic clock forward, and its wall clock with it. Before anything has run, this is skew.
     pub fn leap(&self, host: Host, by: Duration) -> bool {
-        self.kernel.turn_dial(host, |dial, _| dial.leap(by))
+        self.kernel.adjust_clock(host, |host_clock, _| host_clock.leap(by))
     }
 
     /// Sets a host's wall clock forward or, if negative, back, in nanoseconds. The monotonic clock does not change.
     pub fn set_wall(&self, host: Host, by_nanos: i64) -> bool {
-        self.kernel.turn_dial(host, |dial, _| dial.set_wall(by_nanos))
+        self.kernel
+            .adjust_clock(host, |host_clock, _| host_clock.set_wall(by_nanos))
     }
 
     /// Returns how fast (positive) or slow a host's clocks run, in parts per million.
     pub fn drift(&self, host: Host) -> i32 {
-        self.kernel.with_dial(host, |dial, _| dial.drift_ppm())
+        self.kernel.with_clock(host, |host_clock, _| host_clock.drift_ppm())
     }
 
     /// Returns the monotonic and the wall clock of a host, whether it is running or not.
     pub fn clocks(&self, host: Host) -> (Duration, Duration) {
-        let shown = |dial: &Dial, now| (dial.monotonic(now), dial.wall(now));
-        let (monotonic, wall) = self.kernel.with_dial(host, shown);
+        let shown = |host_clock: &HostClock, now| (host_clock.monotonic(now), host_clock.wall(now));
+        let (monotonic, wall) = self.kernel.with_clock(host, shown);
         (Duration::from_nanos(monotonic), Duration::from_nanos(wall))
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tribunal_env::{Disk as _, DiskFile as _, Env as _, OpenMode};
 use tribunal_history::NodeId;
 use tribunal_simulation::{
-    Crash, Delay, DiskImage, DiskSettings, Host, Settings, SimDisk, Simulation, Unsynced, World,
+    Crash, Delay, DiskImage, DiskSettings, Host, Settings, SimDisk, Simulation, UnsyncedWeights, World,
 };
 
 const N1: NodeId = NodeId(1);
@@ -22,7 +22,7 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(seed: u64, unsynced: Unsynced) -> Self {
+    fn new(seed: u64, unsynced: UnsyncedWeights) -> Self {
         let simulation = Simulation::new(Settings {
             seed,
             ..Settings::default()
@@ -69,7 +69,7 @@ fn os_error(result: &io::Result<impl Sized>) -> Option<i32> {
 
 #[test]
 fn only_what_was_synced_survives_a_loss_of_power() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         disk.create_dir("wal").await.expect("a folder");
         create(&disk, "wal/a", b"one").await.expect("written");
@@ -94,7 +94,7 @@ fn only_what_was_synced_survives_a_loss_of_power() {
 
 #[test]
 fn a_killed_process_loses_nothing() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
         file.write_at(0, Bytes::from_static(b"never synced"))
@@ -108,7 +108,7 @@ fn a_killed_process_loses_nothing() {
 
 #[test]
 fn renames_and_removals_that_were_not_synced_are_undone() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         create(&disk, "old", b"old").await.expect("written");
         create(&disk, "gone", b"gone").await.expect("written");
@@ -130,7 +130,7 @@ fn renames_and_removals_that_were_not_synced_are_undone() {
 fn names_survive_in_the_order_of_their_making() {
     let mut seen = BTreeSet::new();
     for seed in 0..40 {
-        let unsynced = Unsynced {
+        let unsynced = UnsyncedWeights {
             lost: 0,
             prefix: 1,
             reordered: 0,
@@ -152,7 +152,7 @@ fn names_survive_in_the_order_of_their_making() {
 
 /// Returns the file after a crash with two unsynced writes of three sectors each behind a synced one, none of them
 /// aligned to sectors.
-fn crash_with_two_writes(seed: u64, unsynced: Unsynced) -> Vec<u8> {
+fn crash_with_two_writes(seed: u64, unsynced: UnsyncedWeights) -> Vec<u8> {
     let mut bench = Bench::new(seed, unsynced);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
@@ -175,7 +175,7 @@ fn a_prefix_is_torn_only_between_sectors() {
         .iter()
         .flat_map(|(byte, count)| vec![*byte; *count])
         .collect();
-    let unsynced = Unsynced {
+    let unsynced = UnsyncedWeights {
         lost: 0,
         prefix: 1,
         reordered: 0,
@@ -193,7 +193,7 @@ fn a_prefix_is_torn_only_between_sectors() {
 
 #[test]
 fn reordered_sectors_survive_one_by_one() {
-    let unsynced = Unsynced {
+    let unsynced = UnsyncedWeights {
         lost: 0,
         prefix: 0,
         reordered: 1,
@@ -224,7 +224,7 @@ fn reordered_sectors_survive_one_by_one() {
 
 #[test]
 fn a_lying_sync_answers_and_keeps_nothing() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         create(&disk, "log", b"").await.expect("written");
         disk.sync_dir("").await.expect("synced");
@@ -245,7 +245,7 @@ fn a_lying_sync_answers_and_keeps_nothing() {
 fn what_a_failed_sync_left_out_is_never_durable() {
     let mut lengths = BTreeSet::new();
     for seed in 0..20 {
-        let mut bench = Bench::new(seed, Unsynced::LOST);
+        let mut bench = Bench::new(seed, UnsyncedWeights::LOST);
         bench.act(|disk| async move {
             create(&disk, "log", b"").await.expect("written");
             disk.sync_dir("").await.expect("synced");
@@ -275,7 +275,7 @@ fn what_a_failed_sync_left_out_is_never_durable() {
 
 #[test]
 fn a_sync_speaks_only_for_what_was_written_before_it() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.sync = Delay::uniform(Duration::from_secs(1), Duration::from_secs(1)));
     let world = bench.world.clone();
     bench.act(|disk| async move {
@@ -301,7 +301,7 @@ fn a_sync_speaks_only_for_what_was_written_before_it() {
 
 #[test]
 fn a_full_disk_says_so_and_takes_rewrites() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.capacity = Some(8192));
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
@@ -317,7 +317,7 @@ fn a_full_disk_says_so_and_takes_rewrites() {
 
 #[test]
 fn reads_and_writes_fail_when_configured_to() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move { create(&disk, "log", b"x").await.expect("written") });
     bench.set(|disk| (disk.read_errors, disk.write_errors) = (1.0, 1.0));
     bench.act(|disk| async move {
@@ -347,7 +347,7 @@ fn reads_and_writes_fail_when_configured_to() {
 
 #[test]
 fn a_broken_sector_is_unreadable_until_it_is_written() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
         file.write_at(0, Bytes::from(vec![7; 2048])).await.expect("written");
@@ -371,7 +371,7 @@ fn a_broken_sector_is_unreadable_until_it_is_written() {
 
 #[test]
 fn rot_flips_one_bit_a_sector_on_the_medium_too() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
         disk.sync_dir("").await.expect("synced");
@@ -386,7 +386,7 @@ fn rot_flips_one_bit_a_sector_on_the_medium_too() {
 
 #[test]
 fn a_removed_file_is_read_by_who_has_it_open_and_then_forgotten() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.capacity = Some(4096));
     bench.act(|disk| async move {
         create(&disk, "log", b"x").await.expect("written");
@@ -406,7 +406,7 @@ fn a_removed_file_is_read_by_who_has_it_open_and_then_forgotten() {
 
 #[test]
 fn an_image_boots_another_incarnation() {
-    let mut bench = Bench::new(1, Unsynced::LOST);
+    let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         disk.create_dir("wal").await.expect("a folder");
         create(&disk, "wal/a", b"image").await.expect("written");
@@ -427,7 +427,7 @@ fn an_image_boots_another_incarnation() {
 /// The durable side has the same content as the image, and every change of it is counted by kind.
 #[test]
 fn the_durable_side_is_read_in_place_and_its_changes_are_counted() {
-    let mut bench = Bench::new(7, Unsynced::LOST);
+    let mut bench = Bench::new(7, UnsyncedWeights::LOST);
     let look = |bench: &Bench| {
         let image = bench.world.durable_image(N1);
         bench.world.with_durable(N1, |durable| {

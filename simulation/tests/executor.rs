@@ -8,7 +8,7 @@ use openraft_rt::AsyncRuntime;
 use tribunal_env::{Clock as _, Env as _, Purpose, Stream};
 use tribunal_history::NodeId;
 use tribunal_simulation::{
-    Buggify, Crash, FindingKind, Host, JoinError, Limits, Settings, SimRuntime, Simulation, Stopped, yield_now,
+    Buggify, Crash, FindingKind, Host, JoinError, Limits, Settings, SimRuntime, Simulation, StopReason, yield_now,
 };
 
 const N1: NodeId = NodeId(1);
@@ -105,7 +105,7 @@ fn time_passes_only_when_nothing_is_ready_and_costs_nothing() {
 fn a_run_that_cannot_end_says_why() {
     let mut simulation = simulation(1);
     let never = std::future::pending::<()>;
-    assert_eq!(simulation.run_until(SECOND, never()), Err(Stopped::Deadlock));
+    assert_eq!(simulation.run_until(SECOND, never()), Err(StopReason::Deadlock));
     let ticks = async {
         loop {
             SimRuntime::sleep(SECOND).await;
@@ -115,7 +115,7 @@ fn a_run_that_cannot_end_says_why() {
     let within = SECOND * 10;
     assert_eq!(
         simulation.run_until(within, never()),
-        Err(Stopped::NotInTime { within })
+        Err(StopReason::NotInTime { within })
     );
 }
 
@@ -136,8 +136,8 @@ fn endless_polls_are_bounded() {
         };
         drop(simulation.world().spawn(Host::Harness, spin));
         match simulation.run_for(SECOND) {
-            Err(Stopped::Polls { polls: 1000 }) => assert_eq!(polls, 1000),
-            Err(Stopped::Livelock { spawned, .. }) => {
+            Err(StopReason::Polls { polls: 1000 }) => assert_eq!(polls, 1000),
+            Err(StopReason::Livelock { spawned, .. }) => {
                 assert_eq!(polls_at_an_instant, 1000);
                 assert!(spawned.contains("executor.rs"), "{spawned}");
             }

@@ -1,13 +1,13 @@
 //! The bytes of a file, stored sparsely: holes take no memory and read as zeros.
 //!
-//! Each write keeps its own buffer, so that the node's view and the durable side share it, and reading what was written
-//! at once copies nothing.
+//! Each write keeps its own buffer, which the node's view shares with the durable side. Reading the range of a single
+//! write therefore copies nothing.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::long::{LONG, Long};
+use super::long::{LONG, LongReadBuffer};
 
 /// Unit of allocation, in bytes.
 const PAGE: u64 = 4096;
@@ -85,7 +85,7 @@ impl Content {
             ((extent.at + part.start as u64 - offset) as usize, &extent.bytes[part])
         });
         if length >= LONG {
-            let mut bytes = Long::zeros(length);
+            let mut bytes = LongReadBuffer::zeros(length);
             parts.for_each(|(from, part)| bytes.write(from, part));
             return bytes.freeze();
         }
@@ -102,7 +102,7 @@ impl Content {
     }
 
     /// Merges small extents, so that reading the whole file is faster.
-    pub(crate) fn gather(&mut self) {
+    pub(crate) fn coalesce(&mut self) {
         let mut gathered: Vec<Extent> = Vec::with_capacity(self.extents.len());
         let mut run: Vec<u8> = Vec::new();
         let mut extents = std::mem::take(&mut self.extents).into_iter().peekable();
@@ -324,10 +324,10 @@ mod tests {
         for (number, size) in (1_u64..).zip(sizes.into_iter().cycle().take(900)) {
             content.write(at, vec![number as u8; size].into());
             twin.write(at, vec![number as u8; size].into());
-            // A hole now and then.
+            // A hole occasionally.
             at += size as u64 + u64::from(number % 40 == 0);
         }
-        content.gather();
+        content.coalesce();
         assert_eq!(content, twin);
         assert_eq!((content.len(), content.pages()), (twin.len(), twin.pages()));
         assert!(

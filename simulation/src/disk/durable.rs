@@ -11,10 +11,10 @@ use super::state::DiskState;
 
 /// Number of changes to the durable side of a disk, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Changed {
+pub struct DurableChanges {
     /// Syncs of files that made something durable.
     pub synced: u64,
-    /// Syncs of folders.
+    /// Syncs of directories.
     pub names: u64,
     /// All other changes: a power loss, a failed sync, bit rot, another disk. Everything that was read before is
     /// invalid.
@@ -22,17 +22,17 @@ pub struct Changed {
 }
 
 /// The durable side of a disk, which does not change while this exists.
-pub struct Durable<'a> {
+pub struct DurableView<'a> {
     disk: &'a DiskState,
 }
 
-impl<'a> Durable<'a> {
+impl<'a> DurableView<'a> {
     pub(super) fn new(disk: &'a DiskState) -> Self {
         Self { disk }
     }
 
     /// Returns the number of changes so far.
-    pub fn changed(&self) -> Changed {
+    pub fn changed(&self) -> DurableChanges {
         self.disk.changed
     }
 

@@ -16,14 +16,14 @@ thread_local! {
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Zeros of which some parts are overwritten; the memory is returned when nobody reads it any more.
-pub(super) struct Long {
+/// A zeroed buffer for one long read. Its memory is reused after the last reader drops it.
+pub(super) struct LongReadBuffer {
     bytes: Vec<u8>,
     length: usize,
     written: Vec<Range<usize>>,
 }
 
-impl Long {
+impl LongReadBuffer {
     pub(super) fn zeros(length: usize) -> Self {
         let mut bytes = SPARE.take();
         if bytes.len() < length {
@@ -50,13 +50,13 @@ impl Long {
     }
 }
 
-impl AsRef<[u8]> for Long {
+impl AsRef<[u8]> for LongReadBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 }
 
-impl Drop for Long {
+impl Drop for LongReadBuffer {
     fn drop(&mut self) {
         for range in self.written.drain(..) {
             self.bytes[range].fill(0);
@@ -76,18 +76,18 @@ mod tests {
 
     #[test]
     fn memory_that_comes_back_is_zeros_again() {
-        let mut long = Long::zeros(LONG);
+        let mut long = LongReadBuffer::zeros(LONG);
         long.write(3, b"abc");
         long.write(6, b"def");
         long.write(100, b"x");
         let read = long.freeze();
         assert_eq!(&read[..10], b"\0\0\0abcdef\0");
         let first = read.as_ptr();
-        let beside = Long::zeros(LONG).freeze();
+        let beside = LongReadBuffer::zeros(LONG).freeze();
         assert_ne!(beside.as_ptr(), first, "what is read is not lent twice");
         drop(beside);
         drop(read);
-        let again = Long::zeros(100).freeze();
+        let again = LongReadBuffer::zeros(100).freeze();
         assert_eq!(again, [0; 100][..]);
     }
 }

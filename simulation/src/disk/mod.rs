@@ -25,11 +25,11 @@ use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
 use crate::host::{Host, Owner};
 use crate::runtime::sleep_true;
-use state::SyncEnd;
+use state::SyncOutcome;
 
-pub use durable::{Changed, Durable};
+pub use durable::{DurableChanges, DurableView};
 pub use image::DiskImage;
-pub use settings::{DiskCounters, DiskSettings, Unsynced};
+pub use settings::{DiskCounters, DiskSettings, UnsyncedWeights};
 pub(crate) use state::DiskState;
 
 /// The disk of a host, in one incarnation.
@@ -70,7 +70,7 @@ impl Kernel {
 impl SimDisk {
     fn act<R>(&self, act: impl FnOnce(&mut DiskState) -> io::Result<R>) -> io::Result<R> {
         if !self.kernel.state().is_alive(self.owner) {
-            self.kernel.find_act_after_death(self.owner, "use its disk");
+            self.kernel.report_action_after_crash(self.owner, "use its disk");
             return Err(io::Error::other("the machine is off"));
         }
         self.kernel.with_disk(self.owner.host, act)
@@ -193,10 +193,10 @@ impl Drop for SimFile {
     }
 }
 
-fn sync_name(end: SyncEnd) -> &'static [u8] {
+fn sync_name(end: SyncOutcome) -> &'static [u8] {
     match end {
-        SyncEnd::Done => b"synced",
-        SyncEnd::Lied => b"sync lied",
-        SyncEnd::Failed => b"sync failed",
+        SyncOutcome::Done => b"synced",
+        SyncOutcome::Lied => b"sync lied",
+        SyncOutcome::Failed => b"sync failed",
     }
 }

@@ -1,17 +1,17 @@
 //! Effects of a power loss on a disk.
 //!
-//! The fate of each file is drawn by weight. Name changes survive up to one of them, separately for each folder: file
-//! systems with a journal keep the order within a folder, and POSIX guarantees nothing between folders.
+//! The fate of each file is drawn by weight. In each directory, a random prefix of the unsynced name changes survives:
+//! file systems with a journal keep the order within a directory, and POSIX guarantees nothing between directories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::content::{Content, SECTOR, pieces};
-use super::settings::Unsynced;
-use super::state::{Change, DiskState, Lot};
+use super::settings::UnsyncedWeights;
+use super::state::{Change, DiskState, RngStream};
 use crate::draw::{below, chance};
 
-enum Fate {
+enum UnsyncedOutcome {
     Lost,
     Prefix,
     Reordered,
@@ -35,7 +35,7 @@ impl DiskState {
                 self.survive(unsynced, &mut content);
             }
             // The restarted node reads the file from its beginning, and so do outside readers.
-            content.gather();
+            content.coalesce();
             if let Some(inode) = self.inodes.get_mut(&number) {
                 inode.seen.clone_from(&content);
                 inode.durable = Arc::new(content);
@@ -45,15 +45,15 @@ impl DiskState {
     }
 
     fn survive(&mut self, unsynced: Vec<(u64, Change)>, content: &mut Content) {
-        match self.fate() {
-            Fate::Lost => {}
-            Fate::Kept => {
+        match self.outcome() {
+            UnsyncedOutcome::Lost => {}
+            UnsyncedOutcome::Kept => {
                 for (_, change) in unsynced {
                     change.apply(content);
                 }
             }
-            Fate::Prefix => {
-                let whole = below(self.lot(Lot::Crash), unsynced.len() as u64 + 1) as usize;
+            UnsyncedOutcome::Prefix => {
+                let whole = below(self.rng(RngStream::Crash), unsynced.len() as u64 + 1) as usize;
                 for (index, (_, change)) in unsynced.into_iter().enumerate() {
                     if index < whole {
                         change.apply(content);
@@ -61,7 +61,7 @@ impl DiskState {
                         && let Change::Write(offset, bytes) = change
                     {
                         let sectors = pieces(offset, bytes.len() as u64, SECTOR).count() as u64;
-                        let survive = below(self.lot(Lot::Crash), sectors);
+                        let survive = below(self.rng(RngStream::Crash), sectors);
                         let end = pieces(offset, bytes.len() as u64, SECTOR).take(survive as usize).last();
                         let end = end.map_or(0, |piece| piece.to);
                         self.counters.torn_writes += u64::from(end > 0);
@@ -71,11 +71,11 @@ impl DiskState {
                     }
                 }
             }
-            Fate::Reordered => {
+            UnsyncedOutcome::Reordered => {
                 for (_, change) in unsynced {
                     match change {
                         Change::SetLen(length) => {
-                            if chance(self.lot(Lot::Crash), 0.5) {
+                            if chance(self.rng(RngStream::Crash), 0.5) {
                                 content.set_len(length);
                             }
                         }
@@ -83,7 +83,7 @@ impl DiskState {
                             let mut kept = 0;
                             let mut lost = 0;
                             for piece in pieces(offset, bytes.len() as u64, SECTOR) {
-                                if chance(self.lot(Lot::Crash), 0.5) {
+                                if chance(self.rng(RngStream::Crash), 0.5) {
                                     content.write(offset + piece.from as u64, bytes.slice(piece.from..piece.to));
                                     kept += 1;
                                 } else {
@@ -92,7 +92,7 @@ impl DiskState {
                             }
                             self.counters.torn_writes += u64::from(kept > 0 && lost > 0);
                             // The new length may be on the medium before the bytes, which then read as zeros.
-                            if chance(self.lot(Lot::Crash), 0.5) {
+                            if chance(self.rng(RngStream::Crash), 0.5) {
                                 content.extend(offset + bytes.len() as u64);
                             }
                         }
@@ -102,24 +102,30 @@ impl DiskState {
         }
     }
 
-    fn fate(&mut self) -> Fate {
-        let Unsynced {
+    fn outcome(&mut self) -> UnsyncedOutcome {
+        let UnsyncedWeights {
             lost,
             prefix,
             reordered,
             kept,
         } = self.settings.unsynced;
         let weights = [lost, prefix, reordered, kept].map(u64::from);
-        let mut drawn = below(self.lot(Lot::Crash), weights.iter().sum());
-        let mut fates = [Fate::Lost, Fate::Prefix, Fate::Reordered, Fate::Kept].into_iter();
+        let mut drawn = below(self.rng(RngStream::Crash), weights.iter().sum());
+        let mut fates = [
+            UnsyncedOutcome::Lost,
+            UnsyncedOutcome::Prefix,
+            UnsyncedOutcome::Reordered,
+            UnsyncedOutcome::Kept,
+        ]
+        .into_iter();
         for weight in weights {
-            let fate = fates.next().unwrap_or(Fate::Lost);
+            let outcome = fates.next().unwrap_or(UnsyncedOutcome::Lost);
             if drawn < weight {
-                return fate;
+                return outcome;
             }
             drawn -= weight;
         }
-        Fate::Lost
+        UnsyncedOutcome::Lost
     }
 
     fn lose_names(&mut self) {
@@ -130,8 +136,8 @@ impl DiskState {
         }
         let mut survive: BTreeMap<String, u64> = BTreeMap::new();
         for (folder, count) in counts {
-            let is_all_lost = matches!(self.fate(), Fate::Lost);
-            let drawn = below(self.lot(Lot::Crash), count + 1);
+            let is_all_lost = matches!(self.outcome(), UnsyncedOutcome::Lost);
+            let drawn = below(self.rng(RngStream::Crash), count + 1);
             survive.insert(folder, if is_all_lost { 0 } else { drawn });
         }
         for change in renames {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::draw::Delay;
 
-/// Behaviour of a node's disk. Each probability has its own random stream, so that changing one does not affect the
+/// Behavior of a node's disk. Each probability has its own random stream, so that changing one does not affect the
 /// others.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DiskSettings {
@@ -30,7 +30,7 @@ pub struct DiskSettings {
     /// Capacity in bytes; a write beyond it fails (ENOSPC). None for no limit.
     pub capacity: Option<u64>,
     /// Effects of a power loss on unsynced writes.
-    pub unsynced: Unsynced,
+    pub unsynced: UnsyncedWeights,
 }
 
 impl Default for DiskSettings {
@@ -52,14 +52,14 @@ impl Default for DiskSettings {
             bit_rot: 0.0,
             latent_sector_errors: 0.0,
             capacity: None,
-            unsynced: Unsynced::default(),
+            unsynced: UnsyncedWeights::default(),
         }
     }
 }
 
 /// Weights for the fate of a file's unsynced writes. If all are 0, the writes are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unsynced {
+pub struct UnsyncedWeights {
     /// All writes are lost.
     pub lost: u32,
     /// The first writes survive, and the next one up to some sector.
@@ -70,7 +70,7 @@ pub struct Unsynced {
     pub kept: u32,
 }
 
-impl Default for Unsynced {
+impl Default for UnsyncedWeights {
     fn default() -> Self {
         Self {
             lost: 3,
@@ -81,7 +81,7 @@ impl Default for Unsynced {
     }
 }
 
-impl Unsynced {
+impl UnsyncedWeights {
     /// All unsynced writes are lost.
     pub const LOST: Self = Self {
         lost: 1,

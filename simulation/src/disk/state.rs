@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{OpenMode, Purpose, Stream, seeded};
 
 use super::content::{Content, SECTOR, pieces};
-use super::durable::Changed;
+use super::durable::DurableChanges;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
 use crate::draw::{below, chance};
@@ -17,7 +17,7 @@ use crate::host::Host;
 
 /// Purposes of a disk's random streams.
 #[derive(Clone, Copy)]
-pub(super) enum Lot {
+pub(super) enum RngStream {
     Sync,
     Read,
     Write,
@@ -31,7 +31,7 @@ pub(super) enum Lot {
 }
 
 /// Number of random streams.
-const LOTS: usize = Lot::Crash as usize + 1;
+const LOTS: usize = RngStream::Crash as usize + 1;
 
 /// A host's disk.
 pub(crate) struct DiskState {
@@ -49,8 +49,8 @@ pub(crate) struct DiskState {
     /// Name changes that are not durable yet, in order.
     pub(super) renames: Vec<NameChange>,
     pub(super) renames_made: u64,
-    pub(super) changed: Changed,
-    lots: [Option<ChaCha8Rng>; LOTS],
+    pub(super) changed: DurableChanges,
+    rng_streams: [Option<ChaCha8Rng>; LOTS],
 }
 
 /// A file, independent of its names.
@@ -88,15 +88,15 @@ pub(super) struct NameChange {
     /// Number in the order of creation.
     pub number: u64,
     pub inode: u64,
-    /// The old name; none for a new file.
+    /// The old name; `None` for a new file.
     pub from: Option<String>,
-    /// The new name; none for a removed file.
+    /// The new name; `None` for a removed file.
     pub to: Option<String>,
 }
 
 impl NameChange {
-    /// Returns true if a sync of `folder` makes the change durable. A change in two folders becomes durable with a sync
-    /// of either one, since file systems with a journal write it at once.
+    /// Returns true if a sync of `folder` makes the change durable. A change in two directories becomes durable with a
+    /// sync of either one, since file systems with a journal write it at once.
     fn is_in(&self, folder: &str) -> bool {
         [&self.from, &self.to]
             .into_iter()
@@ -104,7 +104,7 @@ impl NameChange {
             .any(|path| folder_of(path) == folder)
     }
 
-    /// Returns the folder to whose order of changes it belongs.
+    /// Returns the directory whose sequence of changes includes this one.
     pub(super) fn folder(&self) -> &str {
         folder_of(self.to.as_ref().or(self.from.as_ref()).map_or("", String::as_str))
     }
@@ -123,7 +123,7 @@ impl NameChange {
 
 /// Outcomes of a sync.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SyncEnd {
+pub(super) enum SyncOutcome {
     Done,
     Lied,
     Failed,
@@ -143,20 +143,20 @@ impl DiskState {
             durable: BTreeMap::new(),
             renames: Vec::new(),
             renames_made: 0,
-            lots: Default::default(),
-            changed: Changed::default(),
+            rng_streams: Default::default(),
+            changed: DurableChanges::default(),
         }
     }
 
     /// Replaces the seed of all random streams.
     pub(crate) fn reseed(&mut self, seed: u64) {
         self.seed = seed;
-        self.lots = Default::default();
+        self.rng_streams = Default::default();
     }
 
-    pub(super) fn lot(&mut self, lot: Lot) -> &mut ChaCha8Rng {
+    pub(super) fn rng(&mut self, lot: RngStream) -> &mut ChaCha8Rng {
         let (seed, host) = (self.seed, self.host.number());
-        self.lots[lot as usize].get_or_insert_with(|| {
+        self.rng_streams[lot as usize].get_or_insert_with(|| {
             let stream = Stream {
                 purpose: Purpose::Disk,
                 a: host,
@@ -214,8 +214,8 @@ impl DiskState {
         Ok(())
     }
 
-    /// Creates a folder. Folders are durable at once, since the [`Disk`](tribunal_env::Disk) interface cannot sync
-    /// them.
+    /// Creates a directory. Directories are durable at once, since the [`Disk`](tribunal_env::Disk) interface cannot
+    /// sync them.
     pub(super) fn create_dir(&mut self, path: &str) -> io::Result<()> {
         self.fails_to_write()?;
         for (end, _) in path.match_indices('/') {
@@ -237,17 +237,17 @@ impl DiskState {
 
     pub(super) fn read(&mut self, number: u64, offset: u64, length: usize) -> io::Result<Bytes> {
         let settings = self.settings;
-        let fails = chance(self.lot(Lot::ReadError), settings.read_errors);
-        let rots = chance(self.lot(Lot::Rot), settings.bit_rot);
-        let breaks = chance(self.lot(Lot::Latent), settings.latent_sector_errors);
+        let fails = chance(self.rng(RngStream::ReadError), settings.read_errors);
+        let rots = chance(self.rng(RngStream::Rot), settings.bit_rot);
+        let breaks = chance(self.rng(RngStream::Latent), settings.latent_sector_errors);
         let inode = self.inode(number)?;
         let there = inode.seen.len().saturating_sub(offset).min(length as u64);
         if rots && there > 0 {
-            let word = below(self.lot(Lot::Rot), there * 8);
+            let word = below(self.rng(RngStream::Rot), there * 8);
             self.flip(number, offset + word / 8, (word % 8) as u8)?;
         }
         if breaks && there > 0 {
-            let byte = offset + below(self.lot(Lot::Latent), there);
+            let byte = offset + below(self.rng(RngStream::Latent), there);
             self.inode(number)?.unreadable.insert(byte / SECTOR);
         }
         let inode = self.inode(number)?;
@@ -286,69 +286,71 @@ impl DiskState {
     }
 
     /// Draws the duration and the outcome of a sync that begins.
-    pub(super) fn draw_sync(&mut self) -> (u64, SyncEnd) {
+    pub(super) fn draw_sync(&mut self) -> (u64, SyncOutcome) {
         let settings = self.settings;
-        let delay = settings.sync.draw(self.lot(Lot::Sync));
-        let fails = chance(self.lot(Lot::SyncError), settings.sync_errors);
-        let lies = chance(self.lot(Lot::Lie), settings.lying_syncs);
+        let delay = settings.sync.draw(self.rng(RngStream::Sync));
+        let fails = chance(self.rng(RngStream::SyncError), settings.sync_errors);
+        let lies = chance(self.rng(RngStream::Lie), settings.lying_syncs);
         let end = match (fails, lies) {
-            (true, _) => SyncEnd::Failed,
-            (false, true) => SyncEnd::Lied,
-            (false, false) => SyncEnd::Done,
+            (true, _) => SyncOutcome::Failed,
+            (false, true) => SyncOutcome::Lied,
+            (false, false) => SyncOutcome::Done,
         };
         (delay, end)
     }
 
     pub(super) fn draw_read(&mut self) -> u64 {
         let delay = self.settings.read;
-        delay.draw(self.lot(Lot::Read))
+        delay.draw(self.rng(RngStream::Read))
     }
 
     pub(super) fn draw_write(&mut self) -> u64 {
         let delay = self.settings.write;
-        delay.draw(self.lot(Lot::Write))
+        delay.draw(self.rng(RngStream::Write))
     }
 
-    /// Ends a sync of a file, which covers the changes before number `upto`.
-    pub(super) fn end_sync(&mut self, number: u64, upto: u64, end: SyncEnd) -> io::Result<()> {
+    /// Completes a sync of a file. It covers the changes with a sequence number below `upto`.
+    pub(super) fn end_sync(&mut self, number: u64, upto: u64, end: SyncOutcome) -> io::Result<()> {
         self.count_sync(end);
         let mut kept = Vec::new();
-        if end == SyncEnd::Failed {
+        if end == SyncOutcome::Failed {
             let count = self
                 .inode(number)?
                 .unsynced
                 .iter()
                 .filter(|(change, _)| *change < upto)
                 .count();
-            kept = (0..count).map(|_| chance(self.lot(Lot::SyncError), 0.5)).collect();
+            kept = (0..count)
+                .map(|_| chance(self.rng(RngStream::SyncError), 0.5))
+                .collect();
         }
         match end {
-            SyncEnd::Done => self.changed.synced += 1,
-            SyncEnd::Failed => self.changed.otherwise += 1,
-            SyncEnd::Lied => {}
+            SyncOutcome::Done => self.changed.synced += 1,
+            SyncOutcome::Failed => self.changed.otherwise += 1,
+            SyncOutcome::Lied => {}
         }
         let inode = self.inode(number)?;
-        if end == SyncEnd::Lied {
+        if end == SyncOutcome::Lied {
             return Ok(());
         }
         let rest = inode.unsynced.iter().position(|(change, _)| *change >= upto);
         let rest = rest.unwrap_or(inode.unsynced.len());
         let durable = Arc::make_mut(&mut inode.durable);
         for (index, (_, change)) in inode.unsynced.drain(..rest).enumerate() {
-            if kept.get(index).copied().unwrap_or(end == SyncEnd::Done) {
+            if kept.get(index).copied().unwrap_or(end == SyncOutcome::Done) {
                 change.apply(durable);
             }
         }
-        if end == SyncEnd::Failed { Err(eio()) } else { Ok(()) }
+        if end == SyncOutcome::Failed { Err(eio()) } else { Ok(()) }
     }
 
-    /// Ends a sync of a folder, which covers the name changes before number `upto`.
-    pub(super) fn end_sync_dir(&mut self, folder: &str, upto: u64, end: SyncEnd) -> io::Result<()> {
+    /// Completes a sync of a directory. It covers the name changes with a sequence number below `upto`.
+    pub(super) fn end_sync_dir(&mut self, folder: &str, upto: u64, end: SyncOutcome) -> io::Result<()> {
         self.count_sync(end);
         match end {
-            SyncEnd::Lied => return Ok(()),
-            SyncEnd::Failed => return Err(eio()),
-            SyncEnd::Done => {}
+            SyncOutcome::Lied => return Ok(()),
+            SyncOutcome::Failed => return Err(eio()),
+            SyncOutcome::Done => {}
         }
         let mut left = Vec::new();
         for change in std::mem::take(&mut self.renames) {
@@ -379,11 +381,11 @@ impl DiskState {
         }
     }
 
-    fn count_sync(&mut self, end: SyncEnd) {
+    fn count_sync(&mut self, end: SyncOutcome) {
         match end {
-            SyncEnd::Done => self.counters.syncs += 1,
-            SyncEnd::Lied => self.counters.lying_syncs += 1,
-            SyncEnd::Failed => self.counters.sync_errors += 1,
+            SyncOutcome::Done => self.counters.syncs += 1,
+            SyncOutcome::Lied => self.counters.lying_syncs += 1,
+            SyncOutcome::Failed => self.counters.sync_errors += 1,
         }
     }
 
@@ -469,7 +471,7 @@ impl DiskState {
         self.renames.push(change);
     }
 
-    /// Drops a file that cannot be reached any more.
+    /// Drops a file that cannot be reached anymore.
     fn forget(&mut self, number: u64) {
         let is_open = self.inodes.get(&number).is_some_and(|inode| inode.opens > 0);
         let is_named = |names: &BTreeMap<String, u64>| names.values().any(|named| *named == number);
@@ -489,7 +491,7 @@ impl DiskState {
 
     fn fails_to_write(&mut self) -> io::Result<()> {
         let probability = self.settings.write_errors;
-        if chance(self.lot(Lot::WriteError), probability) {
+        if chance(self.rng(RngStream::WriteError), probability) {
             self.counters.write_errors += 1;
             return Err(eio());
         }

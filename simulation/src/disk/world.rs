@@ -3,10 +3,10 @@
 use tribunal_history::NodeId;
 
 use super::content::SECTOR;
-use super::durable::Durable;
+use super::durable::DurableView;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
-use super::state::{DiskState, Lot};
+use super::state::{DiskState, RngStream};
 use crate::draw::below;
 use crate::executor::trace::Kind;
 use crate::host::Host;
@@ -18,7 +18,7 @@ impl World {
         self.with_disk(node, |disk| disk.settings)
     }
 
-    /// Changes the settings of a node's disk. A sync that has begun ends as it was drawn.
+    /// Changes the settings of a node's disk. A sync that is in progress keeps its duration and outcome.
     pub fn set_disk(&self, node: NodeId, settings: DiskSettings) {
         self.with_disk(node, |disk| disk.settings = settings);
     }
@@ -35,8 +35,8 @@ impl World {
 
     /// Passes the durable side of a node's disk to `read`, without copying it. The content is that of
     /// [`World::durable_image`].
-    pub fn with_durable<R>(&self, node: NodeId, read: impl FnOnce(&Durable<'_>) -> R) -> R {
-        self.with_disk(node, |disk| read(&Durable::new(disk)))
+    pub fn with_durable<R>(&self, node: NodeId, read: impl FnOnce(&DurableView<'_>) -> R) -> R {
+        self.with_disk(node, |disk| read(&DurableView::new(disk)))
     }
 
     /// Returns the content of a disk as its node sees it, including unsynced writes.
@@ -59,9 +59,9 @@ impl World {
         self.kernel
             .trace(Kind::Disk, Host::Node(node).number(), sectors, b"rot");
         self.with_disk(node, |disk| {
-            let drawn = draw_sectors(disk, Lot::Rot, path_start, sectors);
+            let drawn = draw_sectors(disk, RngStream::Rot, path_start, sectors);
             for (inode, sector) in drawn.chosen {
-                let word = below(disk.lot(Lot::Rot), SECTOR * 8);
+                let word = below(disk.rng(RngStream::Rot), SECTOR * 8);
                 // The file was just listed, so it exists.
                 let _ = disk.flip(inode, sector * SECTOR + word / 8, (word % 8) as u8);
             }
@@ -82,7 +82,7 @@ impl World {
         self.kernel
             .trace(Kind::Disk, Host::Node(node).number(), sectors, b"break sectors");
         self.with_disk(node, |disk| {
-            let drawn = draw_sectors(disk, Lot::Latent, path_start, sectors);
+            let drawn = draw_sectors(disk, RngStream::Latent, path_start, sectors);
             for (number, sector) in drawn.chosen {
                 if let Ok(inode) = disk.inode(number) {
                     inode.unreadable.insert(sector);
@@ -103,7 +103,7 @@ struct Drawn {
     chosen: Vec<(u64, u64)>,
 }
 
-fn draw_sectors(disk: &mut DiskState, lot: Lot, path_start: &str, count: u64) -> Drawn {
+fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u64) -> Drawn {
     let mut all: Vec<(u64, u64)> = Vec::new();
     for (path, number) in &disk.seen {
         if let Some(inode) = disk.inodes.get(number).filter(|_| path.starts_with(path_start)) {
@@ -113,7 +113,7 @@ fn draw_sectors(disk: &mut DiskState, lot: Lot, path_start: &str, count: u64) ->
     let among = all.len() as u64;
     let mut chosen = Vec::new();
     for _ in 0..count.min(among) {
-        let index = below(disk.lot(lot), all.len() as u64);
+        let index = below(disk.rng(lot), all.len() as u64);
         chosen.push(all.swap_remove(index as usize));
     }
     Drawn { among, chosen }

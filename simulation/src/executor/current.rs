@@ -12,19 +12,19 @@ thread_local! {
 }
 
 /// A guard: while it exists, static functions act in this simulation.
-pub(crate) struct Entered {
+pub(crate) struct EnterGuard {
     before: Option<Arc<Kernel>>,
     owner: Owner,
 }
 
-pub(crate) fn enter(kernel: &Arc<Kernel>) -> Entered {
-    Entered {
+pub(crate) fn enter(kernel: &Arc<Kernel>) -> EnterGuard {
+    EnterGuard {
         before: KERNEL.replace(Some(Arc::clone(kernel))),
         owner: OWNER.replace(Owner::HARNESS),
     }
 }
 
-impl Drop for Entered {
+impl Drop for EnterGuard {
     fn drop(&mut self) {
         OWNER.set(self.owner);
         KERNEL.set(self.before.take());
@@ -32,7 +32,7 @@ impl Drop for Entered {
 }
 
 /// Runs `work` with `owner` as the current owner.
-pub(crate) fn acting<T>(owner: Owner, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_owner<T>(owner: Owner, work: impl FnOnce() -> T) -> T {
     struct Restore(Owner);
     impl Drop for Restore {
         fn drop(&mut self) {

@@ -43,7 +43,7 @@ pub enum FindingKind {
     },
     /// A task was woken by another thread, which no seed controls.
     ForeignWake,
-    /// A node that was being killed, or a remainder of it, tried to act. A real crash runs no `Drop`.
+    /// Code of a crashed node, such as a destructor, tried to act. A real crash runs no `Drop`.
     ActsAfterDeath {
         /// The attempted action.
         what: &'static str,
@@ -72,7 +72,7 @@ impl fmt::Display for Finding {
 
 /// Data that the hook kept of a panic.
 #[derive(Default)]
-pub(super) struct Caught {
+pub(super) struct CaughtPanic {
     pub message: String,
     pub location: String,
     pub backtrace: String,
@@ -80,7 +80,7 @@ pub(super) struct Caught {
 
 thread_local! {
     static CATCHING: Cell<bool> = const { Cell::new(false) };
-    static CAUGHT: RefCell<Option<Caught>> = const { RefCell::new(None) };
+    static CAUGHT: RefCell<Option<CaughtPanic>> = const { RefCell::new(None) };
 }
 
 /// Installs the hook, once per process.
@@ -96,7 +96,7 @@ pub(super) fn install_hook() {
             let message = info.payload_as_str().unwrap_or("a value that is no text").to_owned();
             let location = info.location().map(ToString::to_string).unwrap_or_default();
             let backtrace = Backtrace::force_capture().to_string();
-            CAUGHT.set(Some(Caught {
+            CAUGHT.set(Some(CaughtPanic {
                 message,
                 location,
                 backtrace,
@@ -106,28 +106,28 @@ pub(super) fn install_hook() {
 }
 
 /// Outcome of code that may panic.
-pub(super) enum Tried<T> {
+pub(super) enum CatchOutcome<T> {
     Done(T),
-    Panicked(Caught),
+    Panicked(CaughtPanic),
     /// It requested a crash at this point, see [`crash_here`].
     Crashed,
 }
 
 /// Runs code that may panic, and catches its panics.
-pub(super) fn attempt<T>(work: impl FnOnce() -> T) -> Tried<T> {
+pub(super) fn catch_panic<T>(work: impl FnOnce() -> T) -> CatchOutcome<T> {
     let before = CATCHING.replace(true);
     let result = panic::catch_unwind(panic::AssertUnwindSafe(work));
     CATCHING.set(before);
     match result {
-        Ok(value) => Tried::Done(value),
-        Err(payload) if payload.is::<CrashHere>() => Tried::Crashed,
-        Err(_) => Tried::Panicked(CAUGHT.take().unwrap_or_default()),
+        Ok(value) => CatchOutcome::Done(value),
+        Err(payload) if payload.is::<CrashHere>() => CatchOutcome::Crashed,
+        Err(_) => CatchOutcome::Panicked(CAUGHT.take().unwrap_or_default()),
     }
 }
 
 struct CrashHere;
 
-/// Leaves the running task for ever; the executor then ends the incarnation of its node. Runs no panic hook.
+/// Unwinds the running task; the executor then ends the incarnation of its node. Runs no panic hook.
 pub(super) fn crash_here() -> ! {
     panic::resume_unwind(Box::new(CrashHere))
 }
@@ -139,14 +139,14 @@ mod tests {
     #[test]
     fn a_panic_is_caught_with_its_words_and_place() {
         install_hook();
-        let tried = attempt(|| -> u32 { panic!("no {}", "quorum") });
-        let Tried::Panicked(caught) = tried else {
+        let tried = catch_panic(|| -> u32 { panic!("no {}", "quorum") });
+        let CatchOutcome::Panicked(caught) = tried else {
             panic!("it did not panic")
         };
         assert_eq!(caught.message, "no quorum");
         assert!(caught.location.contains("finding.rs"), "{}", caught.location);
         assert!(!caught.backtrace.is_empty());
-        assert!(matches!(attempt(|| 7), Tried::Done(7)));
-        assert!(matches!(attempt(|| crash_here()), Tried::<()>::Crashed));
+        assert!(matches!(catch_panic(|| 7), CatchOutcome::Done(7)));
+        assert!(matches!(catch_panic(|| crash_here()), CatchOutcome::<()>::Crashed));
     }
 }

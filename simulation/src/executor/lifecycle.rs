@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use super::finding::crash_here;
-use super::task::{Key, Task, TaskFuture};
+use super::task::{Task, TaskFuture, TaskKey};
 use super::trace::Kind;
 use super::{Kernel, enter};
-use crate::clock::Dial;
+use crate::clock::HostClock;
 use crate::crash::Crash;
 use crate::host::{Host, Owner};
 
@@ -22,36 +22,36 @@ pub(crate) type Program = Arc<dyn Fn(u32) -> TaskFuture + Send + Sync>;
 pub(crate) struct Lifecycle {
     pub is_alive: bool,
     pub incarnation: u32,
-    pub dial: Dial,
-    /// Tasks that are due while the host is paused; none while it runs.
-    pub(super) stopped: Option<Vec<Key>>,
+    pub host_clock: HostClock,
+    /// The tasks that became ready while the host was paused, or `None` if it is not paused.
+    pub(super) stopped: Option<Vec<TaskKey>>,
     pub(super) program: Option<Program>,
-    armed: Option<Armed>,
+    armed: Option<ScheduledCrash>,
     /// Number of random streams that it requested without a label.
     pub streams: u64,
     ends: Vec<Waker>,
 }
 
 /// A scheduled crash.
-struct Armed {
+struct ScheduledCrash {
     crash: Crash,
-    moment: Moment,
+    moment: CrashTrigger,
 }
 
-enum Moment {
-    /// After this many more polls of the host's tasks.
+enum CrashTrigger {
+    /// After this manymore polls of the host's tasks.
     Polls(u64),
-    /// At a named point, after this many more passes.
+    /// At a named point, after this manymore passes.
     Point { point: &'static str, passes: u64 },
 }
 
 impl Lifecycle {
     /// Creates a running host without a program.
-    pub(crate) fn begun() -> Self {
+    pub(crate) fn running() -> Self {
         Self {
             is_alive: true,
             incarnation: 0,
-            dial: Dial::default(),
+            host_clock: HostClock::default(),
             stopped: None,
             program: None,
             armed: None,
@@ -61,22 +61,22 @@ impl Lifecycle {
     }
 
     /// Creates a host that waits for its program.
-    pub(crate) fn unborn() -> Self {
+    pub(crate) fn not_booted() -> Self {
         Self {
             is_alive: false,
-            ..Self::begun()
+            ..Self::running()
         }
     }
 
     /// Returns true if the host crashes before this poll; otherwise counts the poll.
     pub(super) fn crashes_before_this_poll(&mut self) -> bool {
         match &mut self.armed {
-            Some(Armed {
-                moment: Moment::Polls(0),
+            Some(ScheduledCrash {
+                moment: CrashTrigger::Polls(0),
                 ..
             }) => true,
-            Some(Armed {
-                moment: Moment::Polls(polls),
+            Some(ScheduledCrash {
+                moment: CrashTrigger::Polls(polls),
                 ..
             }) => {
                 *polls -= 1;
@@ -114,7 +114,7 @@ impl Kernel {
     }
 
     /// Starts a host's program again after its incarnation has ended.
-    pub(crate) fn begin_again(self: &Arc<Self>, host: Host) -> bool {
+    pub(crate) fn restart(self: &Arc<Self>, host: Host) -> bool {
         let state = self.state();
         let Some(lifecycle) = state.lifecycles.get(host).filter(|lifecycle| !lifecycle.is_alive) else {
             return false;
@@ -161,10 +161,10 @@ impl Kernel {
         };
         lifecycle.is_alive = false;
         lifecycle.stopped = None;
-        // A crash at a point stays scheduled: only the recovery of the next incarnation may pass that point.
+        // Keep a crash that is scheduled at a fault point, because some points are reached only during recovery.
         lifecycle
             .armed
-            .take_if(|armed| matches!(armed.moment, Moment::Polls(_)));
+            .take_if(|armed| matches!(armed.moment, CrashTrigger::Polls(_)));
         let ends = std::mem::take(&mut lifecycle.ends);
         let mut tasks: Vec<Task> = Vec::new();
         for (index, slot) in state.slots.iter_mut().enumerate() {
@@ -183,7 +183,7 @@ impl Kernel {
         drop(guard);
         // This may be called outside of any run.
         let _entered = enter(self);
-        self.aftermath(owner, crash);
+        self.apply_crash_effects(owner, crash);
         for task in tasks {
             self.drop_of(owner, task);
         }
@@ -193,12 +193,12 @@ impl Kernel {
         true
     }
 
-    /// Ends an incarnation, and leaves the running task if it belongs to it.
+    /// Ends an incarnation. If the running task belongs to it, this unwinds that task and does not return.
     pub(crate) fn end_now(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
-        let is_suicide = self.alive(host) == Some(super::owner());
+        let is_own_task = self.alive(host) == Some(super::owner());
         let has_ended = self.end(host, crash);
         // Unwinding twice at once would abort the process.
-        if has_ended && is_suicide && !std::thread::panicking() {
+        if has_ended && is_own_task && !std::thread::panicking() {
             crash_here();
         }
         has_ended
@@ -212,7 +212,7 @@ impl Kernel {
     }
 
     /// Ends an incarnation with the crash that was scheduled.
-    pub(super) fn crash_as_armed(self: &Arc<Self>, owner: Owner) {
+    pub(super) fn crash_as_scheduled(self: &Arc<Self>, owner: Owner) {
         let mut state = self.state();
         let lifecycle = state.lifecycles.get_mut(owner.host);
         let armed = lifecycle.and_then(|lifecycle| lifecycle.armed.take());
@@ -220,23 +220,23 @@ impl Kernel {
         self.end(owner.host, armed.map_or(Crash::PROCESS, |armed| armed.crash));
     }
 
-    /// Schedules a crash after this many more polls of the host's tasks: at any await point.
+    /// Schedules a crash after this manymore polls of the host's tasks: at any await point.
     pub(crate) fn arm_polls(&self, host: Host, polls: u64, crash: Crash) -> bool {
-        self.arm(host, crash, Moment::Polls(polls))
+        self.arm(host, crash, CrashTrigger::Polls(polls))
     }
 
     /// Schedules a crash at a point, in this incarnation or a later one; the first pass is number 0.
     pub(crate) fn arm_point(&self, host: Host, point: &'static str, passes: u64, crash: Crash) -> bool {
-        self.arm(host, crash, Moment::Point { point, passes })
+        self.arm(host, crash, CrashTrigger::Point { point, passes })
     }
 
-    fn arm(&self, host: Host, crash: Crash, moment: Moment) -> bool {
+    fn arm(&self, host: Host, crash: Crash, moment: CrashTrigger) -> bool {
         let mut state = self.state();
-        let outlives = matches!(moment, Moment::Point { .. });
+        let outlives = matches!(moment, CrashTrigger::Point { .. });
         let lifecycle = state.lifecycles.get_mut(host);
         let lifecycle = lifecycle.filter(|lifecycle| lifecycle.is_alive || outlives);
         lifecycle.is_some_and(|lifecycle| {
-            lifecycle.armed = Some(Armed { crash, moment });
+            lifecycle.armed = Some(ScheduledCrash { crash, moment });
             true
         })
     }
@@ -254,8 +254,8 @@ impl Kernel {
         let is_running = super::owner() == owner && state.is_alive(owner) && !std::thread::panicking();
         let lifecycle = state.lifecycles.get_mut(owner.host).filter(|_| is_running);
         let armed = lifecycle.and_then(|lifecycle| lifecycle.armed.as_mut());
-        if let Some(Armed {
-            moment: Moment::Point { point, passes },
+        if let Some(ScheduledCrash {
+            moment: CrashTrigger::Point { point, passes },
             ..
         }) = armed
             && *point == passed
@@ -320,14 +320,14 @@ impl Kernel {
     }
 
     /// Changes a host's clock; its sleepers then check the time again.
-    pub(crate) fn turn_dial(&self, host: Host, change: impl FnOnce(&mut Dial, u64)) -> bool {
+    pub(crate) fn adjust_clock(&self, host: Host, change: impl FnOnce(&mut HostClock, u64)) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
         let Some(lifecycle) = state.lifecycles.get_mut(host) else {
             return false;
         };
-        change(&mut lifecycle.dial, state.now);
-        let shown = lifecycle.dial.monotonic(state.now);
+        change(&mut lifecycle.host_clock, state.now);
+        let shown = lifecycle.host_clock.monotonic(state.now);
         state.timers.recheck(host, state.now);
         state.trace.record(Kind::Clock, state.now, host.number(), shown, &[]);
         true
@@ -336,7 +336,7 @@ impl Kernel {
 
 impl Kernel {
     /// Applies the effects of a crash to network, evidence and disk.
-    fn aftermath(self: &Arc<Self>, owner: Owner, crash: Crash) {
+    fn apply_crash_effects(self: &Arc<Self>, owner: Owner, crash: Crash) {
         self.break_connections(owner, crash.is_silent);
         self.lose_evidence(owner);
         self.close_files(owner.host);

@@ -28,20 +28,20 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 
-pub(crate) use current::{acting, current, enter, owner, with_current};
+pub(crate) use current::{current, enter, owner, with_current, with_owner};
+use finding::{CatchOutcome, catch_panic, install_hook};
 pub use finding::{Finding, FindingKind};
-use finding::{Tried, attempt, install_hook};
 pub(crate) use lifecycle::Lifecycle;
-use task::{Alarm, Awake, Key, Ready, Slot, Task, TaskFuture};
-use timer::{Event, Timers};
+use task::{PolledTask, ReadyQueue, Slot, Task, TaskFuture, TaskKey, TaskWaker};
+use timer::{TimerAction, Timers};
 use trace::{Kind, Trace};
 
-use crate::buggify::Points;
-use crate::clock::Dial;
+use crate::buggify::FaultPoints;
+use crate::clock::HostClock;
 use crate::disk::DiskState;
 use crate::draw::below;
-use crate::evidence::Records;
-use crate::host::{ByHost, Host, Owner};
+use crate::evidence::EvidenceBuffer;
+use crate::host::{Host, HostMap, Owner};
 use crate::network::Network;
 
 /// Number of findings that are kept. Further ones are only counted, so that one broken loop does not fill the memory.
@@ -52,7 +52,7 @@ const FINDINGS_KEPT: usize = 100;
 pub struct Limits {
     /// Total number of polls.
     pub polls: u64,
-    /// Number of polls at one instant of virtual time; more means that tasks wake each other for ever.
+    /// Number of polls at one instant of virtual time; more means that tasks wake each other forever.
     pub polls_at_an_instant: u64,
 }
 
@@ -68,7 +68,7 @@ impl Default for Limits {
 
 /// Reason why a run ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Stopped {
+pub enum StopReason {
     /// The awaited future can never become ready.
     #[error("deadlock: nothing is ready and no timer is set")]
     Deadlock,
@@ -84,7 +84,7 @@ pub enum Stopped {
         /// The limit.
         polls: u64,
     },
-    /// Time does not pass, since tasks wake each other for ever.
+    /// Time does not pass, since tasks wake each other forever.
     #[error(
         "livelock: {polls} polls without any time passing; the last one was of {place}, of the task spawned at {spawned}"
     )]
@@ -101,12 +101,12 @@ pub enum Stopped {
 /// The executor of one simulation.
 pub(crate) struct Kernel {
     pub seed: u64,
-    ready: Arc<Ready>,
+    ready: Arc<ReadyQueue>,
     state: Mutex<State>,
-    pub points: Mutex<Points>,
+    pub points: Mutex<FaultPoints>,
     pub disks: Mutex<BTreeMap<Host, DiskState>>,
     pub network: Mutex<Network>,
-    pub evidence: Mutex<Records>,
+    pub evidence: Mutex<EvidenceBuffer>,
 }
 
 /// State of the executor, behind one lock.
@@ -118,7 +118,7 @@ pub(crate) struct State {
     free: Vec<u32>,
     spawned: u64,
     mains: u32,
-    pub lifecycles: ByHost<Lifecycle>,
+    pub lifecycles: HostMap<Lifecycle>,
     scheduling: ChaCha8Rng,
     pub trace: Trace,
     findings: Vec<Finding>,
@@ -141,11 +141,11 @@ fn scheduling(seed: u64) -> ChaCha8Rng {
 impl Kernel {
     pub(crate) fn new(seed: u64, limits: Limits, keep_trace: bool) -> Arc<Self> {
         install_hook();
-        let mut lifecycles = ByHost::new();
-        lifecycles.insert(Host::Harness, Lifecycle::begun());
+        let mut lifecycles = HostMap::new();
+        lifecycles.insert(Host::Harness, Lifecycle::running());
         Arc::new(Self {
             seed,
-            ready: Arc::new(Ready::new()),
+            ready: Arc::new(ReadyQueue::new()),
             state: Mutex::new(State {
                 now: 0,
                 timers: Timers::default(),
@@ -194,11 +194,11 @@ impl Kernel {
     }
 
     /// Reads a host's clock, given the true time.
-    pub(crate) fn with_dial<R>(&self, host: Host, read: impl FnOnce(&Dial, u64) -> R) -> R {
+    pub(crate) fn with_clock<R>(&self, host: Host, read: impl FnOnce(&HostClock, u64) -> R) -> R {
         let state = self.state();
         match state.lifecycles.get(host) {
-            Some(lifecycle) => read(&lifecycle.dial, state.now),
-            None => read(&Dial::default(), state.now),
+            Some(lifecycle) => read(&lifecycle.host_clock, state.now),
+            None => read(&HostClock::default(), state.now),
         }
     }
 
@@ -228,11 +228,11 @@ impl Kernel {
         let number = state.spawned;
         let slot = &mut state.slots[index as usize];
         slot.generation = slot.generation.wrapping_add(1);
-        let key = Key {
+        let key = TaskKey {
             index,
             generation: slot.generation,
         };
-        let alarm = Arc::new(Alarm {
+        let alarm = Arc::new(TaskWaker {
             key,
             ready: Arc::clone(&self.ready),
             queued: AtomicBool::new(true),
@@ -240,7 +240,7 @@ impl Kernel {
         slot.task = Some(Task {
             number,
             owner,
-            awake: Some(Awake {
+            awake: Some(PolledTask {
                 future,
                 waker: Waker::from(Arc::clone(&alarm)),
             }),
@@ -259,7 +259,7 @@ impl Kernel {
         self: &Arc<Self>,
         mut main: Option<Pin<&mut dyn Future<Output = T>>>,
         until: u64,
-    ) -> Result<Option<T>, Stopped> {
+    ) -> Result<Option<T>, StopReason> {
         let _entered = enter(self);
         let main_alarm = main.is_some().then(|| self.wake_main());
         loop {
@@ -270,11 +270,11 @@ impl Kernel {
                 }
                 let is_deadlock = main.is_some() && self.state().timers.first().is_none_or(|at| at == u64::MAX);
                 if is_deadlock {
-                    return Err(Stopped::Deadlock);
+                    return Err(StopReason::Deadlock);
                 }
                 return Ok(None);
             };
-            if key.index != Key::MAIN {
+            if key.index != TaskKey::MAIN {
                 self.poll(key, state);
                 continue;
             }
@@ -292,17 +292,17 @@ impl Kernel {
         }
     }
 
-    /// Creates the alarm of the future that the harness awaits, and queues it for its first poll.
-    fn wake_main(&self) -> Arc<Alarm> {
+    /// Creates the waker of the future that the harness awaits, and queues the future for its first poll.
+    fn wake_main(&self) -> Arc<TaskWaker> {
         let mut state = self.state();
         state.mains = state.mains.wrapping_add(1);
-        let key = Key {
-            index: Key::MAIN,
+        let key = TaskKey {
+            index: TaskKey::MAIN,
             generation: state.mains,
         };
         drop(state);
         self.ready.push(key);
-        Arc::new(Alarm {
+        Arc::new(TaskWaker {
             key,
             ready: Arc::clone(&self.ready),
             queued: AtomicBool::new(true),
@@ -310,7 +310,7 @@ impl Kernel {
     }
 
     /// Draws the next task to poll, if one is ready. Also returns the lock that was taken for it.
-    fn draw_ready(&self) -> Result<Option<(Key, MutexGuard<'_, State>)>, Stopped> {
+    fn draw_ready(&self) -> Result<Option<(TaskKey, MutexGuard<'_, State>)>, StopReason> {
         let mut guard = self.state();
         let state = &mut *guard;
         let limits = state.limits;
@@ -322,15 +322,15 @@ impl Kernel {
             return Ok(None);
         };
         if state.polls >= limits.polls {
-            // It stays ready, in case the limit is raised.
+            // Keep the task ready, so that the run can continue with a higher limit.
             self.ready.push(key);
-            return Err(Stopped::Polls { polls: limits.polls });
+            return Err(StopReason::Polls { polls: limits.polls });
         }
         state.polls += 1;
         state.polls_at_this_instant += 1;
         if state.polls_at_this_instant > limits.polls_at_an_instant {
             let task = state.slots.get(key.index as usize).and_then(|slot| slot.task.as_ref());
-            return Err(Stopped::Livelock {
+            return Err(StopReason::Livelock {
                 polls: limits.polls_at_an_instant,
                 place: task.map_or(Host::Harness, |task| task.owner.host).to_string(),
                 spawned: task.map(|task| task.spawned.to_string()).unwrap_or_default(),
@@ -340,7 +340,7 @@ impl Kernel {
     }
 
     /// Polls a task, unless it is gone or its host is paused.
-    fn poll(self: &Arc<Self>, key: Key, mut guard: MutexGuard<'_, State>) {
+    fn poll(self: &Arc<Self>, key: TaskKey, mut guard: MutexGuard<'_, State>) {
         let state = &mut *guard;
         let slot = &mut state.slots[key.index as usize];
         let Some(task) = slot.task.as_mut().filter(|_| slot.generation == key.generation) else {
@@ -354,7 +354,7 @@ impl Kernel {
         }
         if lifecycle.crashes_before_this_poll() {
             drop(guard);
-            self.crash_as_armed(owner);
+            self.crash_as_scheduled(owner);
             return;
         }
         let mut awake = task.awake.take().expect("a ready task is not being polled");
@@ -365,18 +365,18 @@ impl Kernel {
             .record(Kind::Poll, state.now, number, owner.host.number(), &[]);
         drop(guard);
 
-        let tried = acting(owner, || {
-            attempt(|| awake.future.as_mut().poll(&mut Context::from_waker(&awake.waker)))
+        let tried = with_owner(owner, || {
+            catch_panic(|| awake.future.as_mut().poll(&mut Context::from_waker(&awake.waker)))
         });
         let is_done = match tried {
-            Tried::Done(poll) => poll.is_ready(),
-            Tried::Crashed => {
+            CatchOutcome::Done(poll) => poll.is_ready(),
+            CatchOutcome::Crashed => {
                 // The rest of the future is dropped with its node.
                 self.put_back(key, awake, false);
-                self.crash_as_armed(owner);
+                self.crash_as_scheduled(owner);
                 return;
             }
-            Tried::Panicked(caught) => {
+            CatchOutcome::Panicked(caught) => {
                 let mut state = self.state();
                 let now = state.now;
                 let text = format!("{} at {}", caught.message, caught.location);
@@ -396,14 +396,14 @@ impl Kernel {
                 true
             }
         };
-        acting(owner, || self.put_back(key, awake, is_done));
+        with_owner(owner, || self.put_back(key, awake, is_done));
         if is_done && is_program {
             self.exit(owner);
         }
     }
 
     /// Returns a future to its task, or drops it if the task is done or gone.
-    fn put_back(&self, key: Key, awake: Awake, is_done: bool) {
+    fn put_back(&self, key: TaskKey, awake: PolledTask, is_done: bool) {
         let mut state = self.state();
         let slot = &mut state.slots[key.index as usize];
         let mut leftover = (None, Some(awake));
@@ -425,7 +425,7 @@ impl Kernel {
     fn advance(self: &Arc<Self>, until: u64) -> bool {
         let mut state = self.state();
         let instant = match state.timers.first() {
-            // A timer at the end of time waits for a time that its clock will never show.
+            // A timer at `u64::MAX` has a deadline that its clock never reaches, so it must not fire.
             Some(at) if at <= until && at != u64::MAX => at.max(state.now),
             _ => {
                 if until != u64::MAX {
@@ -445,8 +445,8 @@ impl Kernel {
             state.trace.record(Kind::Timer, instant, number, 0, &[]);
             drop(state);
             match event {
-                Event::Wake(waker) => waker.wake(),
-                Event::Run(work) => acting(Owner::HARNESS, || work(self)),
+                TimerAction::Wake(waker) => waker.wake(),
+                TimerAction::Run(work) => with_owner(Owner::HARNESS, || work(self)),
             }
         }
     }
@@ -455,12 +455,12 @@ impl Kernel {
     pub(crate) fn after(&self, delay: u64, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         let mut state = self.state();
         let at = state.now.saturating_add(delay);
-        state.timers.insert(at, None, Event::Run(Box::new(work)));
+        state.timers.insert(at, None, TimerAction::Run(Box::new(work)));
     }
 
     /// Drops a value of `owner`. A `Drop` that panics is a finding and must not end the sweep.
     fn drop_of<T>(&self, owner: Owner, value: T) {
-        if let Tried::Panicked(caught) = acting(owner, || attempt(move || drop(value))) {
+        if let CatchOutcome::Panicked(caught) = with_owner(owner, || catch_panic(move || drop(value))) {
             let kind = FindingKind::Panic {
                 message: caught.message,
                 location: caught.location,
@@ -478,7 +478,7 @@ impl Kernel {
     }
 
     /// Adds a finding about an action of an incarnation that has ended.
-    pub(crate) fn find_act_after_death(&self, owner: Owner, what: &'static str) {
+    pub(crate) fn report_action_after_crash(&self, owner: Owner, what: &'static str) {
         self.state().find(owner, 0, FindingKind::ActsAfterDeath { what });
     }
 
@@ -494,7 +494,7 @@ impl Kernel {
         self.state().polls
     }
 
-    /// Drops all tasks and timers. They may hold this kernel, and would then keep it for ever.
+    /// Drops all tasks and timers. They may hold this kernel, and would then keep it forever.
     pub(crate) fn tear_down(self: &Arc<Self>) {
         let _entered = enter(self);
         loop {
@@ -512,7 +512,7 @@ impl Kernel {
                 .collect();
             drop(state);
             self.ready.clear();
-            self.silence();
+            self.drop_listener();
             if tasks.is_empty() && timers.is_empty() && programs.is_empty() && services.is_empty() {
                 lock(&self.disks).clear();
                 return;

@@ -16,12 +16,12 @@ pub(super) type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Identifies a task: slots are reused, generations are not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Key {
+pub(super) struct TaskKey {
     pub index: u32,
     pub generation: u32,
 }
 
-impl Key {
+impl TaskKey {
     /// Index of the future that the harness awaits.
     pub(super) const MAIN: u32 = u32::MAX;
 }
@@ -38,27 +38,27 @@ pub(super) struct Task {
     pub number: u64,
     pub owner: Owner,
     /// None during a poll.
-    pub awake: Option<Awake>,
-    pub alarm: Arc<Alarm>,
+    pub awake: Option<PolledTask>,
+    pub alarm: Arc<TaskWaker>,
     pub spawned: &'static Location<'static>,
-    /// True if its end is the end of the host's incarnation.
+    /// True for the host's main task. The incarnation ends when this task does.
     pub is_program: bool,
 }
 
 /// The part of a task that is taken out for a poll.
-pub(super) struct Awake {
+pub(super) struct PolledTask {
     pub future: TaskFuture,
     pub waker: Waker,
 }
 
 /// The tasks that are ready to be polled.
-pub(super) struct Ready {
+pub(super) struct ReadyQueue {
     thread: ThreadId,
-    keys: Mutex<Vec<Key>>,
+    keys: Mutex<Vec<TaskKey>>,
     foreign_wakes: AtomicBool,
 }
 
-impl Ready {
+impl ReadyQueue {
     /// Creates a queue for the calling thread.
     pub(super) fn new() -> Self {
         Self {
@@ -68,13 +68,13 @@ impl Ready {
         }
     }
 
-    pub(super) fn push(&self, key: Key) {
+    pub(super) fn push(&self, key: TaskKey) {
         lock(&self.keys).push(key);
     }
 
     /// Takes the key at the index that `draw` returns for the number of keys; the last key moves there. `None` if there
     /// are no keys.
-    pub(super) fn take(&self, draw: impl FnOnce(usize) -> usize) -> Option<Key> {
+    pub(super) fn take(&self, draw: impl FnOnce(usize) -> usize) -> Option<TaskKey> {
         let mut keys = lock(&self.keys);
         if keys.is_empty() {
             return None;
@@ -94,14 +94,14 @@ impl Ready {
 }
 
 /// The waker of a task.
-pub(super) struct Alarm {
-    pub key: Key,
-    pub ready: Arc<Ready>,
+pub(super) struct TaskWaker {
+    pub key: TaskKey,
+    pub ready: Arc<ReadyQueue>,
     /// True if the task is in the queue.
     pub queued: AtomicBool,
 }
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         Self::wake_by_ref(&self);
     }

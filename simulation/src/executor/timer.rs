@@ -13,7 +13,7 @@ use crate::host::Host;
 pub(crate) type Work = Box<dyn FnOnce(&Arc<Kernel>) + Send>;
 
 /// Action of a timer.
-pub(crate) enum Event {
+pub(crate) enum TimerAction {
     /// Wakes a task.
     Wake(Waker),
     /// Runs work of the simulator itself, such as the arrival of a message.
@@ -24,9 +24,9 @@ pub(crate) enum Event {
 pub(crate) type TimerKey = (u64, u64);
 
 struct Timer {
-    /// The host on whose clock it depends; none for true time.
+    /// The host whose clock the timer follows, or `None` for true time.
     clock: Option<Host>,
-    event: Event,
+    event: TimerAction,
 }
 
 /// All timers, ordered by time and then by creation.
@@ -37,7 +37,7 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    pub(crate) fn insert(&mut self, at: u64, clock: Option<Host>, event: Event) -> TimerKey {
+    pub(crate) fn insert(&mut self, at: u64, clock: Option<Host>, event: TimerAction) -> TimerKey {
         self.count += 1;
         let key = (at, self.count);
         self.set.insert(key, Timer { clock, event });
@@ -45,12 +45,12 @@ impl Timers {
     }
 
     /// Removes a timer. The returned event must be dropped without a lock.
-    pub(crate) fn remove(&mut self, key: TimerKey) -> Option<Event> {
+    pub(crate) fn remove(&mut self, key: TimerKey) -> Option<TimerAction> {
         self.set.remove(&key).map(|timer| timer.event)
     }
 
     /// Removes all timers, and returns their events in order.
-    pub(super) fn take_all(&mut self) -> Vec<Event> {
+    pub(super) fn take_all(&mut self) -> Vec<TimerAction> {
         std::mem::take(&mut self.set)
             .into_values()
             .map(|timer| timer.event)
@@ -62,7 +62,7 @@ impl Timers {
     }
 
     /// Removes the first timer, if it is due.
-    pub(super) fn pop_until(&mut self, now: u64) -> Option<(u64, Event)> {
+    pub(super) fn pop_until(&mut self, now: u64) -> Option<(u64, TimerAction)> {
         let entry = self.set.first_entry().filter(|entry| entry.key().0 <= now)?;
         let ((_, number), timer) = entry.remove_entry();
         Some((number, timer.event))
@@ -86,7 +86,7 @@ impl Timers {
     /// Returns true if the timer is still set; it then wakes this task from now on.
     fn rearm(&mut self, key: TimerKey, waker: &Waker) -> bool {
         match self.set.get_mut(&key).map(|timer| &mut timer.event) {
-            Some(Event::Wake(old)) => {
+            Some(TimerAction::Wake(old)) => {
                 if !old.will_wake(waker) {
                     old.clone_from(waker);
                 }
@@ -124,12 +124,12 @@ impl Future for SimSleep {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let mut state = this.kernel.state();
-        let dial = state
+        let host_clock = state
             .lifecycles
             .get(this.host)
-            .map(|lifecycle| lifecycle.dial)
+            .map(|lifecycle| lifecycle.host_clock)
             .unwrap_or_default();
-        if dial.monotonic(state.now) >= this.deadline {
+        if host_clock.monotonic(state.now) >= this.deadline {
             let event = this.timer.take().and_then(|key| state.timers.remove(key));
             drop(state);
             drop(event);
@@ -142,8 +142,8 @@ impl Future for SimSleep {
         }
         // If the clock never shows the deadline, the timer is set to the end of time. Only a change of the clock can
         // then make it due, and that rechecks its sleepers.
-        let at = dial.true_time(this.deadline);
-        let event = Event::Wake(context.waker().clone());
+        let at = host_clock.true_time(this.deadline);
+        let event = TimerAction::Wake(context.waker().clone());
         this.timer = Some(state.timers.insert(at, Some(this.host), event));
         Poll::Pending
     }

@@ -14,20 +14,20 @@ use crate::executor::{Kernel, lock};
 use crate::host::{Host, Owner};
 use crate::runtime::spawn_for;
 
-type Answer = Result<Bytes, CallError>;
-type Receiver = <TokioOneshot as Oneshot>::Receiver<Answer>;
+type CallResult = Result<Bytes, CallError>;
+type Receiver = <TokioOneshot as Oneshot>::Receiver<CallResult>;
 
-/// A call, which exists until nobody waits for it and no copy of it is left.
+/// The state of a call. It is kept while the caller waits or a copy of the request is in transit.
 pub(super) struct Call {
     from: Host,
-    waiting: Option<TokioOneshotSender<Answer>>,
+    waiting: Option<TokioOneshotSender<CallResult>>,
     /// Number of requests in transit.
     copies: u32,
     /// The nodes that are executing it, once for each copy.
     executing: Vec<Owner>,
     /// Number of copies that were executed, at least in part.
     executions: u32,
-    /// True if the caller was told that the call is not executed, so no copy may be.
+    /// True if the caller received a refusal. No copy of the request may be executed after that.
     was_refused: bool,
 }
 
@@ -86,29 +86,29 @@ impl Network {
     }
 }
 
-/// Guard of a caller: when it is dropped, nobody waits for the response any more.
-struct Patience {
+/// Marks a call as canceled when the caller stops waiting for the response.
+struct CancelGuard {
     kernel: Arc<Kernel>,
     call: u64,
 }
 
-impl Drop for Patience {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         let waiting = lock(&self.kernel.network).with_call(self.call, |call| call.waiting.take());
         drop(waiting);
     }
 }
 
-/// Sends a response in any case: a handler that panicked was executed in part.
-struct Duty {
+/// Sends a response when dropped, even if the handler panicked after executing part of the request.
+struct ResponseGuard {
     kernel: Arc<Kernel>,
     owner: Owner,
     from: Host,
     call: u64,
-    answer: Option<Answer>,
+    answer: Option<CallResult>,
 }
 
-impl Drop for Duty {
+impl Drop for ResponseGuard {
     fn drop(&mut self) {
         if !self.kernel.state().is_alive(self.owner) {
             return;
@@ -139,9 +139,9 @@ impl Kernel {
         (to, member): (Host, MemberId),
         method: Method,
         body: Bytes,
-    ) -> Answer {
+    ) -> CallResult {
         let (call, answer) = lock(&self.network).new_call(from);
-        let _patience = Patience {
+        let _cancel_guard = CancelGuard {
             kernel: Arc::clone(self),
             call,
         };
@@ -157,8 +157,9 @@ impl Kernel {
             .unwrap_or_else(|_| Err(CallError::TimedOut("the network is gone".to_owned())))
     }
 
-    /// Handles a request that arrives. The host answers only as the member that is meant: a request may outlive its
-    /// member, and the next member on that host is not bound by the promises of the previous one.
+    /// Handles a request that arrives. The host responds only if it is still the member that the request addresses: a
+    /// request may outlive its member, and the next member on that host is not bound by the promises of the previous
+    /// one.
     pub(super) fn request(
         self: &Arc<Self>,
         (from, to): (Host, Host),
@@ -195,7 +196,7 @@ impl Kernel {
         match (says_no.flatten(), handler) {
             (Some(false), Some((owner, handler))) => {
                 let kernel = Arc::clone(self);
-                let duty = Duty {
+                let response_guard = ResponseGuard {
                     kernel,
                     owner,
                     from,
@@ -203,9 +204,9 @@ impl Kernel {
                     answer: None,
                 };
                 drop(spawn_for(self, owner, async move {
-                    let mut duty = duty;
+                    let mut response_guard = response_guard;
                     let answer = handler(from, method, body).await;
-                    duty.answer = Some(answer);
+                    response_guard.answer = Some(answer);
                 }));
             }
             (Some(true), _) => {
@@ -222,10 +223,10 @@ impl Kernel {
     }
 
     /// Handles a response that arrives.
-    pub(super) fn reply(&self, call: u64, answer: Answer) {
+    pub(super) fn reply(&self, call: u64, answer: CallResult) {
         let waiting = lock(&self.network).with_call(call, |call| {
             if matches!(answer, Err(CallError::Refused(_))) {
-                // A refusal by the handler applies to one copy, but another one was executed.
+                // The handler refused this copy, but another copy was executed, so the call must not count as refused.
                 if call.executions > 1 {
                     return None;
                 }

@@ -18,9 +18,8 @@ const RETRANSMISSION: u64 = 200_000_000;
 /// arrive when it is full are dropped. So a link is normal again soon after it stops being slow.
 const QUEUE_MAX: u64 = 1_000_000_000;
 
-/// Longest delay of a copy of a call, in nanoseconds: something on the way kept it, or sent it again. The limit is
-/// halved a random number of times, so that some copies meet the call itself, and others arrive when much has happened
-/// since.
+/// Longest delay of a copy of a call, in nanoseconds: it models a proxy that delays or resends a request. The limit is
+/// halved a random number of times, so that some copies arrive together with the original, and others much later.
 const COPY_LATE_MAX: u64 = 2_000_000_000;
 const COPY_HALVINGS: u64 = 8;
 
@@ -94,8 +93,8 @@ impl Packet {
 }
 
 /// Fate of a message that is sent.
-pub(super) enum Fate {
-    /// It arrives at the first time, and again at the second, if there is one.
+pub(super) enum Delivery {
+    /// The message arrives at the first time. A duplicate arrives at the second time, if there is one.
     Arrives(u64, Option<u64>),
     /// It never arrives.
     Lost,
@@ -110,7 +109,7 @@ pub(super) struct Link {
     /// Settings that replace the default ones.
     pub settings: Option<LinkSettings>,
     pub cut: Option<Cut>,
-    /// Messages that are held; none if the link holds none.
+    /// Messages that are held; `None` if the link holds none.
     pub held: Option<Vec<Packet>>,
     pub counters: LinkCounters,
     /// Streams that tried to send while the link was cut; they break when it heals.
@@ -124,7 +123,7 @@ pub(super) struct Link {
 }
 
 /// Returns the random streams of a link: delays, losses, copies, orders.
-fn lots(seed: u64, from: Host, to: Host) -> [ChaCha8Rng; 4] {
+fn rng_streams(seed: u64, from: Host, to: Host) -> [ChaCha8Rng; 4] {
     [0, 1, 2, 3].map(|kind: u64| {
         let stream = Stream {
             purpose: Purpose::Network,
@@ -137,7 +136,7 @@ fn lots(seed: u64, from: Host, to: Host) -> [ChaCha8Rng; 4] {
 
 impl Link {
     pub(super) fn new(seed: u64, from: Host, to: Host) -> Self {
-        let [delays, losses, copies, orders] = lots(seed, from, to);
+        let [delays, losses, copies, orders] = rng_streams(seed, from, to);
         Self {
             settings: None,
             cut: None,
@@ -155,11 +154,11 @@ impl Link {
 
     /// Replaces the random streams.
     pub(super) fn reseed(&mut self, seed: u64, from: Host, to: Host) {
-        [self.delays, self.losses, self.copies, self.orders] = lots(seed, from, to);
+        [self.delays, self.losses, self.copies, self.orders] = rng_streams(seed, from, to);
     }
 
     /// Draws the fate of a message that is sent now. The number of draws does not depend on the settings.
-    pub(super) fn send(&mut self, now: u64, usual: &LinkSettings, packet: &Packet, may_copy: bool) -> Fate {
+    pub(super) fn send(&mut self, now: u64, usual: &LinkSettings, packet: &Packet, may_copy: bool) -> Delivery {
         let settings = self.settings.unwrap_or(*usual);
         let delay = settings.delay.draw(&mut self.delays);
         let is_lost = chance(&mut self.losses, settings.loss);
@@ -174,12 +173,12 @@ impl Link {
             self.stop(packet);
             let is_new = matches!(packet, Packet::Request { .. } | Packet::Open { .. });
             return match cut {
-                Cut::Refusing if is_new => Fate::Refused(now.saturating_add(delay)),
-                _ => Fate::Lost,
+                Cut::Refusing if is_new => Delivery::Refused(now.saturating_add(delay)),
+                _ => Delivery::Lost,
             };
         }
         if self.held.is_some() {
-            return Fate::Withheld;
+            return Delivery::Withheld;
         }
         let is_ordered = packet.stream().is_some();
         let size = packet.body().len() as u64 + OVERHEAD;
@@ -190,7 +189,8 @@ impl Link {
         if !is_full {
             self.busy_until = self.busy_until.max(now).saturating_add(sending.min(QUEUE_MAX));
         }
-        // If sending takes longer than the queue allows, it shares the link: later calls do not wait for its end.
+        // A message that takes longer to send than the queue allows shares the bandwidth, so later calls do not wait
+        // for it.
         let rest = sending.saturating_sub(QUEUE_MAX);
         let mut at = self.busy_until.saturating_add(delay);
         if is_ordered {
@@ -199,7 +199,7 @@ impl Link {
         if is_lost || is_full {
             self.counters.lost += 1;
             if !is_ordered {
-                return Fate::Lost;
+                return Delivery::Lost;
             }
             at = at.saturating_add(RETRANSMISSION);
         }
@@ -217,7 +217,7 @@ impl Link {
         }
         let copy = is_copied && matches!(packet, Packet::Request { .. });
         self.counters.duplicated += u64::from(copy);
-        Fate::Arrives(at, copy.then(|| self.busy_until.saturating_add(copy_delay)))
+        Delivery::Arrives(at, copy.then(|| self.busy_until.saturating_add(copy_delay)))
     }
 
     /// Records a message that is stopped by a cut.

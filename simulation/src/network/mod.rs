@@ -28,22 +28,22 @@ use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
 use crate::host::{Host, Owner};
 use call::Call;
-use link::{Fate, Link, Packet};
+use link::{Delivery, Link, Packet};
 use stream::Pipe;
 
-pub use rule::Ruling;
+pub use rule::CallDecision;
 pub use settings::{Cut, LinkCounters, LinkSettings};
 pub use stream::SimStream;
 pub use transport::SimTransport;
 
 /// The future of a response.
-pub(crate) type Answering = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
 
 /// The future of a stream's handler.
-pub(crate) type Streaming = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-type Handler = Arc<dyn Fn(Host, Method, Bytes) -> Answering + Send + Sync>;
-type StreamHandler = Arc<dyn Fn(Host, Method, SimStream) -> Streaming + Send + Sync>;
+type Handler = Arc<dyn Fn(Host, Method, Bytes) -> ResponseFuture + Send + Sync>;
+type StreamHandler = Arc<dyn Fn(Host, Method, SimStream) -> StreamFuture + Send + Sync>;
 
 /// The handlers of a running node.
 pub(crate) struct Service {
@@ -57,14 +57,14 @@ pub(crate) struct Network {
     seed: u64,
     members: BTreeMap<MemberId, NodeId>,
     usual: LinkSettings,
-    /// Methods whose calls may arrive twice; none for all methods.
+    /// Methods whose calls may arrive twice; `None` for all methods.
     copied: Option<&'static [Method]>,
     links: BTreeMap<(Host, Host), Link>,
-    /// The rule that decides on calls, and those that it holds.
+    /// The harness's rule for passing, holding or refusing calls.
     rule: Option<rule::Rule>,
     ruled: Vec<(Host, Host, Packet)>,
     services: BTreeMap<Host, Service>,
-    /// Machines that are gone and do not even refuse calls.
+    /// Hosts that are powered off. Calls to them time out instead of being refused.
     silent: BTreeSet<Host>,
     calls: BTreeMap<u64, Call>,
     calls_made: u64,
@@ -125,7 +125,7 @@ impl Kernel {
 
     fn with_service(&self, owner: Owner, change: impl FnOnce(&mut Service)) {
         if !self.state().is_alive(owner) {
-            self.find_act_after_death(owner, "serve");
+            self.report_action_after_crash(owner, "serve");
             return;
         }
         let mut network = lock(&self.network);
@@ -173,36 +173,36 @@ impl Kernel {
         let now = self.now();
         let mut network = lock(&self.network);
         match network.rule(from, to, &packet) {
-            Ruling::Hold => {
+            CallDecision::Hold => {
                 network.ruled.push((from, to, packet));
                 return;
             }
-            Ruling::Refuse => {
+            CallDecision::Refuse => {
                 drop(network);
                 if let Packet::Request { call, .. } = packet {
                     self.after(0, move |kernel| kernel.refuse_here(call, "it is not its turn"));
                 }
                 return;
             }
-            Ruling::Pass => {}
+            CallDecision::Pass => {}
         }
         let may_copy = matches!((from, to), (Host::Node(_), Host::Node(_))) && network.may_copy(&packet);
         let usual = network.usual;
         let link = network.link(from, to);
         let fate = link.send(now, &usual, &packet, may_copy);
-        if matches!(fate, Fate::Withheld) {
+        if matches!(fate, Delivery::Withheld) {
             link.counters.held += 1;
             self.trace(Kind::Send, from.number(), to.number(), packet.body());
             link.held.get_or_insert_default().push(packet);
             return;
         }
-        if let (Packet::Request { call, .. }, Fate::Arrives(_, Some(_))) = (&packet, &fate) {
+        if let (Packet::Request { call, .. }, Delivery::Arrives(_, Some(_))) = (&packet, &fate) {
             network.add_copy(*call);
         }
         drop(network);
         match fate {
-            Fate::Withheld => unreachable!("it was returned above"),
-            Fate::Arrives(at, copy) => {
+            Delivery::Withheld => unreachable!("it was returned above"),
+            Delivery::Arrives(at, copy) => {
                 self.trace(Kind::Send, from.number(), to.number(), packet.body());
                 if let Some(at) = copy {
                     let packet = packet.clone();
@@ -210,8 +210,8 @@ impl Kernel {
                 }
                 self.after(at - now, move |kernel| kernel.arrive(from, to, packet));
             }
-            Fate::Lost => self.lose(from, to, &packet),
-            Fate::Refused(at) => {
+            Delivery::Lost => self.lose(from, to, &packet),
+            Delivery::Refused(at) => {
                 self.trace(Kind::Lose, from.number(), to.number(), packet.body());
                 self.after(at - now, move |kernel| match packet {
                     Packet::Request { call, .. } => kernel.refuse_here(call, "the link is cut"),

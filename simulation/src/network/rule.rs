@@ -13,7 +13,7 @@ use crate::world::World;
 
 /// Decision on a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ruling {
+pub enum CallDecision {
     /// The call is sent.
     Pass,
     /// The call waits until [`World::rule_again`] lets it pass.
@@ -22,21 +22,21 @@ pub enum Ruling {
     Refuse,
 }
 
-pub(super) type Rule = Arc<dyn Fn(Host, Host, Method) -> Ruling + Send + Sync>;
+pub(super) type Rule = Arc<dyn Fn(Host, Host, Method) -> CallDecision + Send + Sync>;
 
 impl Network {
     /// Returns the decision on a message; everything except calls passes.
-    pub(super) fn rule(&self, from: Host, to: Host, packet: &Packet) -> Ruling {
+    pub(super) fn rule(&self, from: Host, to: Host, packet: &Packet) -> CallDecision {
         match (&self.rule, packet) {
             (Some(rule), Packet::Request { method, .. }) => rule(from, to, method),
-            _ => Ruling::Pass,
+            _ => CallDecision::Pass,
         }
     }
 }
 
 impl World {
     /// Sets the rule that decides on each call, given caller, receiver and method. Responses always pass.
-    pub fn rule_calls(&self, rule: impl Fn(Host, Host, Method) -> Ruling + Send + Sync + 'static) {
+    pub fn rule_calls(&self, rule: impl Fn(Host, Host, Method) -> CallDecision + Send + Sync + 'static) {
         lock(&self.kernel.network).rule = Some(Arc::new(rule));
     }
 

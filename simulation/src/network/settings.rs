@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::draw::Delay;
 
-/// Behaviour of one direction between two hosts. Each probability has its own random stream, so that changing one does
+/// Behavior of one direction between two hosts. Each probability has its own random stream, so that changing one does
 /// not affect the others.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LinkSettings {
@@ -20,7 +20,7 @@ pub struct LinkSettings {
     pub reordering: f64,
     /// Longest additional delay of an overtaken call.
     pub reordering_max: Duration,
-    /// Bandwidth; none for no limit.
+    /// Bandwidth; `None` for no limit.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ impl Default for LinkSettings {
     }
 }
 
-/// Behaviour of a cut link. Messages in transit when it is cut do not arrive either.
+/// Behavior of a cut link. Messages in transit when it is cut do not arrive either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
     /// Messages are dropped without an error: callers wait until they give up.

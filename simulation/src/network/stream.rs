@@ -156,7 +156,7 @@ impl Kernel {
                 return Poll::Ready(Err(CallError::Refused("the stream is gone".to_owned())));
             };
             if let State::Broken(why) = pipe.ends[0].state {
-                // Before the stream is accepted, nobody has received a message of it.
+                // The receiver has seen no message before it accepts the stream, so this counts as a refusal.
                 return Poll::Ready(Err(CallError::Refused(why.to_owned())));
             }
             if pipe.is_accepted {
@@ -329,7 +329,7 @@ impl Drop for SimStream {
         end.is_gone = true;
         let says_so = !matches!(end.state, State::Broken(_));
         let other = network.end(self.stream, 1 - self.end).map(|end| {
-            // Nobody has accepted that end, and nobody will.
+            // An end that was not accepted yet never will be.
             end.is_gone |= end.owner.is_none();
             end.host
         });

@@ -25,7 +25,7 @@ pub struct SimTransport {
 impl SimTransport {
     fn route_to(&self, to: MemberId) -> Result<Host, CallError> {
         if !self.kernel.state().is_alive(self.owner) {
-            self.kernel.find_act_after_death(self.owner, "send");
+            self.kernel.report_action_after_crash(self.owner, "send");
             return Err(CallError::Refused("the process is gone".to_owned()));
         }
         let node = lock(&self.kernel.network).members.get(&to).copied();

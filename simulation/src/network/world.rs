@@ -21,7 +21,7 @@ impl World {
         lock(&self.kernel.network).members.remove(&member);
     }
 
-    /// Sets the default behaviour of links.
+    /// Sets the default behavior of links.
     pub fn set_links(&self, settings: LinkSettings) {
         lock(&self.kernel.network).usual = settings;
     }
@@ -33,12 +33,12 @@ impl World {
         lock(&self.kernel.network).copied = Some(methods);
     }
 
-    /// Returns the default behaviour of links.
+    /// Returns the default behavior of links.
     pub fn links(&self) -> LinkSettings {
         lock(&self.kernel.network).usual
     }
 
-    /// Sets the behaviour of one direction between two hosts; none for the default.
+    /// Sets the behavior of one direction between two hosts; `None` for the default.
     pub fn set_link(&self, from: Host, to: Host, settings: Option<LinkSettings>) {
         self.with_link(from, to, |link| link.settings = settings);
     }

@@ -44,13 +44,13 @@ struct Shared<T> {
 }
 
 /// Reports the result of a task in any case: if it is dropped without one, the task panicked or was killed.
-struct Promise<T> {
+struct ResultGuard<T> {
     kernel: Arc<Kernel>,
     owner: Owner,
     shared: Arc<Mutex<Shared<T>>>,
 }
 
-impl<T> Promise<T> {
+impl<T> ResultGuard<T> {
     fn settle(&self, result: Result<T, JoinError>) {
         let waiting = {
             let mut shared = lock(&self.shared);
@@ -65,9 +65,9 @@ impl<T> Promise<T> {
     }
 }
 
-impl<T> Drop for Promise<T> {
+impl<T> Drop for ResultGuard<T> {
     fn drop(&mut self) {
-        // Nobody has the handle, so nobody reads the result.
+        // The handle was dropped, so the result is not needed.
         if Arc::strong_count(&self.shared) == 1 {
             return;
         }
@@ -94,7 +94,7 @@ where
         result: None,
         waiting: None,
     }));
-    let promise = Promise {
+    let promise = ResultGuard {
         kernel: Arc::clone(kernel),
         owner,
         shared: Arc::clone(&shared),

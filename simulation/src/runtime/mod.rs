@@ -29,8 +29,8 @@ use crate::host::{Host, Owner};
 pub use join::{JoinError, JoinHandle};
 pub use watch::{SimWatch, SimWatchReceiver, SimWatchSender};
 
-/// The runtime. A value of it is a separate simulation without nodes, for tests of the runtime itself; the type acts in
-/// the running simulation.
+/// openraft's async runtime in virtual time. Its static functions act on the running simulation. An instance is a
+/// separate simulation without nodes, for tests of the runtime itself.
 pub struct SimRuntime {
     kernel: Arc<Kernel>,
 }
@@ -68,7 +68,7 @@ impl AsyncRuntime for SimRuntime {
 
     fn sleep(duration: Duration) -> SimSleep {
         let (kernel, owner) = current();
-        let now = kernel.with_dial(owner.host, |dial, now| dial.monotonic(now));
+        let now = kernel.with_clock(owner.host, |host_clock, now| host_clock.monotonic(now));
         SimSleep::until(kernel, owner.host, now.saturating_add(nanos(duration)))
     }
 
@@ -166,7 +166,7 @@ pub struct SimInstant(u64);
 impl Instant for SimInstant {
     fn now() -> Self {
         Self(with_current(|kernel, owner| {
-            kernel.with_dial(owner.host, |dial, now| dial.monotonic(now))
+            kernel.with_clock(owner.host, |host_clock, now| host_clock.monotonic(now))
         }))
     }
 }
@@ -231,13 +231,13 @@ pub struct Elapsed;
 
 /// Sleeps in true time, which does not depend on any node's clock; for the harness.
 pub(crate) fn sleep_true(kernel: &Arc<Kernel>, duration: Duration) -> SimSleep {
-    let now = kernel.with_dial(Host::Harness, |dial, now| dial.monotonic(now));
+    let now = kernel.with_clock(Host::Harness, |host_clock, now| host_clock.monotonic(now));
     SimSleep::until(Arc::clone(kernel), Host::Harness, now.saturating_add(nanos(duration)))
 }
 
 /// Adds a time limit to a future, by the clock of a host.
 pub(crate) fn timeout_for<F>(kernel: &Arc<Kernel>, host: Host, duration: Duration, future: F) -> Timeout<F> {
-    let now = kernel.with_dial(host, |dial, now| dial.monotonic(now));
+    let now = kernel.with_clock(host, |host_clock, now| host_clock.monotonic(now));
     Timeout {
         future: Box::pin(future),
         sleep: SimSleep::until(Arc::clone(kernel), host, now.saturating_add(nanos(duration))),
