@@ -7,10 +7,10 @@ use stateright::{Model as _, Path};
 
 use crate::model::Protocol;
 use crate::settings::Settings;
-use crate::trace::Taken;
+use crate::trace::TraceStep;
 
 /// Returns the model for browsing: nodes keep their names from one state to the next.
-fn shown(settings: &Settings) -> Protocol {
+fn browsable_model(settings: &Settings) -> Protocol {
     Protocol {
         keeps_names: true,
         ..Protocol::new(settings.clone())
@@ -18,8 +18,8 @@ fn shown(settings: &Settings) -> Protocol {
 }
 
 /// Returns the address of the page at the end of a trace.
-pub fn page(settings: &Settings, port: u16, trace: &[Taken]) -> String {
-    let protocol = shown(settings);
+pub fn page(settings: &Settings, port: u16, trace: &[TraceStep]) -> String {
+    let protocol = browsable_model(settings);
     let steps: Vec<_> = trace.iter().map(|taken| taken.step).collect();
     let path = Path::from_actions(&protocol, settings.founded(), steps.iter());
     let fragment = path.map_or_else(String::new, |path| format!("/{}", path.encode(&protocol)));
@@ -33,6 +33,6 @@ pub fn browse(settings: &Settings, port: u16) -> io::Error {
     if let Err(error) = TcpListener::bind(address) {
         return io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
     }
-    let _ended = shown(settings).checker().serve(address);
+    let _ended = browsable_model(settings).checker().serve(address);
     io::Error::other("the server stopped")
 }

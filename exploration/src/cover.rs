@@ -8,16 +8,16 @@ use crate::model::Protocol;
 use crate::settings::{OutOfRange, Settings};
 use crate::state::State;
 use crate::step::Step;
-use crate::trace::{Taken, tell};
+use crate::trace::{TraceStep, tell};
 
-/// Most steps of a trace: further transitions begin another one.
+/// Maximum number of steps in a trace. Further transitions start a new trace.
 const LENGTH_MAX: usize = 40;
 
 /// Traces that together take every transition within the bounds.
 #[derive(Clone, Debug)]
-pub struct Cover {
+pub struct TransitionCover {
     /// The traces, each from the founding of the cluster.
-    pub ways: Vec<Vec<Taken>>,
+    pub ways: Vec<Vec<TraceStep>>,
     /// Number of states within the bounds.
     pub states: usize,
     /// Number of transitions between them.
@@ -36,7 +36,7 @@ struct Edge {
 ///
 /// # Errors
 /// If the bounds exceed the capacity of the model.
-pub fn cover(settings: &Settings) -> Result<Cover, OutOfRange> {
+pub fn cover(settings: &Settings) -> Result<TransitionCover, OutOfRange> {
     settings.check()?;
     let protocol = Protocol::new(settings.clone());
     let mut graph = Graph::of(&protocol);
@@ -46,7 +46,7 @@ pub fn cover(settings: &Settings) -> Result<Cover, OutOfRange> {
             traces.push(tell(&protocol, trace));
         }
     }
-    Ok(Cover {
+    Ok(TransitionCover {
         ways: traces,
         states: graph.edges.len(),
         transitions: graph.edges.iter().map(Vec::len).sum(),
@@ -54,7 +54,7 @@ pub fn cover(settings: &Settings) -> Result<Cover, OutOfRange> {
 }
 
 struct Graph {
-    /// By state, in the order of discovery.
+    /// The outgoing edges of each state. States are in the order of their discovery.
     edges: Vec<Vec<Edge>>,
     /// The state and the edge through which each state was reached first.
     met: Vec<Option<(usize, usize)>>,
@@ -97,8 +97,8 @@ impl Graph {
         edge.to
     }
 
-    /// Returns the shortest trace to a state, and on through transitions that were not taken yet; `None` if none leaves
-    /// it.
+    /// Returns the shortest trace to a state, extended by transitions that no trace has covered yet. Returns `None` if
+    /// all transitions from that state are covered.
     fn trace_through(&mut self, index: usize) -> Option<Vec<Step>> {
         let new = |edges: &[Edge]| edges.iter().position(|edge| !edge.is_taken);
         let mut next = new(&self.edges[index])?;

@@ -51,7 +51,7 @@ impl Defect {
         }
     }
 
-    /// Returns the smallest bounds in which the defect does its harm.
+    /// Returns the smallest bounds in which the defect causes that violation.
     pub fn settings(self) -> Settings {
         let (layer, nodes, terms, entries) = match self {
             Self::VoteNotPersisted => (Layer::Basic, 3, 1, 1),

@@ -5,7 +5,7 @@
 //! in three files: the state of a cluster (`state.rs`), the possible steps (`step.rs`), and their effects
 //! (`protocol.rs`).
 //!
-//! To add an action: a variant of [`Step`], its condition in `Settings::steps` and its effect in `Turn::take`. To add
+//! To add an action: a variant of [`Step`], its condition in `Settings::steps` and its effect in `Transition::take`. To add
 //! an invariant: a variant of [`Invariant`], and `violate` where a step breaks it. Both change the numbers of states
 //! that `tests/` expects.
 //!
@@ -31,20 +31,26 @@ mod trace;
 mod walk;
 
 pub use browse::{browse, page};
-pub use cover::{Cover, cover};
+pub use cover::{TransitionCover, cover};
 pub use defect::Defect;
 pub use invariant::Invariant;
 pub use model::Protocol;
-pub use search::{Explored, Progress, STATE_BYTES, Search, explore};
+pub use search::{Progress, STATE_BYTES, Search, SearchResult, explore};
 pub use settings::{Layer, OutOfRange, Settings};
 pub use state::{
-    ENTRIES_MAX, Entry, Log, NODES_MAX, Names, Node, NodeIndex, Nodes, OnDisk, Read, Role, State, TERMS_MAX, Vote,
-    names_of,
+    ENTRIES_MAX, Entry, Log, NODES_MAX, Node, NodeIndex, NodeRenaming, Nodes, OnDisk, Read, Role, State, TERMS_MAX,
+    Vote, names_of,
 };
 pub use step::Step;
-pub use trace::{Counterexample, Taken, follow, possible, tell};
-pub use walk::{Walked, walk};
+pub use trace::{Counterexample, TraceStep, follow, possible, tell};
+pub use walk::{WalkResult, walk};
 
 /// Former name of [`NodeIndex`].
 #[deprecated(note = "renamed to `NodeIndex`")]
 pub type Place = NodeIndex;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    NodeRenaming as Names, SearchResult as Explored, TraceStep as Taken, TransitionCover as Cover, WalkResult as Walked,
+};

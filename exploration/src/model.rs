@@ -1,7 +1,7 @@
 //! The protocol in the form that stateright explores.
 //!
-//! States that differ only in the names of nodes count as one, so each state gets its [usual names](State::usual_names)
-//! before it is used. Results have constant names ([`tell`](crate::trace::tell)).
+//! States that differ only in the names of nodes count as one, so each state gets its [canonical
+//! names](State::canonical_names) before it is used. Results have constant names ([`tell`](crate::trace::tell)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -22,7 +22,7 @@ pub struct Protocol {
     pub settings: Settings,
     /// True if nodes keep their names, for browsing one state after the other. This increases the number of states.
     pub keeps_names: bool,
-    /// Ends a search when it is set, since no step is possible any more.
+    /// Ends a search when it is set, since no step is possible anymore.
     pub stop: Arc<AtomicBool>,
     /// Invariants whose first violation is known. stateright keeps the last one that it finds, but the first is the
     /// shortest.
@@ -40,12 +40,12 @@ impl Protocol {
         }
     }
 
-    /// Returns the state with its usual names.
-    pub(crate) fn usual(&self, state: State) -> State {
+    /// Returns the state with its canonical node names.
+    pub(crate) fn canonical(&self, state: State) -> State {
         if self.keeps_names {
             return state;
         }
-        state.renamed(&state.usual_names(self.settings.nodes))
+        state.renamed(&state.canonical_names(self.settings.nodes))
     }
 }
 
@@ -54,7 +54,7 @@ impl Model for Protocol {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        vec![self.usual(self.settings.founded())]
+        vec![self.canonical(self.settings.founded())]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -64,7 +64,7 @@ impl Model for Protocol {
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.settings.take(state, step).map(|state| self.usual(state))
+        self.settings.take(state, step).map(|state| self.canonical(state))
     }
 
     fn format_action(&self, step: &Step) -> String {

@@ -80,7 +80,7 @@ impl Settings {
             let sent = match (reaches, self.is_slow) {
                 (true, true) => known..=last,
                 (true, false) => last..=last,
-                // Without the entries that the follower lacks, a message only says who leads.
+                // A message that lacks the entries the follower needs acts only as a heartbeat.
                 (false, _) => known.min(same)..=known.min(same),
             };
             steps.extend(sent.map(|upto| Step::Append { leader, follower, upto }));
@@ -109,7 +109,7 @@ impl Settings {
         }
     }
 
-    /// Returns true if a node may stand at all: it is a voter, and a leader's first entry still fits into its log.
+    /// Returns true if a node may start an election: it is a voter, and a leader's first entry still fits into its log.
     fn may_stand(&self, state: &State, node: NodeIndex) -> bool {
         let own = state.node(node);
         !own.leads() && own.vote.term < self.terms && own.log.last() < self.entries && state.voters(node).has(node)
@@ -137,7 +137,7 @@ impl Settings {
 
     /// Returns the state after a step; `None` if nothing has changed.
     pub fn take(&self, state: &State, step: Step) -> Option<State> {
-        let mut turn = Turn {
+        let mut turn = Transition {
             settings: self,
             state: *state,
         };
@@ -160,12 +160,12 @@ impl State {
 }
 
 /// A step that is being taken.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Transition<'a> {
     pub settings: &'a Settings,
     pub state: State,
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     fn take(&mut self, step: Step) {
         match step {
             Step::Stand { node } => self.stand(node),
@@ -181,7 +181,7 @@ impl Turn<'_> {
             } => self.ask_for_vote(candidate, voter, heard),
             Step::Append { leader, follower, upto } => self.append(leader, follower, upto),
             Step::Probe { leader, follower, at } => {
-                if self.hear_leader(leader, follower) {
+                if self.receive_from_leader(leader, follower) {
                     self.truncate(follower, at - 1);
                 }
             }
@@ -263,7 +263,7 @@ impl Turn<'_> {
             return;
         }
         let vote = own.vote.established(true);
-        self.judge_election(node);
+        self.check_election(node);
         self.save_vote(node, vote);
         let own = self.state.node_mut(node);
         own.follow();
@@ -271,7 +271,7 @@ impl Turn<'_> {
         self.propose(node, Entry::of(vote.term));
     }
 
-    fn judge_election(&mut self, node: NodeIndex) {
+    fn check_election(&mut self, node: NodeIndex) {
         let own = *self.state.node(node);
         let term = own.vote.term;
         let is_second = (0..NODES_MAX as NodeIndex).filter(|other| *other != node).any(|other| {
@@ -305,7 +305,7 @@ impl Turn<'_> {
     }
 
     /// Delivers a leader's message: the follower acknowledges its term and returns true, or tells it of a later one.
-    pub fn hear_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
+    pub fn receive_from_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
         let vote = self.state.node(leader).vote;
         let known = self.state.node(follower).vote;
         if !vote.replaces(known) {
@@ -322,7 +322,7 @@ impl Turn<'_> {
     }
 
     fn append(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
-        if !self.hear_leader(leader, follower) {
+        if !self.receive_from_leader(leader, follower) {
             return;
         }
         let sent = self.state.node(leader).log.upto(upto);
@@ -336,12 +336,12 @@ impl Turn<'_> {
                 own.log.push(*entry);
             }
             self.written(follower);
-            self.judge_logs(follower);
+            self.check_logs(follower);
         }
         let commit = self.state.node(leader).commit.min(upto);
         let own = self.state.node_mut(follower);
         own.commit = own.commit.max(commit);
-        self.judge_applied(follower);
+        self.check_applied(follower);
 
         let own = self.state.node(follower);
         if own.durable >= upto || self.settings.has(Defect::AckBeforeSync) {
@@ -418,7 +418,7 @@ impl Turn<'_> {
             self.violate(Invariant::CommitsOwnTerm);
         }
         self.state.node_mut(leader).commit = index;
-        self.judge_applied(leader);
+        self.check_applied(leader);
         if is_new {
             self.state.committed = entries;
             let lacks = |node: &Node| node.leads() && node.vote.term > own.vote.term && !node.log.starts_with(&entries);
@@ -429,7 +429,7 @@ impl Turn<'_> {
     }
 
     /// Checks that a node agrees with the others on the committed entries.
-    pub fn judge_applied(&mut self, node: NodeIndex) {
+    pub fn check_applied(&mut self, node: NodeIndex) {
         let own = self.state.node(node);
         let applied = own.log.upto(own.commit);
         if applied.common(&self.state.committed) < own.commit.min(self.state.committed.last()) {
@@ -438,7 +438,7 @@ impl Turn<'_> {
     }
 
     /// Checks that two logs with the same entry are equal up to it.
-    pub fn judge_logs(&mut self, node: NodeIndex) {
+    pub fn check_logs(&mut self, node: NodeIndex) {
         let own = self.state.node(node).log;
         let differs = |other: &Log| {
             let same = own.common(other);
@@ -514,7 +514,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Drops a read if its node is not the leader any more.
+    /// Drops a read if its node is not the leader anymore.
     fn end_read(&mut self) {
         let leads = |read: &Read| self.state.node(read.leader).leads();
         if self.state.read.as_ref().is_some_and(|read| !leads(read)) {

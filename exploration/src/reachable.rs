@@ -24,8 +24,8 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
     },
     ReachableEvent {
         name: "two nodes are leaders in different terms",
-        // Bounds without a second leader put no invariant at risk, so they must miss this event. Two nodes can only
-        // lead one after the other.
+        // Bounds that allow no second leader test no invariant, so they must be reported as missing this event. Two
+        // nodes can only lead one after the other.
         is_possible: |settings| settings.founders != 2 || settings.terms == 1,
         happens: |_, state| state.nodes.iter().filter(|node| node.leads()).count() > 1,
     },

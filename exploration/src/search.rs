@@ -18,7 +18,7 @@ use crate::trace::{Counterexample, tell};
 pub struct Search {
     /// Number of threads.
     pub threads: NonZeroUsize,
-    /// The invariant whose violation ends the search; none for any.
+    /// The invariant whose violation ends the search; `None` for any.
     pub until: Option<Invariant>,
 }
 
@@ -37,7 +37,7 @@ pub struct Progress {
 
 /// Result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explored {
+pub struct SearchResult {
     /// Progress at the end.
     pub progress: Progress,
     /// True if every state within the bounds was visited.
@@ -53,9 +53,9 @@ pub struct Explored {
 pub const STATE_BYTES: u64 = 150;
 
 /// Time between two reports of progress.
-const LOOK: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Explores everything within the bounds, until a violation is found or `goes_on`, which receives the progress from
+/// Explores everything within the bounds, until a violation is found or `should_continue`, which receives the progress from
 /// time to time, returns false.
 ///
 /// # Errors
@@ -63,10 +63,10 @@ const LOOK: Duration = Duration::from_millis(100);
 pub fn explore(
     settings: &Settings,
     search: Search,
-    mut goes_on: impl FnMut(Progress) -> bool + Send,
-) -> Result<Explored, OutOfRange> {
+    mut should_continue: impl FnMut(Progress) -> bool + Send,
+) -> Result<SearchResult, OutOfRange> {
     settings.check()?;
-    let explored = spread(settings, search, &mut goes_on);
+    let explored = search_breadth_first(settings, search, &mut should_continue);
     if explored.violations.is_empty() || search.threads.get() == 1 {
         return Ok(explored);
     }
@@ -75,19 +75,23 @@ pub fn explore(
         threads: NonZeroUsize::MIN,
         ..search
     };
-    let again = spread(settings, alone, &mut goes_on);
+    let again = search_breadth_first(settings, alone, &mut should_continue);
     Ok(if again.violations.is_empty() { explored } else { again })
 }
 
-fn spread(settings: &Settings, search: Search, goes_on: &mut (dyn FnMut(Progress) -> bool + Send)) -> Explored {
+fn search_breadth_first(
+    settings: &Settings,
+    search: Search,
+    should_continue: &mut (dyn FnMut(Progress) -> bool + Send),
+) -> SearchResult {
     let protocol = Protocol::new(settings.clone());
     let finish = match search.until {
         Some(invariant) => HasDiscoveries::AnyOf(BTreeSet::from([invariant.id()])),
         None => HasDiscoveries::AnyFailures,
     };
-    let mut watcher = Watcher {
+    let mut watcher = ProgressReporter {
         protocol: protocol.clone(),
-        goes_on,
+        should_continue,
         last: None,
         has_stopped: false,
     };
@@ -115,7 +119,7 @@ fn spread(settings: &Settings, search: Search, goes_on: &mut (dyn FnMut(Progress
         Some(invariant) => violations.iter().any(|violation| violation.invariant == invariant),
         None => !violations.is_empty(),
     };
-    Explored {
+    SearchResult {
         progress: Progress {
             distinct: checker.unique_state_count() as u64,
             generated: checker.state_count() as u64,
@@ -131,14 +135,14 @@ fn spread(settings: &Settings, search: Search, goes_on: &mut (dyn FnMut(Progress
 }
 
 /// Receives the progress, and stops the search if it is told to.
-struct Watcher<'a> {
+struct ProgressReporter<'a> {
     protocol: Protocol,
-    goes_on: &'a mut (dyn FnMut(Progress) -> bool + Send),
+    should_continue: &'a mut (dyn FnMut(Progress) -> bool + Send),
     last: Option<Progress>,
     has_stopped: bool,
 }
 
-impl Reporter<Protocol> for Watcher<'_> {
+impl Reporter<Protocol> for ProgressReporter<'_> {
     fn report_checking(&mut self, data: ReportData) {
         let progress = Progress {
             distinct: data.unique_states as u64,
@@ -150,7 +154,7 @@ impl Reporter<Protocol> for Watcher<'_> {
         if data.done {
             // stateright replays the traces to its results, for which steps must be possible.
             self.protocol.stop.store(false, Ordering::Relaxed);
-        } else if !self.has_stopped && !(self.goes_on)(progress) {
+        } else if !self.has_stopped && !(self.should_continue)(progress) {
             self.has_stopped = true;
             self.protocol.stop.store(true, Ordering::Relaxed);
         }
@@ -164,6 +168,6 @@ impl Reporter<Protocol> for Watcher<'_> {
     }
 
     fn delay(&self) -> Duration {
-        LOOK
+        PROGRESS_INTERVAL
     }
 }

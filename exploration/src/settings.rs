@@ -16,7 +16,7 @@ named_enum! {
         /// Elections, replication and commits, with disks that sync at once and messages that carry all entries. Each
         /// of its steps can be replayed on the store.
         Basic = "basic" => "elections with pre-vote, replication, commits and crashes",
-        /// With writes of clients, slow disks and answers, and messages that carry a part of the entries.
+        /// With writes of clients, slow disks and responses, and messages that carry a part of the entries.
         Core = "core" => "the same with writes, unsynced entries, lost responses and partial replication",
         /// With linearizable reads and leadership transfers.
         Reads = "reads" => "linearizable reads and leadership transfers",
@@ -108,8 +108,8 @@ pub struct Settings {
     pub pre_vote: bool,
     /// True if clients write: a term may have entries besides the one with which its leader begins.
     pub has_writes: bool,
-    /// True if disks and answers are slow: a crash loses unsynced data, an answer to a vote request may be lost, and a
-    /// message may carry a part of the log.
+    /// True if disks and responses are slow: a crash loses unsynced data, a response to a vote request may be lost, and
+    /// a message may carry a part of the log.
     pub is_slow: bool,
     /// True if clients read, and leaders transfer their leadership.
     pub has_reads: bool,

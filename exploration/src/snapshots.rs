@@ -3,21 +3,21 @@
 //! Source: openraft 0.10.0-alpha.37, `engine/handler/{following_handler,log_handler}`, `progress/entry`, and the
 //! store's `consensus/machine.rs`. A node removes entries from its log once a snapshot with them is durable, and
 //! restarts from that snapshot. A leader that has dropped entries which a follower needs sends its snapshot. The
-//! follower ignores it if it knows as much to be committed. If its log has another entry at the snapshot's end, it
-//! first truncates everything that it does not know to be committed; that is durable before the snapshot, so a crash in
-//! between leaves less than there was.
+//! follower ignores it if its own commit index is at least as high. If its log has another entry at the snapshot's end,
+//! it first truncates everything that it does not know to be committed; that is durable before the snapshot, so a crash
+//! in between leaves less than there was.
 //!
-//! Until a snapshot is durable, everything that the node writes waits for it, including votes, and so does each answer.
-//! The model has no entries that the store keeps although a snapshot has them: a log that reaches further back is sent
-//! as in the other layers.
+//! Until a snapshot is durable, everything that the node writes waits for it, including votes, and so does each
+//! response. The model has no entries that the store keeps although a snapshot has them: a log that reaches further
+//! back is sent as in the other layers.
 
 use crate::defect::Defect;
-use crate::protocol::Turn;
+use crate::protocol::Transition;
 use crate::settings::Settings;
 use crate::state::{Log, Node, NodeIndex, OnDisk};
 
 impl Node {
-    /// Returns true if the node knows more to be committed than its snapshot has.
+    /// Returns true if the node's commit index is beyond its snapshot.
     pub(crate) fn may_snapshot(&self) -> bool {
         self.on_disk.is_none() && self.commit > self.snapshot
     }
@@ -33,7 +33,7 @@ impl Node {
     /// it as well might as well have come before the snapshot, since the node has sent nothing since.
     fn replace(&mut self, sent: Log) {
         if self.log.last() >= sent.last() {
-            // Nobody depends on what is lost here: a quorum without this node has the entry that differs.
+            // This truncation is safe: a quorum without this node has the conflicting entry.
             self.log.truncate(self.commit);
         }
         self.on_disk = Some(OnDisk {
@@ -56,7 +56,7 @@ impl Settings {
     }
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// Makes a snapshot. It is written beside the log, so a crash before it is durable changes nothing.
     pub fn snapshot(&mut self, node: NodeIndex) {
         let own = self.state.node_mut(node);
@@ -64,7 +64,7 @@ impl Turn<'_> {
     }
 
     pub fn install(&mut self, leader: NodeIndex, follower: NodeIndex) {
-        if !self.hear_leader(leader, follower) {
+        if !self.receive_from_leader(leader, follower) {
             return;
         }
         let own = self.state.node(leader);
@@ -84,8 +84,8 @@ impl Turn<'_> {
                 own.replace(sent);
             }
         }
-        self.judge_logs(follower);
-        self.judge_applied(follower);
+        self.check_logs(follower);
+        self.check_applied(follower);
         self.confirm_read(leader, follower);
     }
 }

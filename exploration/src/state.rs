@@ -173,7 +173,7 @@ impl Log {
         index.map(|index| index as u8 + 1)
     }
 
-    fn rename(&mut self, names: &Names) {
+    fn rename(&mut self, names: &NodeRenaming) {
         for entry in &mut self.entries {
             if let Some(voters) = entry.voters() {
                 *entry = Entry::change(entry.term(), names.of_all(voters));
@@ -329,8 +329,8 @@ impl Node {
         self.durable = self.log.last();
     }
 
-    /// Returns the last entries with which it may restart after a crash. One before the end of its snapshot means that
-    /// the snapshot is lost.
+    /// Returns the possible last log indexes after a crash. An index before the end of the snapshot means that the
+    /// snapshot is lost.
     pub fn kept(&self) -> impl Iterator<Item = u8> + use<> {
         let lost = self.on_disk.map(|_| self.durable);
         let first = if lost.is_some() { self.snapshot } else { self.durable };
@@ -441,7 +441,7 @@ impl State {
 
     /// Returns the state with other names for the nodes.
     #[must_use]
-    pub fn renamed(&self, names: &Names) -> Self {
+    pub fn renamed(&self, names: &NodeRenaming) -> Self {
         let mut renamed = *self;
         for (old, node) in self.nodes.iter().enumerate() {
             let mut node = *node;
@@ -468,17 +468,23 @@ impl State {
         renamed
     }
 
+    /// The released name of [`canonical_names`](Self::canonical_names).
+    #[doc(hidden)]
+    pub fn usual_names(&self, count: u8) -> NodeRenaming {
+        self.canonical_names(count)
+    }
+
     /// Returns names under which most states that differ only in the names of nodes are equal: nodes are sorted by
     /// their data. If two nodes have the same data, but others distinguish them, equivalent states may remain
     /// different.
-    pub fn usual_names(&self, count: u8) -> Names {
+    pub fn canonical_names(&self, count: u8) -> NodeRenaming {
         let mut order: [(u128, NodeIndex); NODES_MAX] = [(0, 0); NODES_MAX];
         for (index, (node, slot)) in (0..count).zip(self.nodes.iter().zip(&mut order)) {
-            *slot = (self.looks(index, node), index);
+            *slot = (self.unnamed_data(index, node), index);
         }
         let order = &mut order[..usize::from(count)];
         order.sort_unstable();
-        let mut names = Names::default();
+        let mut names = NodeRenaming::default();
         for (new, (_, old)) in (0..).zip(order.iter()) {
             names.0[usize::from(*old)] = new;
         }
@@ -486,7 +492,7 @@ impl State {
     }
 
     /// Returns the data of a node, independent of all names.
-    fn looks(&self, index: NodeIndex, node: &Node) -> u128 {
+    fn unnamed_data(&self, index: NodeIndex, node: &Node) -> u128 {
         let mut bytes = [0; 16];
         bytes[15] = 2 - node.role as u8;
         bytes[14] = 7 - node.vote.term;
@@ -567,11 +573,11 @@ fn put_log(log: &Log, bytes: &mut [u8]) {
     bytes[7] = log.length;
 }
 
-/// New names of nodes, by their old ones.
+/// A permutation of the nodes: the new index of each node, at its old index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Names(pub [NodeIndex; NODES_MAX]);
+pub struct NodeRenaming(pub [NodeIndex; NODES_MAX]);
 
-impl Names {
+impl NodeRenaming {
     /// Returns the new name of a node.
     pub fn of(&self, node: NodeIndex) -> NodeIndex {
         self.0[usize::from(node)]
@@ -584,7 +590,7 @@ impl Names {
             .fold(Nodes::default(), |renamed, node| renamed.with(self.of(node)))
     }
 
-    /// Returns the old names by the new ones.
+    /// Returns the inverse permutation.
     #[must_use]
     pub fn undone(&self) -> Self {
         let mut undone = Self::default();
@@ -594,14 +600,14 @@ impl Names {
         undone
     }
 
-    /// Returns the names that result from these and then the `next` ones.
+    /// Returns the permutation that applies this one, and then `next`.
     #[must_use]
     pub fn then(&self, next: &Self) -> Self {
         Self(self.0.map(|name| next.of(name)))
     }
 }
 
-impl Default for Names {
+impl Default for NodeRenaming {
     fn default() -> Self {
         Self([0, 1, 2, 3, 4])
     }

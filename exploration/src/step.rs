@@ -1,9 +1,9 @@
 //! Steps of the model.
 //!
-//! A request and its processing are one step, and so is an answer that is received at once: no message is in transit
+//! A request and its processing are one step, and so is a response that is received at once: no message is in transit
 //! between steps. That leaves out no state, since a message can be moved ahead to the moment when it was sent. Later
 //! actions of its sender do not affect the receiver, and those of the receiver in the meantime belong to an older term,
-//! which the message would only have ended later. If an answer is late or lost, the request is repeated or given up.
+//! which the message would only have ended later. If a response is late or lost, the request is repeated or given up.
 
 use std::fmt;
 
@@ -30,7 +30,7 @@ pub enum Step {
         candidate: NodeIndex,
         /// The node that receives the request.
         voter: NodeIndex,
-        /// True if the candidate receives the answer.
+        /// True if the candidate receives the response.
         heard: bool,
     },
     /// A leader's entries arrive. A node that has them durably answers, and is counted.
@@ -42,8 +42,8 @@ pub enum Step {
         /// The last entry that is sent.
         upto: u8,
     },
-    /// A leader's entries arrive, but another entry is in front of them, which is truncated together with all that
-    /// follow.
+    /// A leader's entries arrive, but the follower has a conflicting entry before them. It truncates its log from that
+    /// entry on.
     Probe {
         /// The leader.
         leader: NodeIndex,

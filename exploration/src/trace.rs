@@ -3,12 +3,12 @@
 use crate::invariant::Invariant;
 use crate::model::Protocol;
 use crate::settings::Settings;
-use crate::state::{Names, State};
+use crate::state::{NodeRenaming, State};
 use crate::step::Step;
 
 /// A step that was taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct TraceStep {
     /// The step.
     pub step: Step,
     /// The state after it.
@@ -23,18 +23,18 @@ pub struct Counterexample {
     /// The violated invariant.
     pub invariant: Invariant,
     /// The steps from the founding of the cluster to the violation.
-    pub steps: Vec<Taken>,
+    pub steps: Vec<TraceStep>,
 }
 
 /// Takes steps one after the other, from the founding of the cluster. Steps that change nothing are left out.
-pub fn follow(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> Vec<Taken> {
+pub fn follow(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
     let mut state = settings.founded();
     let mut taken = Vec::new();
     for step in steps {
         let Some(next) = settings.take(&state, step) else {
             continue;
         };
-        taken.push(Taken {
+        taken.push(TraceStep {
             step,
             state: next,
             sentence: step.sentence(&state, &next),
@@ -62,21 +62,21 @@ pub fn possible(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> (
     (taken, state)
 }
 
-/// Converts a trace with usual names to the names that the nodes had at the founding.
-pub fn tell(protocol: &Protocol, steps: impl IntoIterator<Item = Step>) -> Vec<Taken> {
+/// Converts a trace with canonical node names to the names that the nodes had at the founding.
+pub fn tell(protocol: &Protocol, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
     let founded = protocol.settings.founded();
     let count = protocol.settings.nodes;
-    let mut own = founded.usual_names(count).undone();
-    let mut state = protocol.usual(founded);
+    let mut own = founded.canonical_names(count).undone();
+    let mut state = protocol.canonical(founded);
     let mut named = Vec::new();
     for step in steps {
         let next = protocol.settings.take(&state, step);
         named.push(step.renamed(|index| own.of(index)));
         if let Some(next) = next {
             let names = if protocol.keeps_names {
-                Names::default()
+                NodeRenaming::default()
             } else {
-                next.usual_names(count)
+                next.canonical_names(count)
             };
             state = next.renamed(&names);
             own = names.undone().then(&own);

@@ -10,7 +10,7 @@ use crate::trace::{Counterexample, follow, possible};
 
 /// Result of random traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Walked {
+pub struct WalkResult {
     /// Number of traces.
     pub ways: u64,
     /// Number of steps in all traces.
@@ -19,7 +19,7 @@ pub struct Walked {
     pub violation: Option<Counterexample>,
 }
 
-/// Runs random traces of at most `length` steps until one violates an invariant or `goes_on`, which is called before
+/// Runs random traces of at most `length` steps until one violates an invariant or `should_continue`, which is called before
 /// each, returns false. The same seed gives the same traces.
 ///
 /// # Errors
@@ -28,15 +28,15 @@ pub fn walk(
     settings: &Settings,
     seed: u64,
     length: u64,
-    mut goes_on: impl FnMut(&Walked) -> bool,
-) -> Result<Walked, OutOfRange> {
+    mut should_continue: impl FnMut(&WalkResult) -> bool,
+) -> Result<WalkResult, OutOfRange> {
     settings.check()?;
-    let mut walked = Walked::default();
-    while goes_on(&walked) {
+    let mut walked = WalkResult::default();
+    while should_continue(&walked) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(walked.ways);
         walked.ways += 1;
-        let trace = go(settings, &mut rng, length);
+        let trace = random_trace(settings, &mut rng, length);
         walked.steps += trace.len() as u64;
         if let Some(invariant) = violated(settings, &trace) {
             walked.violation = Some(Counterexample {
@@ -50,7 +50,7 @@ pub fn walk(
 }
 
 /// Returns one trace, which ends with a violation or when no step is possible.
-fn go(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<Step> {
+fn random_trace(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<Step> {
     let mut trace = Vec::new();
     let mut state = settings.founded();
     let mut steps = Vec::new();

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
-use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, validate};
+use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, validate};
 use tribunal_exploration::{
-    Defect, Layer, Log, Node, NodeIndex, Nodes, OnDisk, Search, Settings, State, Step, Taken, Vote, cover, explore,
+    Defect, Layer, Log, Node, NodeIndex, Nodes, OnDisk, Search, Settings, State, Step, TraceStep, Vote, cover, explore,
 };
 use tribunal_history::evidence::{Ballot, Chain, Configuration, Position, SnapshotOrigin, Stamped};
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
@@ -29,7 +29,7 @@ struct Recording {
 
 impl Recording {
     /// Records the founding of a cluster, and then a trace.
-    fn of(settings: &Settings, trace: &[Taken]) -> Self {
+    fn of(settings: &Settings, trace: &[TraceStep]) -> Self {
         let mut recording = Self {
             said: Vec::new(),
             incarnations: [0; 5],
@@ -54,7 +54,7 @@ impl Recording {
         self.said.push((node, Incarnation(incarnation), evidence));
     }
 
-    fn step(&mut self, settings: &Settings, before: &State, taken: &Taken) {
+    fn step(&mut self, settings: &Settings, before: &State, taken: &TraceStep) {
         let (acts, reached) = taken.step.between();
         if let Step::Read { leader } = taken.step {
             self.reads += 1;
@@ -160,7 +160,7 @@ impl Recording {
     }
 
     /// Records a linearizable read: the leader receives confirmations, and answers once it has a quorum.
-    fn read(&mut self, settings: &Settings, before: &State, taken: &Taken) {
+    fn read(&mut self, settings: &Settings, before: &State, taken: &TraceStep) {
         let (leader, index) = match (before.read, taken.step, taken.state.read) {
             (_, Step::Read { .. }, Some(_)) => return,
             (_, Step::Read { leader }, None) => (leader, before.node(leader).commit),
@@ -232,16 +232,16 @@ impl Recording {
     }
 
     /// Checks the events as they happen.
-    fn validated(&self) -> Validated {
+    fn validated(&self) -> ValidationResult {
         let mut validator = Validator::default();
         for (at, (node, incarnation, evidence)) in (0..).zip(&self.said) {
-            validator.hear(name(*node), *incarnation, at, &stamped(at, evidence), true);
+            validator.observe(name(*node), *incarnation, at, &stamped(at, evidence), true);
         }
         validator.validated().clone()
     }
 
     /// Checks the files that the nodes would leave.
-    fn validated_by_files(&self) -> Validated {
+    fn validated_by_files(&self) -> ValidationResult {
         let mut files: BTreeMap<(NodeId, Incarnation), Vec<Stamped>> = BTreeMap::new();
         for (at, (node, incarnation, evidence)) in (0..).zip(&self.said) {
             files
@@ -338,7 +338,7 @@ fn position(log: &Log, index: u8) -> Position {
     }
 }
 
-fn explained(validated: &Validated, trace: &[Taken]) {
+fn explained(validated: &ValidationResult, trace: &[TraceStep]) {
     if let Some(first) = &validated.first {
         let steps: Vec<&str> = trace.iter().map(|taken| taken.sentence.as_str()).collect();
         panic!("{first:?}\n{}", steps.join("\n"));

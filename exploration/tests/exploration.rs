@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use tribunal_exploration::{
-    Explored, Invariant, Layer, Search, Settings, State, Step, cover, explore, follow, page, walk,
+    Invariant, Layer, Search, SearchResult, Settings, State, Step, cover, explore, follow, page, walk,
 };
 
 const SEARCH: Search = Search {
@@ -12,7 +12,7 @@ const SEARCH: Search = Search {
     until: None,
 };
 
-fn explored(settings: &Settings) -> Explored {
+fn explored(settings: &Settings) -> SearchResult {
     let explored = explore(settings, SEARCH, |_| true).expect("within range");
     assert_eq!(explored.violations, [], "{settings}");
     assert!(explored.is_complete, "{settings}");
@@ -45,8 +45,8 @@ fn each_layer_holds_within_small_bounds_and_has_as_many_states_as_ever() {
 }
 
 /// Returns a state with its usual names, as text.
-fn usual(settings: &Settings, state: &State) -> String {
-    format!("{:?}", state.renamed(&state.usual_names(settings.nodes)))
+fn canonical(settings: &Settings, state: &State) -> String {
+    format!("{:?}", state.renamed(&state.canonical_names(settings.nodes)))
 }
 
 /// Returns every state with its own names, and every pair of states that a step connects, with usual names: by a search
@@ -63,7 +63,7 @@ fn by_slow_twin(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 2]>
         steps.clear();
         settings.steps(&state, &mut steps);
         for next in steps.iter().filter_map(|step| settings.take(&state, *step)) {
-            pairs.insert([usual(settings, &state), usual(settings, &next)]);
+            pairs.insert([canonical(settings, &state), canonical(settings, &next)]);
             waiting.push(next);
         }
     }
@@ -92,9 +92,9 @@ fn the_traces_for_the_store_take_every_transition() {
     };
     let mut taken = BTreeSet::new();
     for trace in cover(&settings).expect("within range").ways {
-        let mut before = usual(&settings, &settings.founded());
+        let mut before = canonical(&settings, &settings.founded());
         for step in trace {
-            let after = usual(&settings, &step.state);
+            let after = canonical(&settings, &step.state);
             taken.insert([before, after.clone()]);
             before = after;
         }

@@ -9,32 +9,33 @@ use tribunal_history::evidence::{Ballot, Configuration, Position, SnapshotOrigin
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, Term};
 
 use super::action::Action;
-use super::facts::{Facts, Lack};
+use super::facts::{EvidenceGap, Facts};
 use super::node::Node;
 
 /// Explanation of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Explained {
+pub(super) enum Explanation {
     /// A step of the model.
     By(Action),
-    /// A step of the model, if another node took an action that a crash kept from its evidence.
+    /// A step of the model, assuming that another node acted and crashed before it wrote the evidence.
     Perhaps(Action),
-    /// A step of the model, if a member took an action that is missing from its evidence without such a reason.
+    /// A step of the model, assuming that this member took an action that is missing from its evidence, although it did
+    /// not crash.
     Missing(MemberId),
     /// Not a step of its own, and nothing is wrong: the event belongs to a step that was reported already.
     Within,
 }
 
 /// Returns the explanation of an event that depends on something missing from a member's evidence.
-fn lacking((member, lack): (MemberId, Lack), action: Action) -> Explained {
+fn explained_by_gap((member, lack): (MemberId, EvidenceGap), action: Action) -> Explanation {
     match lack {
-        Lack::Tail => Explained::Perhaps(action),
-        Lack::More => Explained::Missing(member),
+        EvidenceGap::Tail => Explanation::Perhaps(action),
+        EvidenceGap::More => Explanation::Missing(member),
     }
 }
 
 /// A node that reports an event.
-pub(super) struct Said<'a> {
+pub(super) struct ReportingNode<'a> {
     /// State of the node before the event.
     pub node: &'a Node,
     /// Everything that was reported by then.
@@ -44,9 +45,9 @@ pub(super) struct Said<'a> {
     pub incarnation: Incarnation,
 }
 
-impl Said<'_> {
+impl ReportingNode<'_> {
     /// Explains an event, or returns what was expected instead.
-    pub fn explain(&self, stamped: &Stamped) -> Result<Explained, String> {
+    pub fn explain(&self, stamped: &Stamped) -> Result<Explanation, String> {
         match stamped.evidence {
             Evidence::Boot { member, vote, last, .. } => self.start(member, vote, last),
             Evidence::Vote {
@@ -72,7 +73,7 @@ impl Said<'_> {
                 SnapshotOrigin::Built => self.snapshot(last),
                 SnapshotOrigin::Received => self.install(last),
                 // This is part of a restart.
-                SnapshotOrigin::Loaded => Ok(Explained::Within),
+                SnapshotOrigin::Loaded => Ok(Explanation::Within),
             },
             Evidence::Purge { upto } => self.purge(upto),
             Evidence::Commit { index, term, .. } => self.commit(index, term),
@@ -88,7 +89,7 @@ impl Said<'_> {
             | Evidence::ReadBegun { .. }
             | Evidence::Confirmed { .. }
             | Evidence::Read { .. }
-            | Evidence::SyncFailed { .. } => Ok(Explained::Within),
+            | Evidence::SyncFailed { .. } => Ok(Explanation::Within),
         }
     }
 
@@ -96,14 +97,14 @@ impl Said<'_> {
         self.facts.name(member)
     }
 
-    fn start(&self, member: MemberId, vote: Option<Ballot>, last: Option<Position>) -> Result<Explained, String> {
+    fn start(&self, member: MemberId, vote: Option<Ballot>, last: Option<Position>) -> Result<Explanation, String> {
         let known = self.node;
         if known.member != member {
             return match (vote, last) {
-                (None, None) => Ok(Explained::Within),
+                (None, None) => Ok(Explanation::Within),
                 // Its first incarnation ended before any evidence of it was written.
                 _ if self.incarnation.0 > 0 && known.member == MemberId::default() => {
-                    Ok(Explained::Perhaps(Action::Crash))
+                    Ok(Explanation::Perhaps(Action::Crash))
                 }
                 _ => Err("a new member has neither a vote nor a log".to_owned()),
             };
@@ -131,10 +132,10 @@ impl Said<'_> {
                 return Err(format!("entry {had} of its log was from term {term}"));
             }
         }
-        Ok(Explained::By(Action::Crash))
+        Ok(Explanation::By(Action::Crash))
     }
 
-    fn vote(&self, term: Term, candidate: MemberId, is_established: bool) -> Result<Explained, String> {
+    fn vote(&self, term: Term, candidate: MemberId, is_established: bool) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         let own = node.member;
         let had = node.vote;
@@ -155,13 +156,13 @@ impl Said<'_> {
             return Err(had);
         }
         let perhaps = |action| {
-            let lack = facts.may_lack(candidate, term, by);
-            lack.map(|lack| lacking((candidate, lack), action))
+            let lack = facts.possible_gap(candidate, term, by);
+            lack.map(|lack| explained_by_gap((candidate, lack), action))
         };
         let name = self.name(candidate);
         if is_established {
             return match facts.leader(term, by) {
-                Some(leader) if leader == candidate => Ok(Explained::By(Action::Follow)),
+                Some(leader) if leader == candidate => Ok(Explanation::By(Action::Follow)),
                 Some(leader) => Err(format!("{} is the leader of term {term}", self.name(leader))),
                 None => perhaps(Action::Follow).ok_or_else(|| format!("{name} is not the leader of term {term}")),
             };
@@ -169,14 +170,14 @@ impl Said<'_> {
         match facts.stood(term, candidate, by) {
             // A node that refuses to vote may still learn the term.
             Some(last) if last < node.log.last().map(|last| (node.log.last_term(), last)) && node.term() < term => {
-                Ok(Explained::By(Action::Learn))
+                Ok(Explanation::By(Action::Learn))
             }
-            Some(_) => Ok(Explained::By(Action::Vote)),
+            Some(_) => Ok(Explanation::By(Action::Vote)),
             None => perhaps(Action::Vote).ok_or_else(|| format!("{name} was not a candidate in term {term}")),
         }
     }
 
-    fn stand(&self, term: Term) -> Result<Explained, String> {
+    fn stand(&self, term: Term) -> Result<Explanation, String> {
         let node = self.node;
         if let Some(leads) = node.leads {
             return Err(format!(
@@ -194,10 +195,10 @@ impl Said<'_> {
         if !node.in_force().any(has_vote) {
             return Err("it is not a voter".to_owned());
         }
-        Ok(Explained::By(Action::Stand))
+        Ok(Explanation::By(Action::Stand))
     }
 
-    fn lead(&self, term: Term) -> Result<Explained, String> {
+    fn lead(&self, term: Term) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         let stands = node
             .vote
@@ -207,16 +208,16 @@ impl Said<'_> {
         }
         let voted = |voter| voter == node.member || facts.voted(term, node.member, voter, by);
         if node.in_force().any(|configuration| configuration.is_quorum(voted)) {
-            return Ok(Explained::By(Action::Lead));
+            return Ok(Explanation::By(Action::Lead));
         }
         let why = format!("{} by then", self.only(voted, "had voted for it"));
         self.missing(term, voted).ok_or(why)
     }
 
-    /// Returns a voter whose evidence ends too early: members write their evidence before they answer, so it does if
-    /// only voters with missing evidence complete the quorum.
-    fn missing(&self, term: Term, did: impl Fn(MemberId) -> bool) -> Option<Explained> {
-        let may = |voter| did(voter) || self.facts.may_lack(voter, term, self.by).is_some();
+    /// Returns a voter whose evidence must be truncated. Members write their evidence before they respond, so a quorum
+    /// that depends on unreported actions implies truncated evidence.
+    fn missing(&self, term: Term, did: impl Fn(MemberId) -> bool) -> Option<Explanation> {
+        let may = |voter| did(voter) || self.facts.possible_gap(voter, term, self.by).is_some();
         let configuration = self
             .node
             .in_force()
@@ -224,7 +225,7 @@ impl Said<'_> {
         let mut voters = configuration.voters.iter().flatten();
         voters
             .find(|voter| !did(**voter) && may(**voter))
-            .map(|voter| Explained::Missing(*voter))
+            .map(|voter| Explanation::Missing(*voter))
     }
 
     /// Describes which voters did something that a majority should have done.
@@ -254,14 +255,14 @@ impl Said<'_> {
             .ok_or_else(|| "it has no leader".to_owned())
     }
 
-    fn persist(&self, from: LogIndex, to: LogIndex, term: Term, under: Term) -> Result<Explained, String> {
+    fn persist(&self, from: LogIndex, to: LogIndex, term: Term, under: Term) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         if from != node.log.next() {
             return Err(format!("the next entry of its log is {}", node.log.next()));
         }
         if (from, to, term) == (LogIndex(0), LogIndex(0), Term(0)) {
             // The entry that founded the cluster.
-            return Ok(Explained::Within);
+            return Ok(Explanation::Within);
         }
         if under != node.term() {
             return Err(format!("its last vote was in term {}", node.term()));
@@ -270,22 +271,22 @@ impl Said<'_> {
             let is_first = from == to && node.log.last_term() < term;
             return match term == under {
                 // Every leader begins with this entry.
-                true if is_first => Ok(Explained::Within),
-                true => Ok(Explained::By(Action::Write)),
+                true if is_first => Ok(Explanation::Within),
+                true => Ok(Explanation::By(Action::Write)),
                 false => Err(format!("the leader of term {under} only appends entries of that term")),
             };
         }
         self.follows()?;
         match [from, to].map(|index| facts.sent(under, index)) {
-            [Some(first), Some(last)] if (first, last) == (term, term) => Ok(Explained::By(Action::Append)),
+            [Some(first), Some(last)] if (first, last) == (term, term) => Ok(Explanation::By(Action::Append)),
             [Some(_), Some(last)] => Err(format!("the leader of term {under} has an entry {to} of term {last}")),
             // The leader's log is not known that far back.
-            _ if facts.leader(under, by).is_some() => Ok(Explained::By(Action::Append)),
-            _ => Ok(Explained::Perhaps(Action::Append)),
+            _ if facts.leader(under, by).is_some() => Ok(Explanation::By(Action::Append)),
+            _ => Ok(Explanation::Perhaps(Action::Append)),
         }
     }
 
-    fn truncate(&self, after: Option<LogIndex>) -> Result<Explained, String> {
+    fn truncate(&self, after: Option<LogIndex>) -> Result<Explanation, String> {
         let Self { node, facts, .. } = *self;
         let leads = self.follows()?;
         let Some(last) = node.log.last().filter(|last| Some(*last) > after) else {
@@ -296,16 +297,16 @@ impl Said<'_> {
             (Some(sent), Some(own)) if sent == own => {
                 Err(format!("its entry {last} matches that of the leader of term {leads}"))
             }
-            _ => Ok(Explained::By(Action::Cut)),
+            _ => Ok(Explanation::By(Action::Cut)),
         }
     }
 
-    fn configure(&self, index: LogIndex, term: Term) -> Result<Explained, String> {
+    fn configure(&self, index: LogIndex, term: Term) -> Result<Explanation, String> {
         let node = self.node;
         // After a start, a node reports the configurations in its own log again; a follower receives them like other
         // entries.
         if index < node.log.next() || node.leads != Some(term) {
-            return Ok(Explained::Within);
+            return Ok(Explanation::Within);
         }
         let committed = node.committed.unwrap_or_default();
         // The configuration that founded the cluster need not be committed.
@@ -319,10 +320,10 @@ impl Said<'_> {
         {
             return Err(format!("it has not committed an entry in term {term} yet"));
         }
-        Ok(Explained::By(Action::Change))
+        Ok(Explanation::By(Action::Change))
     }
 
-    fn commit(&self, index: LogIndex, term: Term) -> Result<Explained, String> {
+    fn commit(&self, index: LogIndex, term: Term) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         if node.committed >= Some(index) {
             return Err(format!(
@@ -331,15 +332,15 @@ impl Said<'_> {
             ));
         }
         let Some(leads) = node.leads else {
-            return self.hear_commit(index, term, Action::HearCommit);
+            return self.learn_commit(index, term, Action::HearCommit);
         };
         let held = |voter| facts.held(voter, term, index, by);
         if term == leads && node.in_force().any(|configuration| configuration.is_quorum(held)) {
-            return Ok(Explained::By(Action::Commit));
+            return Ok(Explanation::By(Action::Commit));
         }
         // Before its election, the node may have learned what an earlier leader had committed.
         if facts.is_committed(index, term, leads, by) {
-            return Ok(Explained::By(Action::HearCommit));
+            return Ok(Explanation::By(Action::HearCommit));
         }
         if term != leads {
             return Err(format!(
@@ -351,21 +352,22 @@ impl Said<'_> {
     }
 
     /// Explains a commit of which the node learned from a leader.
-    fn hear_commit(&self, index: LogIndex, term: Term, action: Action) -> Result<Explained, String> {
+    fn learn_commit(&self, index: LogIndex, term: Term, action: Action) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         if facts.is_committed(index, term, node.term(), by) || self.may_have_been_counted(index, term) {
-            return Ok(Explained::By(action));
+            return Ok(Explanation::By(action));
         }
-        // Of the leader that it follows, there may be no evidence except that of others.
+        // The leader may have left no evidence of its own, so it may be known only from its followers.
         let follows = node.vote.filter(|vote| vote.committed);
-        let follows = follows.and_then(|vote| Some((vote.voted_for, facts.may_lack(vote.voted_for, vote.term, by)?)));
-        let lack = facts.leader_may_lack(term, node.term(), by).or(follows);
+        let follows =
+            follows.and_then(|vote| Some((vote.voted_for, facts.possible_gap(vote.voted_for, vote.term, by)?)));
+        let lack = facts.possible_leader_gap(term, node.term(), by).or(follows);
         let why = || format!("no leader had committed entry {index} of term {term} by then");
-        lack.map(|lack| lacking(lack, action)).ok_or_else(why)
+        lack.map(|lack| explained_by_gap(lack, action)).ok_or_else(why)
     }
 
-    /// Returns true if the leader may have counted a quorum: it tells others before it reports the commit itself, since
-    /// its disk may be busy.
+    /// Returns true if the leader may have counted a quorum: it can announce a commit to its followers before it writes
+    /// its own evidence, because its disk may be busy.
     fn may_have_been_counted(&self, index: LogIndex, term: Term) -> bool {
         let Self { node, facts, by, .. } = *self;
         let leads = node.term();
@@ -375,48 +377,48 @@ impl Said<'_> {
         has_it && node.in_force().any(|configuration| configuration.is_quorum(held))
     }
 
-    fn apply(&self, index: LogIndex, term: Term) -> Result<Explained, String> {
+    fn apply(&self, index: LogIndex, term: Term) -> Result<Explanation, String> {
         let node = self.node;
         if let Some(applied) = node.applied.filter(|applied| applied.0 + 1 != index.0) {
             return Err(format!("it had applied the entries up to {applied}"));
         }
         if node.committed_ever.max(node.snapshot.map(|last| last.index)) >= Some(index) {
-            return Ok(Explained::Within);
+            return Ok(Explanation::Within);
         }
-        // Its disk may have a commit that is missing from its evidence.
-        self.hear_commit(index, term, Action::HearCommit)
-            .map(|_| Explained::Within)
+        // The node's disk may contain a commit that is missing from its evidence.
+        self.learn_commit(index, term, Action::HearCommit)
+            .map(|_| Explanation::Within)
     }
 
-    fn snapshot(&self, last: Position) -> Result<Explained, String> {
+    fn snapshot(&self, last: Position) -> Result<Explanation, String> {
         match self.node.applied {
-            Some(applied) if applied >= last.index => Ok(Explained::By(Action::Snapshot)),
+            Some(applied) if applied >= last.index => Ok(Explanation::By(Action::Snapshot)),
             Some(applied) => Err(format!("it had only applied the entries up to {applied}")),
             None => Err("it had applied nothing".to_owned()),
         }
     }
 
-    fn install(&self, last: Position) -> Result<Explained, String> {
+    fn install(&self, last: Position) -> Result<Explanation, String> {
         self.follows()?;
         if let Some(applied) = self.node.applied.filter(|applied| *applied >= last.index) {
             return Err(format!("it had already applied the entries up to {applied}"));
         }
-        self.hear_commit(last.index, last.term, Action::Install)
+        self.learn_commit(last.index, last.term, Action::Install)
     }
 
     /// Explains the removal of entries from the log, which requires a durable snapshot with them.
-    fn purge(&self, upto: Position) -> Result<Explained, String> {
+    fn purge(&self, upto: Position) -> Result<Explanation, String> {
         match self.node.snapshot {
-            Some(last) if last.index >= upto.index => Ok(Explained::Within),
+            Some(last) if last.index >= upto.index => Ok(Explanation::Within),
             Some(last) => Err(format!("its snapshot only covers the entries up to {}", last.index)),
             None => Err("it has no snapshot".to_owned()),
         }
     }
 
-    fn acknowledge(&self, index: LogIndex, term: Term) -> Result<Explained, String> {
+    fn acknowledge(&self, index: LogIndex, term: Term) -> Result<Explanation, String> {
         let Self { node, facts, by, .. } = *self;
         if node.committed >= Some(index) {
-            return Ok(Explained::Within);
+            return Ok(Explanation::Within);
         }
         if node.leads == Some(term) {
             return Err(format!(
@@ -425,16 +427,16 @@ impl Said<'_> {
         }
         let upto = Term(u64::MAX);
         if facts.is_committed(index, term, upto, by) {
-            return Ok(Explained::Within);
+            return Ok(Explanation::Within);
         }
-        match facts.leader_may_lack(term, upto, by) {
-            Some((member, Lack::More)) => Ok(Explained::Missing(member)),
-            Some((_, Lack::Tail)) => Ok(Explained::Within),
+        match facts.possible_leader_gap(term, upto, by) {
+            Some((member, EvidenceGap::More)) => Ok(Explanation::Missing(member)),
+            Some((_, EvidenceGap::Tail)) => Ok(Explanation::Within),
             None => Err(format!("no leader had committed entry {index} of term {term} by then")),
         }
     }
 
-    fn read(&self, read: u64, term: Term, index: LogIndex, by_lease: bool) -> Result<Explained, String> {
+    fn read(&self, read: u64, term: Term, index: LogIndex, by_lease: bool) -> Result<Explanation, String> {
         let Self { node, facts, .. } = *self;
         if by_lease {
             return Err("a leader must confirm its leadership with a quorum and may not rely on its clock".to_owned());
@@ -453,7 +455,7 @@ impl Said<'_> {
             voter == node.member || answer.is_some_and(|(of, sent)| *of == term && sent >= begun)
         };
         if node.in_force().any(|configuration| configuration.is_quorum(confirms)) {
-            return Ok(Explained::By(Action::Read));
+            return Ok(Explanation::By(Action::Read));
         }
         Err(format!(
             "{} since the read started",

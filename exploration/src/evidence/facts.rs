@@ -1,5 +1,5 @@
-//! Everything that nodes have told others, as far as evidence shows it: a set that only grows. A message may arrive
-//! late, twice or never, so a node may have received any message that was ever sent.
+//! The messages that nodes have sent, as far as evidence shows it: a set that only grows. A message may arrive late,
+//! twice or never, so a node may have received any message that was ever sent.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Term};
 use super::node::Node;
 
 /// Indexes of entries, each with the time at which the log first reached it.
-type Since = Vec<(LogIndex, u64)>;
+type IndexTimes = Vec<(LogIndex, u64)>;
 
-/// The last entry of a log, as voters compare it; none for an empty log.
-pub(super) type Last = Option<(Term, LogIndex)>;
+/// The last entry of a log, as voters compare it; `None` for an empty log.
+pub(super) type LastEntry = Option<(Term, LogIndex)>;
 
 /// The leader of a term, and its log.
 #[derive(Clone, Debug)]
-struct Led {
+struct TermLeader {
     by: MemberId,
     at: u64,
-    /// Its log at its election; none if the evidence of that is lost.
+    /// Its log at its election; `None` if the evidence of that is lost.
     log: Option<Log>,
 }
 
 /// The end of an incarnation that is missing from its evidence because of a crash.
 #[derive(Clone, Copy, Debug)]
-struct Lost {
+struct LostTail {
     member: MemberId,
     since: u64,
     /// The terms that the missing part may concern.
@@ -35,34 +35,34 @@ struct Lost {
 
 /// Extent of the missing part of a member's evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lack {
+pub(super) enum EvidenceGap {
     /// Events that a node had not written yet when it crashed.
     Tail,
-    /// More than that: the file is not as the node left it.
+    /// More than a crash explains: the file was changed after the node wrote it.
     More,
 }
 
-/// Most time for which a crash explains missing evidence, in nanoseconds. Nodes write it ten times a second, but others
-/// may learn late of a node's last actions, since they are sometimes paused.
-const TAIL: u64 = 5_000_000_000;
+/// The longest period of missing evidence that a crash explains, in nanoseconds. Nodes write it ten times a second, but
+/// others may learn late of a node's last actions, since they are sometimes paused.
+const LOST_TAIL_MAX: u64 = 5_000_000_000;
 
 /// Everything that was reported so far, or by the end of the run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     names: BTreeMap<MemberId, NodeId>,
     /// Candidates of each term, with the time and their last entry.
-    stood: BTreeMap<(Term, MemberId), (u64, Last)>,
+    stood: BTreeMap<(Term, MemberId), (u64, LastEntry)>,
     /// Voters of each candidate, with the time.
     votes: BTreeMap<(Term, MemberId), Vec<(MemberId, u64)>>,
-    led: BTreeMap<Term, Led>,
+    led: BTreeMap<Term, TermLeader>,
     /// Entries of a term that a member had durably.
-    durable: BTreeMap<(MemberId, Term), Since>,
+    durable: BTreeMap<(MemberId, Term), IndexTimes>,
     /// Entries that the leader of each term committed.
-    committed: BTreeMap<Term, Since>,
+    committed: BTreeMap<Term, IndexTimes>,
     chains: BTreeMap<(LogIndex, Term), Chain>,
     /// Time of the last event of each member.
     heard: BTreeMap<MemberId, u64>,
-    lost: Vec<Lost>,
+    lost: Vec<LostTail>,
 }
 
 impl Facts {
@@ -82,11 +82,11 @@ impl Facts {
                 ..
             } => {
                 self.names.insert(member, name);
-                // Actions that a crash kept from the evidence happened before that.
+                // Actions whose evidence was lost in a crash happened before this time.
                 let at = before;
                 if let Some(vote) = vote {
                     if vote.committed {
-                        self.led.entry(vote.term).or_insert(Led {
+                        self.led.entry(vote.term).or_insert(TermLeader {
                             by: vote.voted_for,
                             at,
                             log: None,
@@ -111,7 +111,7 @@ impl Facts {
                 }
                 if committed {
                     let log = Some(node.log.clone());
-                    let led = Led { by: own, at, log };
+                    let led = TermLeader { by: own, at, log };
                     match self.led.get_mut(&term) {
                         Some(known) if known.by == own && known.log.is_none() => *known = led,
                         Some(_) => {}
@@ -141,7 +141,7 @@ impl Facts {
     /// Records the end of an incarnation, whose last events may be missing. `next` is the term in which the node
     /// continued.
     pub fn end(&mut self, node: &Node, at: u64, next: Option<Term>) {
-        self.lost.push(Lost {
+        self.lost.push(LostTail {
             member: node.member,
             since: at,
             from: node.term(),
@@ -174,7 +174,7 @@ impl Facts {
     }
 
     /// Returns the last entry with which a member stood for election.
-    pub fn stood(&self, term: Term, member: MemberId, by: u64) -> Option<Last> {
+    pub fn stood(&self, term: Term, member: MemberId, by: u64) -> Option<LastEntry> {
         let (at, last) = self.stood.get(&(term, member))?;
         (*at <= by).then_some(*last)
     }
@@ -243,28 +243,33 @@ impl Facts {
     }
 
     /// Returns a leader of one of these terms that may have committed something which is missing from its evidence.
-    pub fn leader_may_lack(&self, from: Term, upto: Term, by: u64) -> Option<(MemberId, Lack)> {
+    pub fn possible_leader_gap(&self, from: Term, upto: Term, by: u64) -> Option<(MemberId, EvidenceGap)> {
         let leaders = self.led.range(from..=upto.max(from));
-        let lacks = leaders.filter_map(|(term, led)| Some((led.by, self.may_lack(led.by, *term, by)?)));
+        let lacks = leaders.filter_map(|(term, led)| Some((led.by, self.possible_gap(led.by, *term, by)?)));
         lacks.min_by_key(|(_, lack)| *lack)
     }
 
     /// Returns the extent of the missing evidence if a member may have taken an action in a term that it did not
     /// report.
-    pub fn may_lack(&self, member: MemberId, term: Term, by: u64) -> Option<Lack> {
-        let covers = |lost: &&Lost| lost.member == member && lost.since <= by && (lost.from..=lost.to).contains(&term);
+    pub fn possible_gap(&self, member: MemberId, term: Term, by: u64) -> Option<EvidenceGap> {
+        let covers =
+            |lost: &&LostTail| lost.member == member && lost.since <= by && (lost.from..=lost.to).contains(&term);
         let since = self.lost.iter().filter(covers).map(|lost| lost.since).max()?;
-        Some(if by - since <= TAIL { Lack::Tail } else { Lack::More })
+        Some(if by - since <= LOST_TAIL_MAX {
+            EvidenceGap::Tail
+        } else {
+            EvidenceGap::More
+        })
     }
 }
 
-fn grow(since: &mut Since, index: LogIndex, at: u64) {
+fn grow(since: &mut IndexTimes, index: LogIndex, at: u64) {
     if since.last().is_none_or(|(last, _)| *last < index) {
         since.push((index, at));
     }
 }
 
-fn reaches(since: Option<&Since>, index: LogIndex, by: u64) -> bool {
+fn reaches(since: Option<&IndexTimes>, index: LogIndex, by: u64) -> bool {
     let since = since.map(Vec::as_slice).unwrap_or_default();
     let at = since.partition_point(|(last, _)| *last < index);
     since.get(at).is_some_and(|(_, at)| *at <= by)

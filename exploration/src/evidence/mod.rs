@@ -5,8 +5,8 @@
 //! simulation, events are checked as they happen ([`Validator`]); processes leave files, each in the order of its node
 //! ([`validate`]).
 //!
-//! Limitation: evidence does not contain the messages that a node received, only their effects. So missing answers are
-//! not detected, and with pre-vote it is unknown which nodes a candidate asked before its election.
+//! Limitation: evidence does not contain the messages that a node received, only their effects. So missing responses
+//! are not detected, and with pre-vote it is unknown which nodes a candidate asked before its election.
 
 mod action;
 mod explain;
@@ -19,13 +19,13 @@ use tribunal_history::evidence::{Configuration, Position, SnapshotOrigin, Stampe
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId};
 
 pub use action::Action;
-use explain::{Explained, Said};
+use explain::{Explanation, ReportingNode};
 use facts::Facts;
 use node::Node;
 
 /// Largest difference between the clocks of two nodes on one machine, in nanoseconds: each knows the time since the
 /// machine started to a hundredth of a second, and less precisely if it was not scheduled while reading it.
-const APART: u64 = 100_000_000;
+const CLOCK_SKEW_MAX: u64 = 100_000_000;
 
 /// An event that no step of the model explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,15 +46,15 @@ pub struct Unexplained {
 
 /// Result of checking events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Validated {
+pub struct ValidationResult {
     /// Number of events that were checked.
     pub events: u64,
-    /// Events that are explained only if another node took an action that a crash kept from its evidence.
+    /// Number of events that are explained only by assuming that another node lost evidence in a crash.
     pub perhaps: u64,
     /// Number of times that each action was taken.
     pub actions: BTreeMap<Action, u64>,
-    /// Nodes whose evidence lacks actions on which others depend: it is not as the nodes left it, so nothing is
-    /// certain.
+    /// Nodes whose evidence lacks actions that other nodes depend on. Their files were altered, so the result is
+    /// inconclusive.
     pub incomplete: BTreeSet<NodeId>,
     /// Number of events without an explanation.
     pub unexplained: u64,
@@ -62,7 +62,7 @@ pub struct Validated {
     pub first: Option<Unexplained>,
 }
 
-impl Validated {
+impl ValidationResult {
     /// Adds the result of another run.
     pub fn add(&mut self, other: &Self) {
         self.events += other.events;
@@ -83,19 +83,25 @@ impl Validated {
 pub struct Validator {
     facts: Facts,
     nodes: BTreeMap<NodeId, (Incarnation, u64, Node)>,
-    validated: Validated,
+    validated: ValidationResult,
 }
 
 impl Validator {
-    /// Takes an event at the instant at which it happens. If the node is not `judged`, because its disk lied, its
-    /// events are accepted; what others conclude from them is still checked.
+    /// The released name of [`observe`](Self::observe).
+    #[doc(hidden)]
     pub fn hear(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
+        self.observe(node, incarnation, at_ns, stamped, judged);
+    }
+
+    /// Checks an event as it happens. If the node is not `judged`, because its disk lied, its events are accepted; what
+    /// others conclude from them is still checked.
+    pub fn observe(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
         let (current, number, known) = self.nodes.entry(node).or_default();
         if *current != incarnation {
             (*current, *number) = (incarnation, 0);
         }
         if judged {
-            let said = Said {
+            let said = ReportingNode {
                 node: known,
                 facts: &self.facts,
                 by: at_ns,
@@ -104,28 +110,28 @@ impl Validator {
             self.validated.check(&said, node, *number, at_ns, stamped);
         }
         self.facts.learn(known, at_ns, stamped);
-        known.hear(stamped);
+        known.observe(stamped);
         *number += 1;
     }
 
     /// Returns the result so far.
-    pub fn validated(&self) -> &Validated {
+    pub fn validated(&self) -> &ValidationResult {
         &self.validated
     }
 }
 
-impl Validated {
+impl ValidationResult {
     /// Explains event `place` of a node's incarnation.
-    fn check(&mut self, said: &Said<'_>, node: NodeId, place: u64, at_ns: u64, stamped: &Stamped) {
+    fn check(&mut self, said: &ReportingNode<'_>, node: NodeId, place: u64, at_ns: u64, stamped: &Stamped) {
         self.events += 1;
         match said.explain(stamped) {
-            Ok(Explained::By(action)) => *self.actions.entry(action).or_default() += 1,
-            Ok(Explained::Perhaps(action)) => {
+            Ok(Explanation::By(action)) => *self.actions.entry(action).or_default() += 1,
+            Ok(Explanation::Perhaps(action)) => {
                 self.perhaps += 1;
                 *self.actions.entry(action).or_default() += 1;
             }
-            Ok(Explained::Missing(member)) => self.incomplete.extend(said.facts.node(member)),
-            Ok(Explained::Within) => {}
+            Ok(Explanation::Missing(member)) => self.incomplete.extend(said.facts.node(member)),
+            Ok(Explanation::Within) => {}
             Err(expected) => {
                 self.unexplained += 1;
                 if self.first.as_ref().is_none_or(|first| at_ns < first.at_ns) {
@@ -145,18 +151,18 @@ impl Validated {
 
 /// Longest part that may be missing at the end of a node's evidence, in nanoseconds: it is written ten times a second,
 /// which a slow machine may delay. All members at the end of a run are read at that time, and end together.
-const UNWRITTEN: u64 = 1_000_000_000;
+const UNFLUSHED_MAX: u64 = 1_000_000_000;
 
 /// Checks the events of a run that has ended. `incarnations` has the events of each incarnation of each node, in order. Events
 /// of two nodes are ordered only by their clocks.
-pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validated {
+pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> ValidationResult {
     let mut facts = Facts::default();
     let mut known = Node::default();
-    let mut ends = Ends::default();
+    let mut ends = EvidenceEnds::default();
     for (index, (node, _, events)) in incarnations.iter().enumerate() {
         for stamped in *events {
             facts.learn(&known, stamped.time_ns, stamped);
-            known.hear(stamped);
+            known.observe(stamped);
         }
         let next = incarnations.get(index + 1).filter(|(other, _, _)| other == node);
         let next = next.map(|(_, _, events)| *events);
@@ -171,9 +177,9 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validated
             known = Node::default();
         }
     }
-    let mut validated = Validated {
-        incomplete: ends.too_early(&facts),
-        ..Validated::default()
+    let mut validated = ValidationResult {
+        incomplete: ends.truncated_nodes(&facts),
+        ..ValidationResult::default()
     };
     let mut known = Node::default();
     let mut before = None;
@@ -182,14 +188,14 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validated
             known = Node::default();
         }
         for (number, stamped) in (0..).zip(*events) {
-            let said = Said {
+            let said = ReportingNode {
                 node: &known,
                 facts: &facts,
-                by: stamped.time_ns.saturating_add(APART),
+                by: stamped.time_ns.saturating_add(CLOCK_SKEW_MAX),
                 incarnation: *incarnation,
             };
             validated.check(&said, *node, number, stamped.time_ns, stamped);
-            known.hear(stamped);
+            known.observe(stamped);
         }
     }
     validated
@@ -197,7 +203,7 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validated
 
 /// Ends of the evidence of all incarnations.
 #[derive(Default)]
-struct Ends {
+struct EvidenceEnds {
     /// Incarnations that were followed by another one: node, member, time of the end, and time and last entry at the
     /// start of the next one.
     crashed: Vec<(NodeId, MemberId, u64, (u64, Position))>,
@@ -207,7 +213,7 @@ struct Ends {
     configuration: Option<(LogIndex, Configuration)>,
 }
 
-impl Ends {
+impl EvidenceEnds {
     fn add(&mut self, node: NodeId, known: &Node, at: u64, next: Option<&[Stamped]>) {
         match next.and_then(|events| Some(&events.first()?.evidence)) {
             Some(Evidence::Boot {
@@ -228,12 +234,12 @@ impl Ends {
         }
     }
 
-    /// Returns the nodes whose evidence ends before they did.
-    fn too_early(&self, facts: &Facts) -> BTreeSet<NodeId> {
+    /// Returns the nodes whose evidence ends before the node stopped.
+    fn truncated_nodes(&self, facts: &Facts) -> BTreeSet<NodeId> {
         // If the next incarnation starts with entries that were created later, the evidence did not reach the end.
         let crashed = self.crashed.iter().filter(|(_, member, at, (then, last))| {
             let made = facts.made(last.term, last.index, *member);
-            made.is_some_and(|made| (at.saturating_add(UNWRITTEN)..*then).contains(&made))
+            made.is_some_and(|made| (at.saturating_add(UNFLUSHED_MAX)..*then).contains(&made))
         });
         let end = self.last.iter().map(|(_, _, at)| *at).max().unwrap_or_default();
         let is_member = |member: &MemberId| {
@@ -243,7 +249,7 @@ impl Ends {
             })
         };
         let last = self.last.iter();
-        let last = last.filter(|(_, member, at)| is_member(member) && at.saturating_add(UNWRITTEN) < end);
+        let last = last.filter(|(_, member, at)| is_member(member) && at.saturating_add(UNFLUSHED_MAX) < end);
         crashed
             .map(|(node, ..)| *node)
             .chain(last.map(|(node, ..)| *node))
@@ -296,7 +302,7 @@ fn say(evidence: &Evidence, facts: &Facts) -> String {
 }
 
 /// Returns the nodes whose members belong to no cluster that the others know: their evidence is from another run.
-pub fn strangers(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTreeSet<NodeId> {
+pub fn foreign_nodes(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTreeSet<NodeId> {
     let mut members = BTreeMap::new();
     let mut named: BTreeMap<NodeId, BTreeSet<_>> = BTreeMap::new();
     for (node, _, events) in incarnations {
@@ -318,3 +324,7 @@ pub fn strangers(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTreeSet
     let strangers = members.iter().filter(|(member, node)| is_alone(member, node));
     strangers.map(|(_, node)| *node).collect()
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ValidationResult as Validated, foreign_nodes as strangers};

@@ -17,7 +17,7 @@ pub(super) struct Node {
     pub committed_ever: Option<LogIndex>,
     /// Reads that have begun, with the time by its own clock.
     pub reads: BTreeMap<u64, u64>,
-    /// The last answer of each member: its term, and the time of the request.
+    /// The last response of each member: its term, and the time of the request.
     pub answers: BTreeMap<MemberId, (Term, u64)>,
 }
 
@@ -38,8 +38,8 @@ impl Node {
         self.vote.map(|vote| vote.term).unwrap_or_default()
     }
 
-    /// Returns the configurations of which one was in force at its last decision: it may have appended the next one
-    /// since.
+    /// Returns the configurations that may have been active at the node's last decision. It may have appended a newer
+    /// one since.
     pub fn in_force(&self) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Updates the state with an event.
-    pub fn hear(&mut self, stamped: &Stamped) {
+    pub fn observe(&mut self, stamped: &Stamped) {
         match &stamped.evidence {
             Evidence::Boot { member, .. } => {
                 let before = mem::take(self);
