@@ -31,7 +31,7 @@ use tribunal_proto::mvccpb;
 use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 
 /// Settings of the workload.
@@ -90,8 +90,8 @@ struct KeyState {
 }
 
 impl Append {
-    /// Creates the generator of one lane.
-    pub fn new(settings: AppendSettings, lane: Lane) -> Self {
+    /// Creates the generator of one client.
+    pub fn new(settings: AppendSettings, lane: ClientIndex) -> Self {
         Self {
             settings,
             made: 0,
@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     fn generator() -> Append {
-        Append::new(AppendSettings::default(), Lane { index: 1, count: 4 })
+        Append::new(AppendSettings::default(), ClientIndex { index: 1, count: 4 })
     }
 
     fn kv(key: &str, value: &str, mod_revision: i64) -> mvccpb::KeyValue {
@@ -468,7 +468,7 @@ mod tests {
         let mut elements = BTreeSet::new();
         let mut keys = BTreeSet::new();
         for index in 0..2 {
-            let mut generator = Append::new(AppendSettings::default(), Lane { index, count: 2 });
+            let mut generator = Append::new(AppendSettings::default(), ClientIndex { index, count: 2 });
             for _ in 0..200 {
                 let op = generator.next(&mut rng);
                 for step in steps_of(&op.input) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tribunal_history::text::plural;
 
-use crate::contended::Contended;
+use crate::contended::ContentionGenerator;
 use crate::definition::{self, GeneratorContext, Profile, Protocol};
 use crate::generator::{Generator, Workload};
 use crate::lease::TTL_SECONDS;
@@ -40,7 +40,7 @@ impl definition::Workload for Workload {
                     settings.mix.swaps = 0;
                 }
                 if is_contended {
-                    return Box::new(Contended::of(Register::new(settings, context.lane), context));
+                    return Box::new(ContentionGenerator::of(Register::new(settings, context.lane), context));
                 }
                 Self::generator(*self, &settings, context.lane)
             }
@@ -52,7 +52,7 @@ impl definition::Workload for Workload {
                 };
                 let messages = Messages::new(*self, settings, context.lane);
                 if is_contended {
-                    return Box::new(Contended::of(messages, context));
+                    return Box::new(ContentionGenerator::of(messages, context));
                 }
                 Box::new(messages)
             }

@@ -1,10 +1,10 @@
 //! Classifies errors as `fail` or `info`; nothing else does (`docs/concepts/outcomes.md` has the same table for users).
 //!
 //! `fail` claims that the operation took no effect and never will. A wrong `fail` makes a correct store look faulty, a
-//! wrong `info` only makes the check weaker, so `fail` needs a proof: nothing was sent, or the node refused before it
-//! proposed anything, with etcd's own message and code. Everything else is indeterminate. A code alone proves nothing,
-//! since proxies and client stacks use the same codes: `OutOfRange` from the node is a compacted revision, but from the
-//! client it is a response too long to decode, and then the write did happen.
+//! wrong `info` only makes the check weaker, so `fail` needs a proof: nothing was sent, or the node rejected the
+//! request before it proposed anything, with etcd's own message and code. Everything else is indeterminate. A code
+//! alone proves nothing, since proxies and client stacks use the same codes: `OutOfRange` from the node is a compacted
+//! revision, but from the client it is a response too long to decode, and then the write did happen.
 //!
 //! A pure read has no effect however it ends, so an indeterminate one is `fail`; its cause keeps the reason.
 //!
@@ -29,24 +29,24 @@ pub enum Access {
 /// Returns the completion of an operation that got no response.
 pub fn classify(access: Access, failure: &Failure) -> Completion {
     let (code, proof) = match failure {
-        Failure::NotSent(_) => (CauseCode::NotConnected, Proof::NoEffect),
-        Failure::Deadline => (CauseCode::Timeout, Proof::None),
-        Failure::Broken(_) => (CauseCode::ConnectionLost, Proof::None),
-        Failure::Indefinite { code, .. } => (*code, Proof::None),
-        Failure::Status { code, local: true, .. } => (made_by_the_client(*code), Proof::None),
+        Failure::NotSent(_) => (CauseCode::NotConnected, NoEffectProof::NoEffect),
+        Failure::Deadline => (CauseCode::Timeout, NoEffectProof::None),
+        Failure::Broken(_) => (CauseCode::ConnectionLost, NoEffectProof::None),
+        Failure::Indefinite { code, .. } => (*code, NoEffectProof::None),
+        Failure::Status { code, local: true, .. } => (classify_client_error(*code), NoEffectProof::None),
         Failure::Status {
             code,
             message,
             local: false,
-        } => said_by_the_node(*code, message),
+        } => classify_node_error(*code, message),
     };
     let cause = Cause {
         code,
         text: text(failure),
     };
     match (access, proof) {
-        (Access::Read, _) | (Access::Write, Proof::NoEffect) => Completion::Fail(cause),
-        (Access::Write, Proof::None) => Completion::Info(cause),
+        (Access::Read, _) | (Access::Write, NoEffectProof::NoEffect) => Completion::Fail(cause),
+        (Access::Write, NoEffectProof::None) => Completion::Info(cause),
     }
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn refused(code: ErrorCode, text: &str) -> Cause {
 
 /// Evidence that an operation had no effect and never will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Proof {
+enum NoEffectProof {
     NoEffect,
     None,
 }
@@ -135,7 +135,7 @@ const UNREADABLE_REVISION: [&str; 2] = [
     "etcdserver: mvcc: required revision is a future revision",
 ];
 
-/// Message for a lease that does not exist. A put or a transaction that names one is refused before anything is
+/// Message for a lease that does not exist. A put or a transaction that names one is rejected before anything is
 /// applied.
 const NO_SUCH_LEASE: &str = "etcdserver: requested lease not found";
 
@@ -150,37 +150,39 @@ const GAVE_UP_WAITING: [&str; 7] = [
     "etcdserver: leader changed",
 ];
 
-fn said_by_the_node(code: i32, message: &str) -> (CauseCode, Proof) {
+fn classify_node_error(code: i32, message: &str) -> (CauseCode, NoEffectProof) {
     match code {
-        _ if NOT_ALLOWED.contains(&(code, message)) => (CauseCode::Unauthorized, Proof::NoEffect),
-        grpc::INVALID_ARGUMENT if MALFORMED.contains(&message) => (CauseCode::InvalidRequest, Proof::NoEffect),
-        grpc::OUT_OF_RANGE if UNREADABLE_REVISION.contains(&message) => (CauseCode::BadRevision, Proof::NoEffect),
-        grpc::NOT_FOUND if message == NO_SUCH_LEASE => (CauseCode::InvalidRequest, Proof::NoEffect),
+        _ if NOT_ALLOWED.contains(&(code, message)) => (CauseCode::Unauthorized, NoEffectProof::NoEffect),
+        grpc::INVALID_ARGUMENT if MALFORMED.contains(&message) => (CauseCode::InvalidRequest, NoEffectProof::NoEffect),
+        grpc::OUT_OF_RANGE if UNREADABLE_REVISION.contains(&message) => {
+            (CauseCode::BadRevision, NoEffectProof::NoEffect)
+        }
+        grpc::NOT_FOUND if message == NO_SUCH_LEASE => (CauseCode::InvalidRequest, NoEffectProof::NoEffect),
         // The gap between committed and applied entries is checked before proposing. The error that etcd returns has no
         // gRPC status, so the gRPC server reports it as `UNKNOWN` (etcd, `api/v3rpc/util.go`).
         grpc::UNKNOWN | grpc::RESOURCE_EXHAUSTED if message == "etcdserver: too many requests" => {
-            (CauseCode::Overloaded, Proof::NoEffect)
+            (CauseCode::Overloaded, NoEffectProof::NoEffect)
         }
         // The quota is also checked by the applier, which applies the request and then returns the error.
         grpc::RESOURCE_EXHAUSTED if message == "etcdserver: mvcc: database space exceeded" => {
-            (CauseCode::NoSpace, Proof::None)
+            (CauseCode::NoSpace, NoEffectProof::None)
         }
         // etcd returns this before proposing only to clients that require a leader by metadata. Ours do not, so it
         // comes from elsewhere, such as a member to which the request was forwarded, and proves nothing.
-        grpc::UNAVAILABLE if message == "etcdserver: no leader" => (CauseCode::NoLeader, Proof::None),
+        grpc::UNAVAILABLE if message == "etcdserver: no leader" => (CauseCode::NoLeader, NoEffectProof::None),
         grpc::UNAVAILABLE | grpc::UNKNOWN | grpc::CANCELLED | grpc::DEADLINE_EXCEEDED
             if GAVE_UP_WAITING.contains(&message) =>
         {
-            (CauseCode::Interrupted, Proof::None)
+            (CauseCode::Interrupted, NoEffectProof::None)
         }
-        grpc::CANCELLED => (CauseCode::Interrupted, Proof::None),
-        grpc::DEADLINE_EXCEEDED => (CauseCode::Timeout, Proof::None),
-        _ => (CauseCode::Unknown, Proof::None),
+        grpc::CANCELLED => (CauseCode::Interrupted, NoEffectProof::None),
+        grpc::DEADLINE_EXCEEDED => (CauseCode::Timeout, NoEffectProof::None),
+        _ => (CauseCode::Unknown, NoEffectProof::None),
     }
 }
 
 /// The client's own stack may produce any code after the request was sent, so none of them proves anything.
-fn made_by_the_client(code: i32) -> CauseCode {
+fn classify_client_error(code: i32) -> CauseCode {
     match code {
         grpc::DEADLINE_EXCEEDED => CauseCode::Timeout,
         grpc::CANCELLED => CauseCode::Interrupted,
@@ -396,7 +398,7 @@ mod tests {
         );
     }
 
-    /// A gRPC server uses this code for every unmapped error; etcd's own "raft proposal dropped" is among them.
+    /// A gRPC server uses this code forevery unmapped error; etcd's own "raft proposal dropped" is among them.
     #[test]
     fn unknown_stays_unknown() {
         assert_eq!(write(2, "raft proposal dropped"), ("info", CauseCode::Unknown));

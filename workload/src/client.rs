@@ -8,7 +8,7 @@ use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::v3lockpb;
 
-use crate::watch::{Watched, Watching};
+use crate::watch::{WatchRequests, WatchResult};
 
 /// A request of etcd's v3 API, or a message to a client that runs as a process of its own.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,7 +70,7 @@ pub enum Service {
     /// Renews a lease once.
     LeaseKeepAlive(pb::LeaseKeepAliveRequest),
     /// Watches keys for a while, on a stream of its own.
-    Watch(Watching),
+    Watch(WatchRequests),
     /// Waits for a lock and acquires it.
     Lock(v3lockpb::LockRequest),
     /// Releases a lock.
@@ -82,7 +82,7 @@ pub enum Service {
 /// The response to a [`Service`], of the same kind.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub enum Served {
+pub enum ServiceResponse {
     /// The response to a compaction.
     Compact(pb::CompactionResponse),
     /// The response to a defragmentation.
@@ -96,7 +96,7 @@ pub enum Served {
     /// The response to a lease renewal.
     LeaseKeepAlive(pb::LeaseKeepAliveResponse),
     /// The responses to watches.
-    Watch(Watched),
+    Watch(WatchResult),
     /// The response to a lock request.
     Lock(v3lockpb::LockResponse),
     /// The response to an unlock request.
@@ -105,8 +105,8 @@ pub enum Served {
     LeaseRevoke(pb::LeaseRevokeResponse),
 }
 
-impl Served {
-    /// Returns the header, which every response of etcd has; none for watches, whose responses have one each.
+impl ServiceResponse {
+    /// Returns the header, which every response of etcd has; `None` for watches, whose responses have one each.
     pub fn header(&self) -> Option<&pb::ResponseHeader> {
         match self {
             Self::Watch(_) => None,
@@ -145,7 +145,7 @@ pub enum Failure {
     Indefinite {
         /// The closest cause.
         code: CauseCode,
-        /// The client's message, or a description of its misbehaviour.
+        /// The client's message, or a description of its misbehavior.
         text: String,
     },
 }
@@ -163,10 +163,18 @@ pub trait Client: Send + 'static {
 
     /// Sends one request that is not part of the key-value API. Clients that support none of them need not implement
     /// it.
-    fn serve(&mut self, service: Service, within: Duration) -> impl Future<Output = Result<Served, Failure>> + Send {
+    fn serve(
+        &mut self,
+        service: Service,
+        within: Duration,
+    ) -> impl Future<Output = Result<ServiceResponse, Failure>> + Send {
         let _ = (service, within);
         future::ready(Err(Failure::NotSent(
             "this client only supports key-value requests".to_owned(),
         )))
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use ServiceResponse as Served;

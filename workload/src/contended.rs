@@ -25,7 +25,7 @@ use tribunal_history::{CauseCode, Value};
 
 use crate::client::Response;
 use crate::definition::GeneratorContext;
-use crate::generator::{BadReply, Generator, Lane, Next, Op, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, key_name};
 use crate::recorder::Completion;
 
 /// Number of reads of the first key once requests no longer time out.
@@ -49,10 +49,10 @@ enum Action {
 
 /// Chooses the operations and keys of another generator.
 #[derive(Clone, Debug)]
-pub(crate) struct Contended<G> {
+pub(crate) struct ContentionGenerator<G> {
     registers: G,
     keys: u64,
-    lane: Lane,
+    lane: ClientIndex,
     /// True if some writes go to keys that are never written again. On the other keys, a lost write has been
     /// overwritten by the time of the final reads.
     has_write_once_keys: bool,
@@ -63,11 +63,11 @@ pub(crate) struct Contended<G> {
     /// The rest of the current sequence.
     pending: VecDeque<Action>,
     has_timed_out: bool,
-    /// Number of the next writes to the client's own key that a read precedes.
+    /// Number of upcoming writes before which the client reads its own key.
     careful_writes: u32,
 }
 
-impl<G: Registers> Contended<G> {
+impl<G: Registers> ContentionGenerator<G> {
     pub(crate) fn of(registers: G, context: &GeneratorContext) -> Self {
         Self {
             registers,
@@ -90,7 +90,7 @@ impl<G: Registers> Contended<G> {
         let own = index
             .checked_rem(self.keys - contended)
             .map_or(hot, |own| contended + own);
-        // At square numbers, so that the final reads of a long run stay few.
+        // Use a new key only when the count is a perfect square, so that a long run needs few final reads.
         let root = self.sequences.isqrt();
         if self.has_write_once_keys && root * root == self.sequences {
             return (self.keys + (root - 1) * u64::from(self.lane.count) + index, &[Write]);
@@ -110,7 +110,7 @@ impl<G: Registers> Contended<G> {
     }
 }
 
-impl<G: Registers> Generator for Contended<G> {
+impl<G: Registers> Generator for ContentionGenerator<G> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         if self.pending.is_empty() {
             let (key, actions) = self.draw_sequence(rng);
@@ -183,12 +183,12 @@ mod tests {
     use crate::register::{Register, RegisterSettings};
 
     fn operations(keys: u32, has_write_once_keys: bool, completion: &Completion) -> Vec<Op> {
-        let lane = Lane { index: 3, count: 12 };
+        let lane = ClientIndex { index: 3, count: 12 };
         let registers = Register::new(RegisterSettings::default(), lane);
         let mut context = GeneratorContext::new(Protocol::Etcd, lane, RegisterSettings::default());
         context.settings.keys = keys.try_into().expect("not zero");
         context.allows_stale_reads = has_write_once_keys;
-        let mut generator = Contended::of(registers, &context);
+        let mut generator = ContentionGenerator::of(registers, &context);
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let next = |_| {
             let op = generator.next(&mut rng);

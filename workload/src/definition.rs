@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::generator::{Generator, Lane};
+use crate::generator::{ClientIndex, Generator};
 use crate::register::RegisterSettings;
 
 /// A kind of test traffic. A runner knows a workload only through this trait.
@@ -92,7 +92,7 @@ pub struct GeneratorContext {
     /// The client's protocol.
     pub protocol: Protocol,
     /// The client's index among all clients of the run.
-    pub lane: Lane,
+    pub lane: ClientIndex,
     /// The number of keys, the size of values, and the mix of operations.
     pub settings: RegisterSettings,
     /// A prefix that keeps this run's keys apart from older data in the store.
@@ -107,7 +107,7 @@ pub struct GeneratorContext {
 
 impl GeneratorContext {
     /// Creates the context of a client that supports all functions of an empty store.
-    pub fn new(protocol: Protocol, lane: Lane, settings: RegisterSettings) -> Self {
+    pub fn new(protocol: Protocol, lane: ClientIndex, settings: RegisterSettings) -> Self {
         Self {
             protocol,
             lane,
@@ -132,7 +132,7 @@ pub struct Profile {
     pub pause_longer_than: Option<Duration>,
     /// True if the run ends when replicas diverge, and then replays requests to find the one that caused it.
     pub isolates_divergence: bool,
-    /// How many times fewer operations its clients complete than the rate allows, because they wait.
+    /// The factor by which its clients fall short of the configured rate, because they wait.
     pub slowdown: f64,
     /// True if every write adds an element that stays, and every read returns all elements.
     pub is_grow_only_set: bool,

@@ -1,4 +1,4 @@
-//! The three tasks of clients in a run: work, show progress after the heal, and read everything once more.
+//! The three phases of a client in a run: the workload, the liveness check after the heal, and the final reads.
 //!
 //! A client performs one operation at a time, each exactly once. An indeterminate operation retires its process, since
 //! it may still be running: the same client continues under a new process number. Connecting is not an operation; it is
@@ -70,15 +70,16 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     let mut keys = BTreeSet::new();
     let mut session = Session::new(worker, limit);
     let mut next = session.now().saturating_add(gap());
-    // The gaps within a sequence are made up for after it, which keeps the rate.
+    // The operations of a sequence run without pauses. The client waits for the skipped time afterwards, to keep its
+    // rate.
     let mut owed = Duration::ZERO;
     loop {
         session.sleep_until(next).await;
-        if session.over() || session.leaves_out_rest() || generator.is_exhausted() {
+        if session.is_over() || session.skips_rest() || generator.is_exhausted() {
             break;
         }
-        if session.leaves_out_next() {
-            // Generated all the same, so that the random numbers stay aligned.
+        if session.skips_next() {
+            // Generate the skipped operation anyway, so that later operations draw the same random numbers.
             generator.next(&mut asks);
             next = session.now().saturating_add(gap());
             continue;
@@ -120,7 +121,7 @@ pub async fn set_up<E: Env, C: Client, R: Recorder>(
     let mut session = Session::new(worker, bound);
     for op in generator.setup() {
         while !(session.connect().await && session.perform(generator, &op).await) {
-            if session.over() {
+            if session.is_over() {
                 return Err(op.function);
             }
             session
@@ -163,7 +164,7 @@ pub async fn liveness<E: Env, C: Client, R: Recorder>(
     // A retry is never skipped: skipped operations count as successful.
     let mut is_again = false;
     while write_after.is_none() || read_after.is_none() {
-        let is_left_out = !is_again && session.leaves_out_next();
+        let is_left_out = !is_again && session.skips_next();
         if !is_left_out && !session.connect().await {
             break;
         }
@@ -274,10 +275,10 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
     let mut session = Session::new(worker, bound);
     let mut unread = keys.clone();
     let mut is_again = false;
-    while !unread.is_empty() && !session.over() {
+    while !unread.is_empty() && !session.is_over() {
         let mut read = BTreeSet::new();
         for key in &unread {
-            if !is_again && session.leaves_out_next() {
+            if !is_again && session.skips_next() {
                 read.insert(key.clone());
                 continue;
             }
@@ -296,7 +297,7 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
                 session
                     .sleep_until(session.now().saturating_add(generator.reread_delay()))
                     .await;
-                if session.over() {
+                if session.is_over() {
                     break;
                 }
             }

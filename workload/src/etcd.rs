@@ -59,7 +59,7 @@ pub(crate) fn txn(
     })
 }
 
-/// Returns the result of reading the single key `key` below `prefix`; none if the key is absent.
+/// Returns the result of reading the single key `key` below `prefix`; `None` if the key is absent.
 pub(crate) fn single<'a>(prefix: &str, key: &str, kvs: &'a [KeyValue]) -> Result<Option<&'a KeyValue>, BadReply> {
     match kvs {
         [] => Ok(None),

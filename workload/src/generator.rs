@@ -10,7 +10,7 @@ use tribunal_proto::etcdserverpb as pb;
 
 use crate::append::{Append, AppendSettings};
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd::access;
 use crate::kubernetes::Kubernetes;
 use crate::lease::Leases;
@@ -122,7 +122,7 @@ pub trait Generator: Send + 'static {
     }
 
     /// Returns the output of `op` that the response to its [`service`](Self::service) request contains.
-    fn served(&self, op: &Op, _answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, _answer: &ServiceResponse) -> Result<Value, BadReply> {
         Err(BadReply(format!("{} is not a service", op.function)))
     }
 
@@ -131,7 +131,7 @@ pub trait Generator: Send + 'static {
         true
     }
 
-    /// Returns the time to wait before a key that is not [read out](Self::is_read_out) is read again.
+    /// Returns the time to wait before a key that is not [drained](Self::is_read_out) is read again.
     fn reread_delay(&self) -> Duration {
         Duration::ZERO
     }
@@ -159,25 +159,25 @@ impl BadReply {
     }
 }
 
-/// The index of one generator among those of a run. Generators share nothing; the lane keeps values unique across the
-/// run.
+/// The index of one generator among those of a run. Generators share no state, so they use this index to keep their
+/// values unique across the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lane {
+pub struct ClientIndex {
     /// The index, from 0.
     pub index: u32,
-    /// The number of lanes in the run, including those of the liveness phase. Greater than `index`.
+    /// The number of clients in the run, including those of the liveness phase. Greater than `index`.
     pub count: u32,
 }
 
-/// A source of values that no other lane uses: 1 + index, and then every `count`-th number.
+/// A source of values that no other client uses: 1 + index, and then every `count`-th number.
 #[derive(Clone, Debug)]
 pub(crate) struct UniqueValues {
-    lane: Lane,
+    lane: ClientIndex,
     used: i64,
 }
 
 impl UniqueValues {
-    pub(crate) fn new(lane: Lane) -> Self {
+    pub(crate) fn new(lane: ClientIndex) -> Self {
         assert!(lane.index < lane.count, "lane {} of {}", lane.index, lane.count);
         Self { lane, used: 0 }
     }
@@ -264,7 +264,7 @@ impl Workload {
 
     /// Returns the generator for one client of etcd's API, or for message clients if etcd's API cannot run the
     /// workload.
-    pub fn generator(self, settings: &RegisterSettings, lane: Lane) -> Box<dyn Generator> {
+    pub fn generator(self, settings: &RegisterSettings, lane: ClientIndex) -> Box<dyn Generator> {
         match self {
             Self::Register => Box::new(Register::new(settings.clone(), lane)),
             Self::Append => {
@@ -303,6 +303,10 @@ impl FromStr for Workload {
             .ok_or_else(|| ParseWorkload { name: text.to_owned() })
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use ClientIndex as Lane;
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,7 @@
 //!
 //! A client lists all keys and watches them from the list's revision on. It creates, updates and deletes a key only if
 //! the key has not changed since the client last saw it, in a transaction that compares the key's revision and reads
-//! the key otherwise. Old revisions are compacted; a client whose watch is cancelled for that reason lists again.
+//! the key otherwise. Old revisions are compacted; a client whose watch is canceled for that reason lists again.
 //!
 //! Requests are recorded in the format of the workload [`watch`], and checked by the same specification.
 //!
@@ -21,9 +21,9 @@ use tribunal_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function};
 use crate::requests::{END, list, op};
@@ -32,17 +32,17 @@ use crate::watch::recorded::{Plan, WATCH};
 use crate::watch::{self, delete, last_revision, responses};
 
 /// The time that a client watches before it continues, in milliseconds.
-const LISTENS_MS: std::ops::Range<u64> = 50..500;
+const WATCH_DURATION_MS: std::ops::Range<u64> = 50..500;
 
 /// Number of revisions that a compaction keeps.
-const KEPT: i64 = 40;
+const REVISIONS_KEPT: i64 = 40;
 
 /// The generator of one client.
 #[derive(Clone, Debug)]
 pub struct Kubernetes {
     keys: NonZeroU32,
     values: UniqueValues,
-    /// The revision up to which the view is complete; none before the first list.
+    /// The revision up to which the view is complete; `None` before the first list.
     revision: Option<i64>,
     /// The mod revision of each existing key, as far as the client knows.
     view: BTreeMap<String, i64>,
@@ -50,8 +50,8 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Creates the generator of one lane, for this number of keys.
-    pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
+    /// Creates the generator of one client, for this number of keys.
+    pub fn new(keys: NonZeroU32, lane: ClientIndex) -> Self {
         Self {
             keys,
             values: UniqueValues::new(lane),
@@ -79,7 +79,7 @@ impl Kubernetes {
     }
 
     /// Updates the view with the events of a watch.
-    fn heard(&mut self, responses: &[Value]) {
+    fn observe_watch(&mut self, responses: &[Value]) {
         for response in responses {
             if response.get("canceled").is_some() || requests::number(response, "compacted") > 0 {
                 self.revision = None;
@@ -117,7 +117,7 @@ impl Kubernetes {
 impl Generator for Kubernetes {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let key = key_name(rng.random_range(0..self.keys.get()));
-        let (what, listens) = (rng.random_range(0..100), rng.random_range(LISTENS_MS));
+        let (what, listens) = (rng.random_range(0..100), rng.random_range(WATCH_DURATION_MS));
         let Some(revision) = self.revision else {
             return op(String::new(), list());
         };
@@ -139,10 +139,10 @@ impl Generator for Kubernetes {
                 return Op::of_service(WATCH, plan.input(), Access::Read);
             }
             30..32 => {
-                let input = requests::compaction((revision - KEPT).max(1), false);
+                let input = requests::compaction((revision - REVISIONS_KEPT).max(1), false);
                 return Op::of_service(function::COMPACT, input, Access::Write);
             }
-            // Lists again now and then, like a process that restarts.
+            // Lists again occasionally, like a process that restarts.
             32..40 => list(),
             _ => self.guarded(&key, what < 60),
         };
@@ -169,7 +169,7 @@ impl Generator for Kubernetes {
         watch::service(op)
     }
 
-    fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         watch::served(op, answer)
     }
 
@@ -186,7 +186,7 @@ impl Generator for Kubernetes {
         self.final_watch.observe(op, completion);
         let Completion::Ok(reply) = completion else { return };
         match &op.call {
-            _ if op.function == WATCH => self.heard(responses(&reply.output)),
+            _ if op.function == WATCH => self.observe_watch(responses(&reply.output)),
             Call::Range(request) if op.function == function::RANGE && !request.range_end.is_empty() => {
                 let Some(Value::List(kvs)) = reply.output.get("kvs") else {
                     return;
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_client_lists_then_watches_and_lists_again_after_a_compaction() {
-        let mut generator = Kubernetes::new(NonZeroU32::MIN, Lane { index: 0, count: 1 });
+        let mut generator = Kubernetes::new(NonZeroU32::MIN, ClientIndex { index: 0, count: 1 });
         let stream = Stream {
             purpose: Purpose::Workload,
             a: 0,
@@ -238,10 +238,10 @@ mod tests {
         let watch = Op::of_service(WATCH, Plan::default().input(), Access::Read);
         let deleted = Value::map([("delete", Value::List(vec!["k0".into(), 12.into()]))]);
         let response = Value::map([("events", Value::List(vec![deleted]))]);
-        let heard = |response| Value::map([("responses", Value::List(vec![response]))]);
-        assert_eq!(hear(&watch, heard(response)), (Some(12), None));
+        let output_of = |response| Value::map([("responses", Value::List(vec![response]))]);
+        assert_eq!(hear(&watch, output_of(response)), (Some(12), None));
         let compacted = Value::map([("canceled", true.into()), ("compacted", 20.into())]);
-        assert_eq!(hear(&watch, heard(compacted)), (None, None));
+        assert_eq!(hear(&watch, output_of(compacted)), (None, None));
         assert_eq!(generator.next(&mut rng).function, "range");
     }
 }

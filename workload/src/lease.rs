@@ -24,7 +24,7 @@ use tribunal_history::Value;
 use tribunal_proto::etcdserverpb as pb;
 
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
 use crate::generator::{BadReply, Generator, Op};
 use crate::recorder::Completion;
@@ -35,7 +35,7 @@ pub const TTL_SECONDS: i64 = 2;
 
 /// Number of leases that a client renews at a time. At the usual rate of four operations per client in a quarter of a
 /// second each of them is renewed every half a second.
-const HELD: usize = 4;
+const LEASES_HELD: usize = 4;
 
 /// Maximum number of renewals before a lease is abandoned.
 const RENEWALS_MAX: u32 = 60;
@@ -44,7 +44,7 @@ const RENEWALS_MAX: u32 = 60;
 const REVOKED_EVERY: u32 = 3;
 
 /// Prefix of a lease's key, before the lease id in etcdctl's format.
-const OF_LEASE: &str = "lease-";
+const LEASE_KEY_PREFIX: &str = "lease-";
 
 /// A lease of this client.
 #[derive(Clone, Debug)]
@@ -110,12 +110,12 @@ impl Leases {
 
 impl Generator for Leases {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        // Always drawn, so that no answer of a member shifts later random numbers.
+        // Always drawn, so that no response of a member shifts later random numbers.
         let (renewals, looks_back) = (rng.random_range(RENEWALS_MAX / 4..=RENEWALS_MAX), rng.random_bool(0.05));
         if let Some(op) = self.revoking.pop_front() {
             return op;
         }
-        if self.held.len() < HELD {
+        if self.held.len() < LEASES_HELD {
             self.renewals = renewals;
             return grant();
         }
@@ -129,7 +129,7 @@ impl Generator for Leases {
 
     /// The name of a lease's key contains the lease id.
     fn read(&self, key: &str) -> Op {
-        let lease = key.strip_prefix(OF_LEASE);
+        let lease = key.strip_prefix(LEASE_KEY_PREFIX);
         if let Some(lease) = lease.and_then(|lease| i64::from_str_radix(lease, 16).ok()) {
             return look(lease, key);
         }
@@ -163,11 +163,11 @@ impl Generator for Leases {
         }
     }
 
-    fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", Served::LeaseGrant(response)) => granted(response),
-            ("renew", Served::LeaseKeepAlive(renewed)) => Ok(Value::map([("ttl", renewed.ttl.max(0).into())])),
-            ("revoke", Served::LeaseRevoke(_)) => Ok(Value::Null),
+            ("grant", ServiceResponse::LeaseGrant(response)) => granted(response),
+            ("renew", ServiceResponse::LeaseKeepAlive(renewed)) => Ok(Value::map([("ttl", renewed.ttl.max(0).into())])),
+            ("revoke", ServiceResponse::LeaseRevoke(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
         }
     }
@@ -193,7 +193,7 @@ impl Generator for Leases {
                 };
                 self.held.push_front(GrantedLease {
                     lease,
-                    key: format!("{OF_LEASE}{lease:x}"),
+                    key: format!("{LEASE_KEY_PREFIX}{lease:x}"),
                     is_attached: false,
                     left: self.renewals,
                     looks: false,
@@ -243,7 +243,7 @@ fn attach(lease: i64, key: &str) -> Op {
     Op::new("attach", key, about(lease, key), Call::Put(put))
 }
 
-/// Renewing counts as a write, since a renewal without an answer may still extend the lease.
+/// Renewing counts as a write, since a renewal without a response may still extend the lease.
 fn renew(lease: i64) -> Op {
     Op::of_service("renew", Value::map([("lease", lease.into())]), Access::Write)
 }
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
     use crate::recorder::Reply;
 
-    /// Returns the answer of a store in which no lease ever expires.
+    /// Returns the response of a store in which no lease ever expires.
     fn answered(op: &Op, next: &mut i64) -> Completion {
         let output = match op.function {
             "grant" => {
@@ -308,7 +308,7 @@ mod tests {
             let completion = answered(&op, &mut leases);
             generator.observe(&op, &completion);
         }
-        assert!(longest <= HELD * 5, "a lease waited for {longest} operations");
+        assert!(longest <= LEASES_HELD * 5, "a lease waited for {longest} operations");
         assert!(
             leases > 20 && counts["renew"] > 500 && counts["look"] > 500,
             "{leases} {counts:?}"

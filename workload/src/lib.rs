@@ -1,10 +1,10 @@
-//! Workloads: the operations that clients send, and how their answers are classified.
+//! Workloads: the operations that clients send, and how their responses are classified.
 //!
-//! A [`Generator`] is pure: from a stream of random numbers and the answers of its own client it makes the next [`Op`],
-//! and it checks the shape of an answer. The drivers ([`drive`]) send operations through a [`Client`] and record
-//! invocation and completion through a [`Recorder`]. One operation is one request, or a few of which only the last may
-//! have an effect. A request with an indeterminate result is never repeated, and [`classify()`] alone decides whether
-//! an operation without an answer failed or is indeterminate.
+//! A [`Generator`] is pure: from a stream of random numbers and the responses of its own client it makes the next
+//! [`Op`], and it checks the shape of a response. The drivers ([`drive`]) send operations through a [`Client`] and
+//! record invocation and completion through a [`Recorder`]. One operation is one request, or a few of which only the
+//! last may have an effect. A request with an indeterminate result is never repeated, and [`classify()`] alone decides
+//! whether an operation without a response failed or is indeterminate.
 //!
 //! Everything is generic over [`tribunal_env::Env`], so the same clients work in real and in simulated time.
 
@@ -33,17 +33,24 @@ pub mod watch;
 
 pub use append::{Append, AppendSettings};
 pub use classify::{Access, classify};
-pub use client::{Call, Client, Failure, Response, Served, Service};
+pub use client::{Call, Client, Failure, Response, Service, ServiceResponse};
 pub use custom::{Draw, MessageWorkload, Request};
 pub use drive::{ClientReport, NodeProgress, NodeReads, final_reads, liveness, progress_property, work};
-pub use generator::{BadReply, Generator, Lane, Next, Op, ParseWorkload, Workload};
+pub use generator::{BadReply, ClientIndex, Generator, Next, Op, ParseWorkload, Workload};
 pub use kubernetes::Kubernetes;
 pub use lease::Leases;
-pub use lie::{Liar, Lie};
+pub use lie::{FaultyClient, Lie};
 pub use lock::Locks;
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
 pub use register::{Mix, Register, RegisterSettings};
 pub use requests::Requests;
 pub use session::{Counts, Settings, Worker};
-pub use watch::{WatchStream, Watched, Watches, Watching};
+pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ClientIndex as Lane, FaultyClient as Liar, ServiceResponse as Served, WatchRequests as Watching,
+    WatchResult as Watched,
+};

@@ -1,6 +1,6 @@
-//! A client that injects wrong answers now and then, so that a team can see a violation detected in its own setup.
+//! A client that injects wrong responses occasionally, so that a team can see a violation detected in its own setup.
 //!
-//! No linearizable store could give such an answer: a state that the same client has already seen replaced, or the
+//! No linearizable store could give such a response: a state that the same client has already seen replaced, or the
 //! acknowledgement of a write that was never sent.
 
 use std::collections::HashMap;
@@ -12,17 +12,17 @@ use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
 
-use crate::client::{Call, Client, Failure, Response, Served, Service};
+use crate::client::{Call, Client, Failure, Response, Service, ServiceResponse};
 
-/// One in this many possible wrong answers is injected: rare enough to look like a bug, frequent enough for a run of
+/// One in this many possible wrong responses is injected: rare enough to look like a bug, frequent enough for a run of
 /// some seconds.
-const EVERY: u64 = 20;
+const INJECTION_INTERVAL: u64 = 20;
 
-/// Maximum number of different reads whose answers are remembered.
+/// Maximum number of different reads whose responses are remembered.
 const READS_MAX: usize = 10_000;
 
 named_enum! {
-    /// The kind of wrong answer that a client injects.
+    /// The kind of wrong response that a client injects.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Lie {
         /// A read returns the result of an earlier one, though a newer state has been read since.
@@ -41,18 +41,18 @@ impl FromStr for Lie {
     }
 }
 
-/// A client that injects wrong answers of one kind, or none.
+/// A client that injects wrong responses of one kind, or none.
 #[derive(Debug)]
-pub struct Liar<C> {
+pub struct FaultyClient<C> {
     client: C,
     lie: Option<Lie>,
-    /// The last two different answers to each read, the older one first.
+    /// The last two different responses to each read, the older one first.
     seen: HashMap<String, [Response; 2]>,
-    /// Number of answers that could have been replaced by wrong ones.
+    /// Number of responses that could have been replaced by wrong ones.
     chances: u64,
 }
 
-impl<C> Liar<C> {
+impl<C> FaultyClient<C> {
     /// Wraps `client`.
     pub fn new(client: C, lie: Option<Lie>) -> Self {
         Self {
@@ -65,10 +65,10 @@ impl<C> Liar<C> {
 
     fn is_due(&mut self) -> bool {
         self.chances += 1;
-        self.chances.is_multiple_of(EVERY)
+        self.chances.is_multiple_of(INJECTION_INTERVAL)
     }
 
-    /// Returns the true answer to a read, or an earlier one that has been replaced since.
+    /// Returns the true response to a read, or an earlier one that has been replaced since.
     fn stale(&mut self, read: String, truth: Response) -> Response {
         let Some([older, newer]) = self.seen.get_mut(&read) else {
             if self.seen.len() < READS_MAX {
@@ -135,7 +135,7 @@ fn acknowledgement(call: &Call) -> Option<Response> {
     }
 }
 
-impl<C: Client> Client for Liar<C> {
+impl<C: Client> Client for FaultyClient<C> {
     fn node(&self) -> NodeId {
         self.client.node()
     }
@@ -162,10 +162,14 @@ impl<C: Client> Client for Liar<C> {
         }
     }
 
-    async fn serve(&mut self, service: Service, within: Duration) -> Result<Served, Failure> {
+    async fn serve(&mut self, service: Service, within: Duration) -> Result<ServiceResponse, Failure> {
         self.client.serve(service, within).await
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use FaultyClient as Liar;
 
 #[cfg(test)]
 mod tests {
@@ -181,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_stale_answer_is_one_that_was_seen_replaced() {
-        let mut liar = Liar::new((), Some(Lie::StaleRead));
+        let mut liar = FaultyClient::new((), Some(Lie::StaleRead));
         let mut answers = Vec::new();
         for round in 0..100 {
             let answer = liar.stale("k".to_owned(), value(round / 10));

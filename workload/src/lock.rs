@@ -23,9 +23,9 @@ use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::v3lockpb;
 
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues};
+use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues};
 use crate::lease::{GRANT, grant, granted};
 use crate::recorder::Completion;
 use crate::requests::recorded::{bytes, text};
@@ -36,7 +36,7 @@ const CLIENTS_PER_LOCK: u32 = 4;
 /// The fraction of holders that are slow, and the maximum number of requests that they make before their change. At the
 /// usual rate of four operations per client in a quarter of a second the slowest take twice as long as the lock's
 /// lease.
-const SLOW: f64 = 0.15;
+const SLOW_HOLDER_SHARE: f64 = 0.15;
 const DELAY_MAX: u32 = 64;
 
 /// The next step of a client.
@@ -74,8 +74,8 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// Creates the generator of one lane.
-    pub fn new(lane: Lane) -> Self {
+    /// Creates the generator of one client.
+    pub fn new(lane: ClientIndex) -> Self {
         Self {
             values: UniqueValues::new(lane),
             locks: (lane.count / CLIENTS_PER_LOCK).max(1),
@@ -113,9 +113,9 @@ impl Locks {
 
 impl Generator for Locks {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        // Always drawn, so that no answer of a member shifts later random numbers.
+        // Always drawn, so that no response of a member shifts later random numbers.
         let (number, compares) = (rng.random_range(0..self.locks), rng.random_bool(0.7));
-        let (is_slow, delay) = (rng.random_bool(SLOW), rng.random_range(0..DELAY_MAX));
+        let (is_slow, delay) = (rng.random_bool(SLOW_HOLDER_SHARE), rng.random_range(0..DELAY_MAX));
         match self.step.clone() {
             Step::Grant => {
                 (self.number, self.compares) = (number, compares);
@@ -183,11 +183,11 @@ impl Generator for Locks {
         }
     }
 
-    fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", Served::LeaseGrant(response)) => granted(response),
-            ("lock", Served::Lock(locked)) => Ok(Value::map([("key", text(&locked.key))])),
-            ("unlock", Served::Unlock(_)) => Ok(Value::Null),
+            ("grant", ServiceResponse::LeaseGrant(response)) => granted(response),
+            ("lock", ServiceResponse::Lock(locked)) => Ok(Value::map([("key", text(&locked.key))])),
+            ("unlock", ServiceResponse::Unlock(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
         }
     }
@@ -255,7 +255,7 @@ mod tests {
         })
     }
 
-    /// Returns the answer of a store with one client.
+    /// Returns the response of a store with one client.
     fn answer(op: &Op) -> Completion {
         ok(match op.function {
             "grant" => Value::map([("lease", 5.into())]),
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_holder_builds_on_what_it_saw_under_the_lock() {
-        let (mut generator, mut rng) = (Locks::new(Lane { index: 0, count: 4 }), rng());
+        let (mut generator, mut rng) = (Locks::new(ClientIndex { index: 0, count: 4 }), rng());
         let mut functions = Vec::new();
         let mut changes = [0, 0];
         for _ in 0..2_000 {
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn after_a_failure_the_lock_is_given_back() {
-        let (mut generator, mut rng) = (Locks::new(Lane { index: 0, count: 1 }), rng());
+        let (mut generator, mut rng) = (Locks::new(ClientIndex { index: 0, count: 1 }), rng());
         for _ in 0..2 {
             let op = generator.next(&mut rng);
             let completion = answer(&op);

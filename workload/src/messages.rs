@@ -30,7 +30,7 @@ use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::contended::Registers;
-use crate::generator::{BadReply, Generator, Lane, Next, Op, UniqueValues, Workload, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
 use crate::rpc;
 
@@ -103,7 +103,7 @@ pub struct MessageSettings {
     pub prefix: String,
     /// Number of keys in use at a time.
     pub keys: NonZeroU32,
-    /// The functions that the client has; none for all.
+    /// The functions that the client has; `None` for all.
     pub functions: Option<BTreeSet<String>>,
 }
 
@@ -126,8 +126,8 @@ const AMOUNT_MAX: i64 = 5;
 /// Maximum number of steps in a transaction of `append`.
 const STEPS_MAX: u32 = 4;
 
-/// Length at which clients leave a list for a fresh one. They go by what they read, so a client that a fault held up
-/// catches up with the others.
+/// Length at which clients leave a list for a fresh one. Clients use the length that they read, so one that was delayed
+/// by a fault catches up with the others.
 const LIST_LENGTH_MAX: usize = 32;
 
 /// Share of the transfers that are made to go toward the later account, so that lost ones add up.
@@ -152,8 +152,8 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Creates the generator of one lane.
-    pub fn new(workload: Workload, settings: MessageSettings, lane: Lane) -> Self {
+    /// Creates the generator of one client.
+    pub fn new(workload: Workload, settings: MessageSettings, lane: ClientIndex) -> Self {
         Self {
             workload,
             settings,

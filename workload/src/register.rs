@@ -37,7 +37,7 @@ use tribunal_proto::mvccpb;
 use crate::client::{Call, Response};
 use crate::contended::Registers;
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 
 /// The share of each function, as weights.
@@ -54,8 +54,7 @@ pub struct Mix {
 }
 
 impl Default for Mix {
-    /// Returns half reads, which find violations, and half writes, which create values to lose; some writes are
-    /// conditional.
+    /// Returns an even mix of reads, which reveal violations, and writes, some of which are conditional.
     fn default() -> Self {
         Self {
             reads: 50,
@@ -74,7 +73,7 @@ pub struct RegisterSettings {
     pub prefix: String,
     /// Number of keys in use at a time.
     pub keys: NonZeroU32,
-    /// Number of operations after which a client moves on to fresh keys; none for never. Bounds the length of a key's
+    /// Number of operations after which a client moves on to fresh keys; `None` for never. Bounds the length of a key's
     /// history, and so the cost of checking it.
     pub rotate_after: Option<NonZeroU32>,
     /// The share of each function. If all weights are 0, every operation is a read.
@@ -110,13 +109,13 @@ pub struct Register {
     values: UniqueValues,
     /// The state of each key as this client last saw it.
     seen: BTreeMap<String, Option<i64>>,
-    /// The key of this client's last answer that showed a value.
+    /// The key of this client's last response that showed a value.
     last_key: Option<String>,
 }
 
 impl Register {
-    /// Creates the generator of one lane.
-    pub fn new(settings: RegisterSettings, lane: Lane) -> Self {
+    /// Creates the generator of one client.
+    pub fn new(settings: RegisterSettings, lane: ClientIndex) -> Self {
         Self {
             settings,
             made: 0,
@@ -352,7 +351,7 @@ mod tests {
     }
 
     fn register(settings: RegisterSettings) -> Register {
-        Register::new(settings, Lane { index: 0, count: 1 })
+        Register::new(settings, ClientIndex { index: 0, count: 1 })
     }
 
     fn ok(output: Value) -> Completion {
@@ -597,7 +596,7 @@ mod tests {
         fn no_value_is_written_twice_in_a_run(seed: u64, lanes in 1_u32..20, operations in 1_usize..200) {
             let mut values = BTreeSet::new();
             for index in 0..lanes {
-                let mut register = Register::new(RegisterSettings::default(), Lane { index, count: lanes });
+                let mut register = Register::new(RegisterSettings::default(), ClientIndex { index, count: lanes });
                 let rng = &mut rng(seed.wrapping_add(u64::from(index)));
                 for _ in 0..operations {
                     if let Some(value) = register.next(rng).input.get("value") {
@@ -619,7 +618,7 @@ mod tests {
             prop_assert_eq!(make(), make());
         }
 
-        /// Any response of a node is understood or refused, without a panic.
+        /// Any response of a node is parsed or rejected, without a panic.
         #[test]
         fn no_answer_panics(key in ".*", value in proptest::collection::vec(any::<u8>(), 0..40), succeeded: bool, parts in 0_usize..3) {
             let (register, swap) = swap_after(Value::Int(1));

@@ -13,11 +13,11 @@ use tribunal_proto::etcdserverpb::ResponseHeader;
 
 use crate::classify::classify;
 use crate::client::{Client, Failure, Response};
-use crate::generator::{BadReply, Generator, Lane, Next, Op};
+use crate::generator::{BadReply, ClientIndex, Generator, Next, Op};
 use crate::recorder::{Completion, Recorder, Reply};
 
 /// Longest sleep between two checks of the stop flag, short enough that an interrupted run seems to end at once.
-const LOOK_AT_STOP: Duration = Duration::from_millis(50);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// First and longest wait between two connection attempts. A node needs some hundred milliseconds to restart, and its
 /// first operations afterwards reveal lost data, so the waits stay short.
@@ -96,14 +96,14 @@ pub struct Worker<'a, E, C, R> {
     pub recorder: &'a R,
     /// The client's process number, replaced after an indeterminate operation; no other client uses it.
     pub process: ProcessId,
-    /// The client's lane, which selects its streams of random numbers.
-    pub lane: Lane,
+    /// The client's index, which selects its streams of random numbers.
+    pub lane: ClientIndex,
     /// Pace and timeouts.
     pub settings: Settings,
     /// Ends the work early when set.
     pub stop: &'a AtomicBool,
-    /// Indices, from 0, of the operations that the client may send; none for all. The others are skipped as if they had
-    /// been performed, so that a run can be shrunk without moving anything else.
+    /// Indices, from 0, of the operations that the client may send; `None` for all. The others are skipped as if they
+    /// had been performed, so that a run can be shrunk without moving anything else.
     pub kept: Option<&'a BTreeSet<u32>>,
 }
 
@@ -152,20 +152,20 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     }
 
     /// Returns whether the session has ended.
-    pub(crate) fn over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.worker.stop.load(Ordering::Relaxed) || self.now() >= self.until
     }
 
     /// Sleeps until `moment` or the end of the session.
     pub(crate) async fn sleep_until(&mut self, moment: Duration) {
         let moment = moment.min(self.until);
-        while !self.over() {
+        while !self.is_over() {
             let now = self.now();
             let left = moment.saturating_sub(now);
             if left.is_zero() {
                 return;
             }
-            let requested = left.min(LOOK_AT_STOP);
+            let requested = left.min(STOP_POLL_INTERVAL);
             E::Runtime::sleep(requested).await;
             let slept = self.now().saturating_sub(now);
             self.stall = self.stall.max(slept.saturating_sub(requested));
@@ -175,7 +175,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     /// Connects, with growing and jittered waits between attempts. Returns false if the session ended first.
     pub(crate) async fn connect(&mut self) -> bool {
         let mut wait = BACKOFF_FIRST;
-        while !self.over() {
+        while !self.is_over() {
             let within = self.worker.settings.connect_timeout;
             let attempt = E::Runtime::timeout(within + GRACE, self.worker.client.connect(within)).await;
             if let Ok(Ok(())) = attempt {
@@ -190,20 +190,20 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     }
 
     /// Counts the next operation and returns whether it is skipped.
-    pub(crate) fn leaves_out_next(&mut self) -> bool {
+    pub(crate) fn skips_next(&mut self) -> bool {
         let index = self.index;
         self.index = index.saturating_add(1);
         self.worker.kept.is_some_and(|kept| !kept.contains(&index))
     }
 
     /// Returns whether all remaining operations are skipped.
-    pub(crate) fn leaves_out_rest(&self) -> bool {
+    pub(crate) fn skips_rest(&self) -> bool {
         let last = self.worker.kept.map(|kept| kept.last());
         last.is_some_and(|last| last.is_none_or(|last| *last < self.index))
     }
 
     /// Sends the requests of an operation, one after the other, all within the given time.
-    async fn ask(&mut self, generator: &mut dyn Generator, op: &Op, within: Duration) -> Completion {
+    async fn send_requests(&mut self, generator: &mut dyn Generator, op: &Op, within: Duration) -> Completion {
         if let Some(service) = generator.service(op) {
             let answer = E::Runtime::timeout(within + GRACE, self.worker.client.serve(service, within)).await;
             return match answer.unwrap_or(Err(Failure::Deadline)) {
@@ -247,7 +247,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
         self.worker
             .recorder
             .invoked(self.worker.process, self.worker.client.node(), op.function, &op.input);
-        let completion = self.ask(generator, op, within).await;
+        let completion = self.send_requests(generator, op, within).await;
         self.worker.recorder.completed(self.worker.process, &completion);
         match completion {
             Completion::Ok(_) => self.counts.ok += 1,

@@ -14,7 +14,7 @@ use tribunal_history::{CauseCode, NodeId, ProcessId, Value};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb;
 use tribunal_workload::{
-    Append, AppendSettings, Call, Client, Completion, Failure, Lane, Recorder, Response, Settings, Worker, work,
+    Append, AppendSettings, Call, Client, ClientIndex, Completion, Failure, Recorder, Response, Settings, Worker, work,
 };
 
 /// Records inputs and completions.
@@ -150,7 +150,7 @@ fn worked(habit: Habit) -> Vec<(Value, Completion)> {
             revision: 1,
         };
         let stop = AtomicBool::new(false);
-        let lane = Lane { index: 0, count: 1 };
+        let lane = ClientIndex { index: 0, count: 1 };
         let worker = Worker {
             env: &world,
             client: &mut client,

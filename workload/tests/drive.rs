@@ -19,8 +19,8 @@ use tribunal_history::{
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb;
 use tribunal_workload::{
-    Call, Client, ClientReport, Completion, Failure, Generator as _, Lane, NodeProgress, NodeReads, Recorder, Register,
-    RegisterSettings, Response, Settings, Worker, final_reads, liveness, progress_property, work,
+    Call, Client, ClientIndex, ClientReport, Completion, Failure, Generator as _, NodeProgress, NodeReads, Recorder,
+    Register, RegisterSettings, Response, Settings, Worker, final_reads, liveness, progress_property, work,
 };
 
 const NODE: NodeId = NodeId(2);
@@ -266,7 +266,7 @@ impl Client for Fake {
     }
 }
 
-const LANE: Lane = Lane { index: 0, count: 2 };
+const LANE: ClientIndex = ClientIndex { index: 0, count: 2 };
 
 /// Ten operations a second.
 fn settings() -> Settings {

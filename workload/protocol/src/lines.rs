@@ -7,7 +7,7 @@ use crate::message::Message;
 /// Longest line accepted, in bytes: far above the responses of any workload, which grow with the elements of a set.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// Most characters shown of a bad line.
+/// Maximum number of characters that are shown of an invalid line.
 const SHOWN_MAX: usize = 120;
 
 /// A line that is not a message.

@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Fields, Value};
 use tribunal_maelstrom::{Body, json};
 
-use super::{Convergence, Keys, Traffic, malformed, request};
+use super::{Convergence, Keys, WorkloadState, malformed, request};
 use crate::classify::Access::{self, Read, Write};
 use crate::generator::{BadReply, Op};
 use crate::rpc::field;
@@ -70,7 +70,7 @@ fn offsets(pairs: &Value) -> Option<Vec<i64>> {
     pairs.as_elements()?.iter().map(offset).collect()
 }
 
-impl Traffic for Logs {
+impl WorkloadState for Logs {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         let consumer = self.consumers.entry(client).or_default();
         if !consumer.uncommitted.is_empty() {

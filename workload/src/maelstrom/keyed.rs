@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_maelstrom::{Body, ErrorCode, json};
 
-use super::{Convergence, Keys, Traffic, malformed, request};
+use super::{Convergence, Keys, WorkloadState, malformed, request};
 use crate::classify::Access::{Read, Write};
 use crate::generator::{BadReply, Op};
 use crate::rpc::field;
@@ -31,7 +31,7 @@ impl Registers {
     }
 }
 
-impl Traffic for Registers {
+impl WorkloadState for Registers {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         let drawn = rng.random_range(0..3);
         if drawn == 0 {
@@ -129,7 +129,7 @@ fn transaction(steps: &[(&str, i64, Option<i64>)]) -> Op {
     request(access, "txn", input, |body| body.with("txn", json!(steps)))
 }
 
-impl Traffic for Transactions {
+impl WorkloadState for Transactions {
     fn next(&mut self, _: u32, rng: &mut ChaCha8Rng) -> Op {
         let steps = (0..rng.random_range(1..=self.length_max.max(1))).map(|_| match rng.random() {
             true => ("r", self.keys.any(rng), None),

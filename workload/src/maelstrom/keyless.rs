@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_maelstrom::Body;
 
-use super::{Convergence, OBJECT, Traffic, malformed, request};
+use super::{Convergence, OBJECT, WorkloadState, malformed, request};
 use crate::classify::Access::{Read, Write};
 use crate::generator::{BadReply, Op};
 use crate::rpc::field;
@@ -15,7 +15,7 @@ use crate::rpc::field;
 /// Sends texts that nodes must return.
 pub struct Echo;
 
-impl Traffic for Echo {
+impl WorkloadState for Echo {
     fn next(&mut self, _: u32, rng: &mut ChaCha8Rng) -> Op {
         let text = format!("Please echo {}", rng.random_range(0..128));
         let input = Value::map([("value", text.as_str().into())]);
@@ -34,7 +34,7 @@ impl Traffic for Echo {
 /// Requests unique ids.
 pub struct UniqueIds;
 
-impl Traffic for UniqueIds {
+impl WorkloadState for UniqueIds {
     fn next(&mut self, _: u32, _: &mut ChaCha8Rng) -> Op {
         request(Write, "generate", Value::Null, |body| body)
     }
@@ -51,8 +51,8 @@ impl Traffic for UniqueIds {
     }
 }
 
-/// Most elements that are recorded in reads, whose total size grows with the square of the run's length. Beyond this
-/// limit, there are only final reads.
+/// Maximum number of elements that are recorded in reads, whose total size grows with the square of the run's length.
+/// Beyond this limit, there are only final reads.
 const ELEMENTS_READ_MAX: usize = 5_000_000;
 
 /// Adds numbers to a set and reads it.
@@ -84,7 +84,7 @@ impl Set {
     }
 }
 
-impl Traffic for Set {
+impl WorkloadState for Set {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         if self.elements_read < ELEMENTS_READ_MAX && rng.random() {
             return self.read(client, OBJECT);
@@ -144,7 +144,7 @@ impl Counter {
     }
 }
 
-impl Traffic for Counter {
+impl WorkloadState for Counter {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         if rng.random() {
             return self.read(client, OBJECT);

@@ -94,14 +94,14 @@ impl Kind {
 pub struct MaelstromWorkload {
     kind: Kind,
     recovery_time: Duration,
-    traffic: Arc<Mutex<dyn Traffic>>,
+    traffic: Arc<Mutex<dyn WorkloadState>>,
 }
 
 impl MaelstromWorkload {
     /// Creates the workload. `keys` are in use at a time (`None` for the default), and a new one replaces each after
     /// `writes_per_key` writes. A transaction has up to `txn_length_max` steps.
     pub fn new(kind: Kind, keys: Option<u32>, writes_per_key: u32, txn_length_max: u32) -> Self {
-        fn shared(traffic: impl Traffic) -> Arc<Mutex<dyn Traffic>> {
+        fn shared(traffic: impl WorkloadState) -> Arc<Mutex<dyn WorkloadState>> {
             Arc::new(Mutex::new(traffic))
         }
         let keys = |default| Keys::new(keys.unwrap_or(default), writes_per_key);
@@ -180,7 +180,7 @@ impl Workload for MaelstromWorkload {
 }
 
 /// The state of a workload, which all of its clients share.
-trait Traffic: Send + 'static {
+trait WorkloadState: Send + 'static {
     /// Returns the next operation of a client.
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op;
 
@@ -227,13 +227,13 @@ const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of unchanged final reads after which a node counts as settled.
 const UNCHANGED_MAX: u32 = 3;
 
-/// Most repetitions of the final read of a node that keeps changing.
+/// Maximum number of repetitions of the final read of a node that keeps changing.
 const WAITS_MAX: u32 = 20;
 
 /// The generator of one client.
 struct ClientGenerator {
     client: u32,
-    traffic: Arc<Mutex<dyn Traffic>>,
+    traffic: Arc<Mutex<dyn WorkloadState>>,
     last: Convergence,
     /// Number of consecutive reads that were [`Convergence::Unchanged`].
     unchanged: u32,
@@ -242,7 +242,7 @@ struct ClientGenerator {
 }
 
 impl ClientGenerator {
-    fn traffic(&self) -> MutexGuard<'_, dyn Traffic> {
+    fn traffic(&self) -> MutexGuard<'_, dyn WorkloadState> {
         self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

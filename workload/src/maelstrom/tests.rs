@@ -4,13 +4,13 @@ use rand::SeedableRng as _;
 use tribunal_maelstrom::{Value as Json, json};
 
 use super::*;
-use crate::{Lane, RegisterSettings, Reply};
+use crate::{ClientIndex, RegisterSettings, Reply};
 
 /// Returns the generators of two clients of one run.
 fn clients(kind: Kind) -> [Box<dyn Generator>; 2] {
     let workload = MaelstromWorkload::new(kind, None, 16, 4);
     [0, 1].map(|index| {
-        let lane = Lane { index, count: 2 };
+        let lane = ClientIndex { index, count: 2 };
         workload.generator(&GeneratorContext::new(
             Protocol::Messages,
             lane,

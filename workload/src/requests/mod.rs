@@ -2,8 +2,8 @@
 //!
 //! Ranges at past, current, compacted and future revisions, with limits, orders and filters; puts that keep the value,
 //! or name a lease that does not exist; deletes of ranges; transactions with every comparison, nested, and with keys
-//! that are changed twice; compactions and defragmentations in between. Many of the requests are refused, and a refused
-//! request must have no effect. [`recorded`] describes their format in histories.
+//! that are changed twice; compactions and defragmentations in between. Many of the requests are rejected, and a
+//! rejected request must have no effect. [`recorded`] describes their format in histories.
 //!
 //! There are few keys, so that requests contend for them. Every value is written by one request only, so that a read
 //! identifies the request. A condition on a value uses the last one that the client wrote to the key.
@@ -24,9 +24,9 @@ use tribunal_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use recorded::function;
 
@@ -34,10 +34,10 @@ use recorded::function;
 const NO_SUCH_LEASE: i64 = 404;
 
 /// Maximum distance of a request's or compaction's revision before the newest one.
-const BACK_MAX: i64 = 30;
+const REVISIONS_BACK_MAX: i64 = 30;
 
 /// Maximum distance of a request's revision after the newest one; some of these exist by the time the request arrives.
-const AHEAD_MAX: i64 = 5;
+const REVISIONS_AHEAD_MAX: i64 = 5;
 
 /// Maximum nesting depth of transactions.
 const DEPTH_MAX: u32 = 2;
@@ -59,8 +59,8 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Creates the generator of one lane, for this number of keys.
-    pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
+    /// Creates the generator of one client, for this number of keys.
+    pub fn new(keys: NonZeroU32, lane: ClientIndex) -> Self {
         Self {
             keys,
             values: UniqueValues::new(lane),
@@ -92,8 +92,8 @@ impl Requests {
             0..5 => 0,
             5 | 6 => self.back(rng),
             7 => self.newest,
-            8 => (self.compacted - rng.random_range(0..AHEAD_MAX)).max(1),
-            _ => self.newest + rng.random_range(1..=AHEAD_MAX),
+            8 => (self.compacted - rng.random_range(0..REVISIONS_AHEAD_MAX)).max(1),
+            _ => self.newest + rng.random_range(1..=REVISIONS_AHEAD_MAX),
         }
     }
 
@@ -126,7 +126,7 @@ impl Requests {
     }
 
     fn back(&self, rng: &mut ChaCha8Rng) -> i64 {
-        (self.newest - rng.random_range(0..BACK_MAX)).max(1)
+        (self.newest - rng.random_range(0..REVISIONS_BACK_MAX)).max(1)
     }
 
     fn put(&mut self, rng: &mut ChaCha8Rng) -> pb::PutRequest {
@@ -239,9 +239,10 @@ impl Generator for Requests {
         recorded::service(op.function, &op.input)
     }
 
-    fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            (function::COMPACT, Served::Compact(_)) | (function::DEFRAGMENT, Served::Defragment(_)) => Ok(Value::Null),
+            (function::COMPACT, ServiceResponse::Compact(_))
+            | (function::DEFRAGMENT, ServiceResponse::Defragment(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
         }
     }
@@ -289,7 +290,7 @@ mod tests {
     use super::*;
 
     fn drawn(seed: u64, count: usize) -> Vec<Op> {
-        let lane = Lane { index: 1, count: 4 };
+        let lane = ClientIndex { index: 1, count: 4 };
         let mut generator = Requests::new(NonZeroU32::MIN.saturating_add(7), lane);
         let mut rng = seeded(
             seed,
@@ -373,16 +374,16 @@ mod tests {
 
     #[test]
     fn an_answer_of_another_kind_is_none() {
-        let generator = Requests::new(NonZeroU32::MIN, Lane { index: 0, count: 1 });
+        let generator = Requests::new(NonZeroU32::MIN, ClientIndex { index: 0, count: 1 });
         let compaction = Op::of_service(function::COMPACT, recorded::compaction(7, false), Access::Write);
         let request = pb::CompactionRequest {
             revision: 7,
             physical: false,
         };
         assert_eq!(generator.service(&compaction), Some(Service::Compact(request)));
-        let answer = Served::Defragment(pb::DefragmentResponse::default());
+        let answer = ServiceResponse::Defragment(pb::DefragmentResponse::default());
         assert!(generator.served(&compaction, &answer).is_err());
-        let answer = Served::Compact(pb::CompactionResponse::default());
+        let answer = ServiceResponse::Compact(pb::CompactionResponse::default());
         assert_eq!(generator.served(&compaction, &answer), Ok(Value::Null));
         let answer = Response::Put(pb::PutResponse::default());
         assert!(generator.understand(&generator.read("k1"), &answer).is_err());

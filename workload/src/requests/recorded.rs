@@ -72,7 +72,7 @@ pub fn compaction(revision: i64, physical: bool) -> Value {
     fields.into()
 }
 
-/// Parses a recorded request of another service; none if it is a key-value request.
+/// Parses a recorded request of another service; `None` if it is a key-value request.
 pub fn service(function: &str, input: &Value) -> Option<Service> {
     match function {
         function::COMPACT => Some(Service::Compact(pb::CompactionRequest {
@@ -84,7 +84,7 @@ pub fn service(function: &str, input: &Value) -> Option<Service> {
     }
 }
 
-/// Parses a recorded key-value request; none if it is another one, or the input does not have our format.
+/// Parses a recorded key-value request; `None` if it is another one, or the input does not have our format.
 pub fn call(function: &str, input: &Value) -> Option<Call> {
     Some(match function {
         function::RANGE => Call::Range(range_of(input)?),

@@ -6,7 +6,7 @@
 //! filter some kinds of events, or allow fragments. Their clients request progress notifications, cancel watches or
 //! close the stream, and resume after the last revision that they have seen.
 //!
-//! Compactions often choose a revision that deleted a key, since the least remains of such a revision.
+//! Compactions often choose a revision that deleted a key, because a store keeps the least data for such a revision.
 //!
 //! Key-value requests are recorded in the format of the workload `requests`; [`recorded`] has the format of watches.
 
@@ -25,25 +25,25 @@ use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::request_op::Request;
 
 use crate::classify::Access;
-use crate::client::{Call, Response, Served, Service};
+use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
-use crate::generator::{BadReply, Generator, Lane, Op, UniqueValues, key_name};
+use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function, number};
 use crate::requests::{END, list, op};
 use final_watch::{FINAL_WATCH, FinalWatch};
 use recorded::{Plan, WATCH};
-pub use stream::{WatchStream, Watched, Watching, listen};
+pub use stream::{WatchRequests, WatchResult, WatchStream, listen};
 
 /// Maximum distance of a watch's start or a compaction's revision before the newest one.
-const BACK_MAX: i64 = 30;
+const REVISIONS_BACK_MAX: i64 = 30;
 
 /// Maximum distance of a watch's start after the newest revision; some of these are written while the watch is open.
-const AHEAD_MAX: i64 = 15;
+const REVISIONS_AHEAD_MAX: i64 = 15;
 
 /// The time that a client listens, in milliseconds: long enough for some writes of other clients, and shorter than its
 /// timeout.
-const LISTENS_MS: std::ops::Range<u64> = 50..600;
+const WATCH_DURATION_MS: std::ops::Range<u64> = 50..600;
 
 /// Maximum number of watches on one stream.
 const WATCHES_MAX: usize = 3;
@@ -68,8 +68,8 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Creates the generator of one lane, for this number of keys.
-    pub fn new(keys: NonZeroU32, lane: Lane) -> Self {
+    /// Creates the generator of one client, for this number of keys.
+    pub fn new(keys: NonZeroU32, lane: ClientIndex) -> Self {
         Self {
             keys,
             values: UniqueValues::new(lane),
@@ -108,7 +108,7 @@ impl Watches {
 
     /// Chooses a revision to compact: often one that deleted a key.
     fn to_compact(&self, rng: &mut ChaCha8Rng) -> i64 {
-        let (back, at_delete) = (rng.random_range(0..BACK_MAX), rng.random_bool(0.5));
+        let (back, at_delete) = (rng.random_range(0..REVISIONS_BACK_MAX), rng.random_bool(0.5));
         if at_delete && self.deleted > self.compacted {
             return self.deleted;
         }
@@ -117,7 +117,10 @@ impl Watches {
 
     /// Chooses the start revision of a new watch; 0 for the present.
     fn start(&self, rng: &mut ChaCha8Rng) -> i64 {
-        let (back, ahead) = (rng.random_range(0..BACK_MAX), rng.random_range(1..=AHEAD_MAX));
+        let (back, ahead) = (
+            rng.random_range(0..REVISIONS_BACK_MAX),
+            rng.random_range(1..=REVISIONS_AHEAD_MAX),
+        );
         match rng.random_range(0..12) {
             0..3 => self.compacted.max(1),
             3 => (self.compacted - 1).max(1),
@@ -168,12 +171,12 @@ impl Watches {
             watches: (0..count).map(|_| self.watch(rng)).collect(),
             progress: (rng.random_range(-PROGRESS_MAX..=PROGRESS_MAX)).max(0),
             cancels: rng.random_bool(0.3),
-            listens: Duration::from_millis(rng.random_range(LISTENS_MS)),
+            listens: Duration::from_millis(rng.random_range(WATCH_DURATION_MS)),
         }
     }
 
     /// Updates the known revisions from the responses of a watch stream.
-    fn heard(&mut self, plan: Plan, responses: &[Value]) {
+    fn observe_watch(&mut self, plan: Plan, responses: &[Value]) {
         let Some(mut first) = plan.watches.into_iter().next() else {
             return;
         };
@@ -227,10 +230,10 @@ pub(crate) fn service(op: &Op) -> Option<Service> {
 }
 
 /// Returns the output of an operation that sends a [`service`] request.
-pub(crate) fn served(op: &Op, answer: &Served) -> Result<Value, BadReply> {
+pub(crate) fn served(op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
     match (op.function, answer) {
-        (WATCH, Served::Watch(watched)) => Ok(recorded::output(watched)),
-        (function::COMPACT, Served::Compact(_)) => Ok(Value::Null),
+        (WATCH, ServiceResponse::Watch(watched)) => Ok(recorded::output(watched)),
+        (function::COMPACT, ServiceResponse::Compact(_)) => Ok(Value::Null),
         _ => Err(BadReply::wrong_kind()),
     }
 }
@@ -282,7 +285,7 @@ impl Generator for Watches {
         service(op)
     }
 
-    fn served(&self, op: &Op, answer: &Served) -> Result<Value, BadReply> {
+    fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         served(op, answer)
     }
 
@@ -308,7 +311,7 @@ impl Generator for Watches {
         match op.function {
             WATCH => {
                 if let Some(plan) = Plan::of(&op.input) {
-                    self.heard(plan, responses(&reply.output));
+                    self.observe_watch(plan, responses(&reply.output));
                 }
             }
             function::COMPACT => self.compacted = self.compacted.max(number(&op.input, "revision")),
@@ -320,6 +323,10 @@ impl Generator for Watches {
         (0..self.keys.get()).map(key_name).collect()
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{WatchRequests as Watching, WatchResult as Watched};
 
 #[cfg(test)]
 mod tests {
@@ -341,7 +348,7 @@ mod tests {
     }
 
     fn generator() -> Watches {
-        let mut generator = Watches::new(NonZeroU32::MIN.saturating_add(7), Lane { index: 1, count: 4 });
+        let mut generator = Watches::new(NonZeroU32::MIN.saturating_add(7), ClientIndex { index: 1, count: 4 });
         (generator.newest, generator.compacted, generator.deleted) = (100, 80, 90);
         generator
     }

@@ -28,7 +28,7 @@ use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::mvccpb::Event;
 use tribunal_proto::mvccpb::event::EventType;
 
-use super::stream::{Watched, Watching};
+use super::stream::{WatchRequests, WatchResult};
 use crate::requests::recorded::{Fields, bytes, flag, kv, number, text};
 
 /// The name of the function in histories.
@@ -66,7 +66,7 @@ impl Plan {
         fields.into()
     }
 
-    /// Parses the recorded form; none if the input does not have our format.
+    /// Parses the recorded form; `None` if the input does not have our format.
     pub fn of(input: &Value) -> Option<Self> {
         let Value::List(watches) = input.get("watches")? else {
             return None;
@@ -80,7 +80,7 @@ impl Plan {
     }
 
     /// Returns the requests that carry out the plan.
-    pub fn watching(self) -> Watching {
+    pub fn watching(self) -> WatchRequests {
         let requests = |union| pb::WatchRequest {
             request_union: Some(union),
         };
@@ -101,7 +101,7 @@ impl Plan {
             sent.extend(cancels);
         }
         sent.sort_by_key(|(after, _)| *after);
-        Watching {
+        WatchRequests {
             requests: sent,
             listens: self.listens,
         }
@@ -146,7 +146,7 @@ fn watch_of(input: &Value) -> Option<pb::WatchCreateRequest> {
 }
 
 /// Returns the recorded form of the responses.
-pub fn output(watched: &Watched) -> Value {
+pub fn output(watched: &WatchResult) -> Value {
     let mut fields = Fields::default();
     let responses = watched.responses.iter().map(response).collect();
     fields.value("responses", Value::List(responses));
@@ -236,7 +236,7 @@ mod tests {
             version: revision - 4,
             lease: 0,
         };
-        let watched = Watched {
+        let watched = WatchResult {
             responses: vec![
                 pb::WatchResponse {
                     header: header(9),

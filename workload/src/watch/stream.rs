@@ -15,7 +15,7 @@ const EVENTS_MAX: usize = 100_000;
 
 /// The requests of a client on one watch stream.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Watching {
+pub struct WatchRequests {
     /// The requests, each with the time after the opening of the stream at which it is sent, in order of time.
     pub requests: Vec<(Duration, pb::WatchRequest)>,
     /// The time that the client listens.
@@ -24,7 +24,7 @@ pub struct Watching {
 
 /// The result of a watch stream.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Watched {
+pub struct WatchResult {
     /// The responses, in order.
     pub responses: Vec<pb::WatchResponse>,
     /// The reason why the stream ended before its client stopped listening, if it did.
@@ -36,8 +36,8 @@ pub trait WatchStream: Send {
     /// Sends a request.
     fn send(&mut self, request: pb::WatchRequest) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// Receives the next response; none once the node has closed the stream. Cancel safe: dropping the future loses no
-    /// response.
+    /// Receives the next response; `None` once the node has closed the stream. Cancel safe: dropping the future loses
+    /// no response.
     fn receive(&mut self) -> impl Future<Output = Result<Option<pb::WatchResponse>, Failure>> + Send;
 }
 
@@ -45,12 +45,16 @@ pub trait WatchStream: Send {
 ///
 /// # Errors
 /// Returns an error if the stream broke before anything was received.
-pub async fn listen<E: Env>(env: &E, stream: &mut impl WatchStream, watching: Watching) -> Result<Watched, Failure> {
+pub async fn listen<E: Env>(
+    env: &E,
+    stream: &mut impl WatchStream,
+    watching: WatchRequests,
+) -> Result<WatchResult, Failure> {
     let clock = env.clock();
     let began = clock.monotonic();
     let end = began.saturating_add(watching.listens);
     let mut requests = VecDeque::from(watching.requests);
-    let (mut watched, mut events) = (Watched::default(), 0);
+    let (mut watched, mut events) = (WatchResult::default(), 0);
     while events < EVENTS_MAX {
         let now = clock.monotonic();
         if now >= end {
@@ -96,3 +100,7 @@ fn reason(failure: Failure) -> String {
         Failure::Indefinite { text, .. } => text,
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{WatchRequests as Watching, WatchResult as Watched};
