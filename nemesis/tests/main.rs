@@ -3,4 +3,5 @@
 mod compose;
 mod drive;
 mod schedule;
+#[path = "../../workload/tests/support/mod.rs"]
 mod support;
