@@ -1,6 +1,6 @@
-# Sourced by the steps: the release binary, a temporary directory, and helpers for assertions.
+# Sourced by the steps: the binary under test, a temporary directory, and helpers for assertions.
 set -u
-tribunal=${TRIBUNAL:-target/release/tribunal}
+tribunal=${TRIBUNAL:-${TRIBUNAL_BIN:-target/release/tribunal}}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
@@ -32,20 +32,20 @@ operations() {
   grep -oE '"ok":[0-9]+' "$scratch/out" | cut -d: -f2 | paste -sd+ - | sed 's/^$/0/' | { read -r sum; echo $((sum)); }
 }
 
-# children: processes of the release binary, and of etcd started by it, that run now.
+# children: prints how many running processes have $scratch in their command line.
 children() {
   pgrep -fc -- "$scratch" || true
 }
 
 # is_missing NAME: true if it is acceptable that this prerequisite is missing. With TRIBUNAL_REQUIRE_PEERS=1, that is
-# only so if .ci/run has reported it.
+# only so if it is waived (see peers.sh).
 is_missing() {
   [[ ${TRIBUNAL_REQUIRE_PEERS:-} != 1 || " ${TRIBUNAL_MISSING:-} " == *" $1 "* ]]
 }
 
 # skipped NAME WHAT: reports that WHAT is skipped because a prerequisite is missing, or fails if it is required.
 skipped() {
-  is_missing "$1" || fail "$1 is required for $2, and not available"
+  is_missing "$1" || fail "$1 is required for $2, and not available; to skip that, set TRIBUNAL_WAIVE=$1"
   echo "  SKIPPED: $2 needs $1"
 }
 

@@ -1,7 +1,7 @@
 # Sourced by .ci/run: installs the programs that tests need, and finds out which prerequisites are still missing.
 #
-# CI sets TRIBUNAL_REQUIRE_PEERS=1, which makes a missing prerequisite an error in every test. So the tests that need a
-# missing one are skipped by name, and it is listed in TRIBUNAL_MISSING for the steps (see `is_missing` in lib.sh).
+# TRIBUNAL_REQUIRE_PEERS=1 makes every test and step fail if its prerequisite is missing. To skip them instead, waive the
+# prerequisite by name: TRIBUNAL_WAIVE="fuse histories". A waiver has no effect if the prerequisite is available.
 
 export TRIBUNAL_REQUIRE_PEERS=1
 export TRIBUNAL_PEERS=${XDG_CACHE_HOME:-$HOME/.cache}/tribunal-peers
@@ -84,15 +84,19 @@ install_peers() {
   [ -d "$TRIBUNAL_PEERS/tools/bin" ] || micromamba create -q -y -p "$TRIBUNAL_PEERS/tools" -c conda-forge "${tools[@]}"
 }
 
-# Prints a line for each missing prerequisite. Sets TRIBUNAL_MISSING, and `skip` to the arguments for `cargo test`.
+# find_missing_peers FILE: prints a line for each missing prerequisite. Writes a script to FILE that sets TRIBUNAL_MISSING
+# to the waived ones (see `is_missing` in lib.sh), and `skip` to the arguments for `cargo test` that skip their tests.
 find_missing_peers() {
-  local name filter
-  skip=()
-  export TRIBUNAL_MISSING=
+  local name filter waived= skip=()
   for name in "${!packages[@]}" "${linters[@]%%=*}" "${tools[@]%%=*}" biome tsc etcd-3.5.0 etcd-3.5.1 etcd-3.7.4 fuse tun {docker,podman}-sandbox histories port-2379; do
     has "$name" && continue
-    TRIBUNAL_MISSING+=" $name"
-    for filter in ${tests_that_need[$name]:-}; do skip+=(--skip "$filter"); done
-    echo "NOT AVAILABLE: $name (see target/ci/peers.log)${tests_that_need[$name]:+; skipped tests: ${tests_that_need[$name]}}"
+    if [[ " ${TRIBUNAL_WAIVE:-} " != *" $name "* ]]; then
+      echo "NOT AVAILABLE: $name; checks that need it fail unless you add it to TRIBUNAL_WAIVE (see target/ci/install.log)"
+      continue
+    fi
+    waived+=" $name"
+    for filter in ${tests_that_need[$name]:-}; do skip+=("--skip=$filter"); done
+    echo "WAIVED: $name${tests_that_need[$name]:+; skipped tests: ${tests_that_need[$name]}}"
   done
+  echo "export TRIBUNAL_MISSING='$waived'; skip=(${skip[*]})" >"$1.new" && mv "$1.new" "$1"
 }
