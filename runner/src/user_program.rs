@@ -1,23 +1,22 @@
-//! Runs a user's model, generator or check as a child process that exchanges JSON lines.
+//! Runs a user's model, generator or check as a supervised child process, for callers that block.
 //!
-//! The program is not trusted to behave. It may crash, hang, stop reading or flood its output, and each of these becomes
-//! an error that quotes the end of its standard error. It is killed when the [`UserProgram`] is dropped, and by the
-//! kernel if Tribunal dies.
+//! Each error quotes the end of the program's standard error.
 #![expect(clippy::disallowed_methods, reason = "child processes run in real time")]
 
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Instant;
 
 use itertools::Itertools as _;
 use serde::de::DeserializeOwned;
 use tempfile::NamedTempFile;
-use tribunal_maelstrom::{LINE_BYTES_MAX, excerpt};
-use tribunal_world_process::{Child, Launch, Spawner, Surroundings, helper, log_tail};
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tribunal_maelstrom::{BadLine, Lines, excerpt};
+use tribunal_world_process::supervisor::{ChildError, SupervisedChild};
+use tribunal_world_process::{Launch, Spawner, helper, log_tail};
 
 /// Maximum size of a program's standard error.
 const STDERR_BYTES_MAX: u64 = 64 << 20;
@@ -25,19 +24,15 @@ const STDERR_BYTES_MAX: u64 = 64 << 20;
 /// Number of output lines that are read ahead. A program that prints more blocks until they are consumed.
 const LINES_AHEAD: usize = 16;
 
-/// Interval at which a silent program is inspected.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// A running program. Its errors are complete sentences for a report.
 pub struct UserProgram {
     /// Its role and its command, such as "the check `python3 check.py`".
     title: String,
-    child: Child,
-    input: Option<Sender<Vec<u8>>>,
-    lines: Receiver<Vec<u8>>,
+    input: Option<UnboundedSender<Vec<u8>>>,
+    lines: Receiver<Result<Vec<u8>, ChildError>>,
     stderr: NamedTempFile,
-    /// The child lives only as long as this.
-    _spawner: Spawner,
+    /// The child lives only as long as its spawner.
+    _child: (SupervisedChild, Spawner),
 }
 
 impl UserProgram {
@@ -54,49 +49,43 @@ impl UserProgram {
             arguments: arguments.to_vec(),
             log: stderr.path().to_owned(),
         };
-        let options = Surroundings {
-            directory: Some(directory.to_owned()),
-            is_piped: true,
-            ..Surroundings::default()
-        };
         let spawner = Spawner::of_trees(helper::path()).map_err(|error| cannot_start(&error))?;
-        let mut child = spawner
-            .start_in(launch, options)
-            .map_err(|error| cannot_start(&error))?;
-        let (mut stdin, stdout) = child.take_pipes().expect("the child was started with pipes");
-
-        // Both threads end when the child's end of their pipe closes.
-        let (input, chunks) = mpsc::channel::<Vec<u8>>();
-        thread::spawn(move || chunks.iter().try_for_each(|chunk| stdin.write_all(&chunk)));
-        let (output, lines) = mpsc::sync_channel(LINES_AHEAD);
-        thread::spawn(move || {
-            let mut stdout = BufReader::new(stdout);
-            loop {
-                let mut line = Vec::new();
-                let read = (&mut stdout)
-                    .take(LINE_BYTES_MAX as u64 + 1)
-                    .read_until(b'\n', &mut line);
-                if !matches!(read, Ok(1..)) || output.send(line).is_err() {
-                    return;
-                }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| cannot_start(&error))?;
+        let context = runtime.enter();
+        let started = SupervisedChild::start(&spawner, launch, Some(directory.to_owned()));
+        drop(context);
+        let (child, mut stdin, mut stdout) = match started {
+            Ok(started) => started,
+            Err(error) => {
+                // Dropping a runtime panics if the caller is inside another one.
+                runtime.shutdown_background();
+                return Err(cannot_start(&error));
             }
+        };
+        (stdout.log_bytes_max, stdout.accepts_unfinished_line) = (STDERR_BYTES_MAX, true);
+        let (input, mut chunks) = unbounded_channel::<Vec<u8>>();
+        runtime.spawn(async move {
+            while let Some(chunk) = chunks.recv().await
+                && stdin.write_all(&chunk).await.is_ok()
+            {}
         });
+        let (output, lines) = mpsc::sync_channel(LINES_AHEAD);
+        let forward = async move { while output.send(stdout.next(Lines::next_bytes).await).is_ok() {} };
+        std::thread::spawn(move || runtime.block_on(forward));
         Ok(Self {
             title,
-            child,
             input: Some(input),
             lines,
             stderr,
-            _spawner: spawner,
+            _child: (child, spawner),
         })
     }
 
     /// Queues bytes for its standard input. It never blocks.
     pub fn send(&self, bytes: Vec<u8>) {
-        if let Some(input) = &self.input {
-            // If the program has stopped reading, the next read reports why.
-            let _ = input.send(bytes);
-        }
+        // If the program has stopped reading, the next read reports why.
+        let _ = self.input.as_ref().map(|input| input.send(bytes));
     }
 
     /// Closes its standard input after everything that was sent.
@@ -107,37 +96,22 @@ impl UserProgram {
     /// Returns the next line of its output, or `None` once it has closed its output and exited 0. Skips blank lines.
     pub fn read<T: DeserializeOwned>(&mut self, deadline: Instant) -> Result<Option<T>, String> {
         loop {
-            if Instant::now() >= deadline {
-                return Err(self.error("did not respond in time"));
-            }
-            match self.lines.recv_timeout(POLL_INTERVAL) {
-                Ok(line) if line.len() > LINE_BYTES_MAX => {
-                    return Err(self.error(format_args!("printed a line of more than {LINE_BYTES_MAX} bytes")));
+            let left = deadline.checked_duration_since(Instant::now());
+            let what = match left.and_then(|left| self.lines.recv_timeout(left).ok()) {
+                None => "did not respond in time".to_owned(),
+                Some(Ok(line)) => match serde_json::from_slice(&line) {
+                    Ok(value) => return Ok(Some(value)),
+                    Err(error) => format!("printed an invalid line ({error}): {}", excerpt(&line)),
+                },
+                // It has until the deadline to exit.
+                Some(Err(ChildError::ClosedOutput)) => continue,
+                Some(Err(ChildError::Exited(status))) if status.code() == Some(0) => return Ok(None),
+                Some(Err(ChildError::BadLine(BadLine::TooLong { max }))) => {
+                    format!("printed a line of more than {max} bytes")
                 }
-                Ok(line) if line.trim_ascii().is_empty() => {}
-                Ok(line) => {
-                    let invalid =
-                        |error| self.error(format_args!("printed an invalid line ({error}): {}", excerpt(&line)));
-                    return serde_json::from_slice(&line).map(Some).map_err(invalid);
-                }
-                Err(silence) => {
-                    let size = self.stderr.as_file().metadata().map_or(0, |metadata| metadata.len());
-                    if size > STDERR_BYTES_MAX {
-                        return Err(self.error(format_args!(
-                            "wrote more than {STDERR_BYTES_MAX} bytes to standard error"
-                        )));
-                    }
-                    // Reaping it also kills its descendants, which may hold the pipe open.
-                    match (self.child.poll(), silence) {
-                        (Some(exit), RecvTimeoutError::Disconnected) if exit.code() == Some(0) => return Ok(None),
-                        (Some(exit), RecvTimeoutError::Disconnected) => {
-                            return Err(self.error(format_args!("failed ({exit})")));
-                        }
-                        (None, RecvTimeoutError::Disconnected) => thread::sleep(Duration::from_millis(1)),
-                        (_, RecvTimeoutError::Timeout) => {}
-                    }
-                }
-            }
+                Some(Err(error)) => format!("failed ({error})"),
+            };
+            return Err(self.error(what));
         }
     }
 
@@ -148,11 +122,5 @@ impl UserProgram {
             tail if tail.is_empty() => format!("{} {what}", self.title),
             tail => format!("{} {what}; its standard error ends with: {tail}", self.title),
         }
-    }
-}
-
-impl Drop for UserProgram {
-    fn drop(&mut self) {
-        self.child.kill_and_reap();
     }
 }

@@ -103,6 +103,11 @@ impl Lines {
         Some(self.ready.pop_front()?.and_then(read))
     }
 
+    /// Returns the next complete line without parsing it.
+    pub fn next_bytes(&mut self) -> Option<Result<Vec<u8>, BadLine>> {
+        self.ready.pop_front()
+    }
+
     fn extend(&mut self, bytes: &[u8]) {
         if self.is_skipping {
             return;

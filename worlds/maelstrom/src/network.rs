@@ -17,7 +17,7 @@ use tribunal_env::{Clock as _, Env as _, Purpose, Stream};
 use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::{Body, Message, Value, excerpt};
 use tribunal_nemesis::links::Pair;
-use tribunal_world_process::{ToolClock, ToolEnv, Troubles};
+use tribunal_world_process::{ProtocolErrors, ToolClock, ToolEnv};
 
 use crate::journal::{Entry, Journal, clipped};
 use crate::services::{Service, Services};
@@ -76,7 +76,7 @@ pub struct Statistics {
     /// Number of messages that partitions dropped.
     pub dropped: u64,
     /// The nodes' violations of the protocol, and how often each occurred.
-    pub protocol_errors: Troubles,
+    pub protocol_errors: ProtocolErrors,
 }
 
 /// A sender or receiver of messages.
@@ -248,6 +248,7 @@ impl Network {
         let earlier = Arc::clone(&lock(&self.0).earlier);
         loop {
             let wait = lock(&self.0).deliver_due();
+            // The timeout and the notification both mean that a message may be due.
             let _ = tokio::time::timeout(wait, earlier.notified()).await;
         }
     }
@@ -384,6 +385,7 @@ impl State {
                 .note(format!("{node} does not read its input, so messages to it were lost"));
         }
         bytes.fetch_add(text.len(), Ordering::Relaxed);
+        // A node that has just exited loses the message, as on a real network.
         let _ = inbox.send(text);
     }
 
@@ -394,6 +396,7 @@ impl State {
         let Message { src, body, .. } = &packet.message;
         let id = body.in_reply_to();
         if let Some((_, waiting)) = client.waiting.take_if(|_| id == Some(client.last_id)) {
+            // The client may have timed out.
             let _ = waiting.send(packet.text);
             return;
         }

@@ -6,25 +6,25 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use nix::sys::signal::Signal;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tribunal_history::{Incarnation, NodeId, NodeState};
-use tribunal_maelstrom::{Body, Lines, Value, excerpt, json};
+use tribunal_maelstrom::{BadLine, Body, Lines, Value, excerpt, json};
 use tribunal_world::ClusterRecorder;
-use tribunal_world_process::{Child, Launch, Spawner, Surroundings, helper, log_tail};
+use tribunal_world_process::supervisor::{ChildError, ChildOutput, SupervisedChild};
+use tribunal_world_process::{Launch, Spawner, helper, log_tail};
 
 use crate::network::{Inbox, Network, Request};
 use crate::{Config, Printer, lock};
 
 /// Time limit for the first response of a node: enough to start a JVM on a busy machine.
-const START_WITHIN: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Largest size of a node's log.
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -35,7 +35,7 @@ const PRINTED_BYTES_MAX: u64 = 64 << 10;
 /// Number of lines that are shown from the end of a failed node's log.
 const TAIL_LINES: usize = 8;
 
-/// Interval between checks of the nodes' states and logs.
+/// Interval between checks for failed nodes and new log lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The nodes of a cluster.
@@ -52,7 +52,7 @@ pub struct Nodes {
 
 /// The latest process of a node.
 struct Process {
-    child: Child,
+    child: SupervisedChild,
     incarnation: Incarnation,
     status: Status,
     is_paused: bool,
@@ -73,6 +73,11 @@ enum Status {
 impl Process {
     fn is_up(&self) -> bool {
         matches!(self.status, Status::Starting(_) | Status::Ready)
+    }
+
+    fn signal(&self, signal: Signal) {
+        // This fails only if the process has just exited, which its reader reports.
+        let _ = self.child.lock().signal(signal);
     }
 }
 
@@ -119,12 +124,9 @@ impl Nodes {
                 arguments: self.config.arguments.clone(),
                 log: self.log(node),
             };
-            let piped = Surroundings {
-                is_piped: true,
-                ..Surroundings::default()
-            };
-            let mut child = self.spawner.start_in(launch, piped).map_err(io::Error::other)?;
-            let pipes = child.take_pipes();
+            let started = SupervisedChild::start(&self.spawner, launch, None);
+            let (child, input, mut output) = started.map_err(io::Error::other)?;
+            output.log_bytes_max = LOG_BYTES_MAX;
             let mut processes = lock(&self.processes);
             let before = processes.get(&node);
             let incarnation = Incarnation(before.map_or(0, |before| before.incarnation.0 + 1));
@@ -137,9 +139,7 @@ impl Nodes {
             };
             processes.insert(node, process);
             self.recorder.node(node, incarnation, NodeState::Started, "");
-            let (input, output) = pipes.ok_or_else(|| io::Error::other("a node has no pipes"))?;
-            tokio::spawn(write(pipe::Sender::from_owned_fd(OwnedFd::from(input))?, inbox));
-            let output = pipe::Receiver::from_owned_fd(OwnedFd::from(output))?;
+            tokio::spawn(write(input, inbox));
             tokio::spawn(Arc::clone(self).read(node, incarnation, output));
             tokio::spawn(Arc::clone(self).initialize(client, node, incarnation, init));
         }
@@ -150,7 +150,10 @@ impl Nodes {
     pub fn restart(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
         let is_killed = |node: &NodeId| self.is(*node, |process| process.status == Status::Killed);
         let killed = nodes.iter().copied().filter(is_killed).collect_vec();
-        self.reap(&killed);
+        // A process must be gone before its successor starts, since they may share files.
+        killed
+            .iter()
+            .for_each(|node| lock(&self.processes)[node].child.lock().kill_and_reap());
         self.start(&killed)
     }
 
@@ -185,32 +188,20 @@ impl Nodes {
     }
 
     /// Reads the output of a process until it ends.
-    async fn read(self: Arc<Self>, node: NodeId, incarnation: Incarnation, mut output: pipe::Receiver) {
-        let mut lines = Lines::default();
-        let mut buffer = vec![0; 64 << 10];
-        while let Ok(length @ 1..) = output.read(&mut buffer).await {
-            lines.push(&buffer[..length]);
-            while let Some(line) = lines.next_with_text() {
-                match line {
-                    Ok((message, text)) => self.network.send_from(node, message, text.trim().to_owned()),
-                    Err(bad) => self.network.protocol_error(format!("{node} printed {bad}")),
+    async fn read(self: Arc<Self>, node: NodeId, incarnation: Incarnation, mut output: ChildOutput) {
+        loop {
+            match output.next(Lines::next_with_text).await {
+                Ok((message, text)) => self.network.send_from(node, message, text.trim().to_owned()),
+                // A node that is killed may be in the middle of a line.
+                Err(ChildError::BadLine(bad @ BadLine::Unfinished { .. })) => {
+                    self.while_up(node, incarnation, |_| {
+                        self.network.protocol_error(format!("{node}: {bad}"))
+                    });
                 }
+                Err(ChildError::BadLine(bad)) => self.network.protocol_error(format!("{node} printed {bad}")),
+                Err(error) => return self.fail(node, incarnation, &error.to_string()),
             }
         }
-        // A process closes its pipes a moment before it can be reaped.
-        let deadline = Instant::now() + Duration::from_millis(500);
-        let how = loop {
-            match self.while_up(node, incarnation, |process| process.child.poll()) {
-                None => return,
-                Some(Some(ending)) => break ending.to_string(),
-                Some(None) if Instant::now() > deadline => break "it closed its standard output".to_owned(),
-                Some(None) => tokio::time::sleep(Duration::from_millis(5)).await,
-            }
-        };
-        if let Some(bad) = lines.finish() {
-            self.network.protocol_error(format!("{node}: {bad}"));
-        }
-        self.fail(node, incarnation, &how);
     }
 
     /// Records the failure of a process, and kills it in case it still runs.
@@ -220,7 +211,7 @@ impl Nodes {
                 "" => format!("stopped ({how}); no log"),
                 log => format!("stopped ({how}); the log ends with: {log}"),
             });
-            let _ = process.child.signal(Signal::SIGKILL);
+            process.signal(Signal::SIGKILL);
             self.network.disconnect(node);
             self.recorder.node(node, incarnation, NodeState::Exited, how);
         });
@@ -249,13 +240,13 @@ impl Nodes {
         tokio::select! {
             () = all_ready => return Ok(()),
             () = self.supervise() => return Err(self.failures().join("; ")),
-            () = tokio::time::sleep(START_WITHIN) => {}
+            () = tokio::time::sleep(START_TIMEOUT) => {}
         }
         let processes = lock(&self.processes);
         let late = processes.iter().find_map(|(node, process)| match process.status {
             Status::Starting(kind) => Some(format!(
                 "{node} did not respond to `{kind}` within {} s; does it read its standard input and flush its output?",
-                START_WITHIN.as_secs()
+                START_TIMEOUT.as_secs()
             )),
             _ => None,
         });
@@ -266,19 +257,6 @@ impl Nodes {
         while self.failures().is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.print_logs();
-            let processes = lock(&self.processes)
-                .iter()
-                .map(|(node, up)| (*node, up.incarnation))
-                .collect_vec();
-            for (node, incarnation) in processes {
-                if self.log(node).metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
-                    self.fail(
-                        node,
-                        incarnation,
-                        &format!("its log grew beyond {} MiB", LOG_BYTES_MAX >> 20),
-                    );
-                }
-            }
         }
         // Other nodes may fail for the same reason a moment later.
         tokio::time::sleep(2 * POLL_INTERVAL).await;
@@ -293,16 +271,15 @@ impl Nodes {
     }
 
     pub fn has_exited(&self, node: NodeId) -> bool {
-        self.is(node, |process| process.child.poll().is_some())
+        self.is(node, |process| process.child.lock().poll().is_some())
     }
 
     /// Returns true if every thread of the node's process is stopped.
     pub fn is_stopped(&self, node: NodeId) -> bool {
-        self.is(node, |process| process.child.is_stopped())
+        self.is(node, |process| process.child.lock().is_stopped())
     }
 
-    /// Calls `change` for each of `nodes` that is up. Signals to it fail only if it has just exited, which its reader
-    /// reports.
+    /// Calls `change` for each of `nodes` that is up.
     fn each_up(&self, nodes: &[NodeId], change: impl Fn(NodeId, &mut Process)) {
         let mut processes = lock(&self.processes);
         let chosen = processes
@@ -314,7 +291,7 @@ impl Nodes {
     pub fn kill(&self, nodes: &[NodeId]) {
         self.each_up(nodes, |node, process| {
             process.status = Status::Killed;
-            let _ = process.child.signal(Signal::SIGKILL);
+            process.signal(Signal::SIGKILL);
             self.network.disconnect(node);
             self.recorder.node(node, process.incarnation, NodeState::Killed, "");
         });
@@ -327,26 +304,18 @@ impl Nodes {
         };
         self.each_up(nodes, |node, process| {
             if std::mem::replace(&mut process.is_paused, is_paused) != is_paused {
-                let _ = process.child.signal(signal);
+                process.signal(signal);
                 self.recorder.node(node, process.incarnation, state, "");
             }
         });
     }
 
-    /// Waits for killed processes to exit, which takes a moment unless the machine has a problem.
-    fn reap(&self, nodes: &[NodeId]) {
-        let deadline = Instant::now() + Duration::from_secs(2);
-        for node in nodes {
-            while self.is(*node, |process| process.child.poll().is_none()) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
-    }
-
     /// Kills every node with its process group.
     pub fn shutdown(&self) {
         self.kill(self.names());
-        self.reap(self.names());
+        lock(&self.processes)
+            .values()
+            .for_each(|process| process.child.lock().kill_and_reap());
         self.print_logs();
     }
 

@@ -14,7 +14,7 @@ use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{self, ExitStatus, Stdio};
+use std::process::{self, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -43,34 +43,36 @@ pub struct Launch {
     pub log: PathBuf,
 }
 
-/// The environment of a child, in addition to its [`Launch`].
+/// Options for starting a child, in addition to its [`Launch`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surroundings {
-    /// The working directory; none for ours.
+pub struct SpawnOptions {
+    /// The working directory; `None` for that of Tribunal.
     pub directory: Option<PathBuf>,
     /// True if its standard input and output are pipes to us, and only standard error goes to the log.
     pub is_piped: bool,
     /// True if processes that it leaves behind continue to run: a command may start a server.
     pub leaves_others: bool,
-    /// The data folder, if it is a simulated disk that loses unsynced data when the child is killed, and the folder
-    /// with the control files of that disk.
+    /// The data directory and the directory with the control files, if the child has a volatile disk.
     pub disk: Option<(PathBuf, PathBuf)>,
 }
+
+#[doc(hidden)]
+pub use {ExitStatus as Ending, SpawnOptions as Surroundings};
 
 /// The thread that starts all children. Dropping it kills those that still run.
 #[derive(Debug)]
 pub struct Spawner {
-    requests: mpsc::Sender<Request>,
-    /// The ticket of the host on which its children start, on the private network.
+    requests: mpsc::Sender<SpawnRequest>,
+    /// The file that identifies the host on the private network where the children start.
     host: Option<PathBuf>,
 }
 
 #[derive(Debug)]
-struct Request {
+struct SpawnRequest {
     launch: Launch,
-    surroundings: Surroundings,
+    options: SpawnOptions,
     host: Option<PathBuf>,
-    answer: mpsc::Sender<Result<Child, WorldError>>,
+    reply: mpsc::Sender<Result<Child, WorldError>>,
 }
 
 impl Spawner {
@@ -94,24 +96,23 @@ impl Spawner {
     }
 
     fn start_thread(trampoline: PathBuf, has_keepers: bool) -> Result<Self, WorldError> {
-        let (requests, inbox) = mpsc::channel::<Request>();
+        let (requests, inbox) = mpsc::channel::<SpawnRequest>();
         let program = trampoline.clone();
         thread::Builder::new()
             .name("tribunal-spawner".to_owned())
             .spawn(move || {
                 for request in inbox {
-                    // The caller may be gone. Dropping the child then reaps nothing, but the child dies with this
-                    // thread.
                     let host = request.host.as_deref();
-                    let child = spawn(&trampoline, host, &request.launch, &request.surroundings, has_keepers);
-                    let _ = request.answer.send(child);
+                    let child = spawn(&trampoline, host, &request.launch, &request.options, has_keepers);
+                    // If the caller is gone, the child dies with this thread.
+                    let _ = request.reply.send(child);
                 }
             })
             .map_err(|source| WorldError::Spawn { program, source })?;
         Ok(Self { requests, host: None })
     }
 
-    /// Returns a spawner with the same thread whose children start on the host of this ticket.
+    /// Returns a spawner with the same thread whose children start on the host that this file identifies.
     pub(crate) fn on_host(&self, host: Option<PathBuf>) -> Self {
         let requests = self.requests.clone();
         Self { requests, host }
@@ -123,29 +124,29 @@ impl Spawner {
     /// # Errors
     /// Returns an error if the log cannot be opened or no process can be created.
     pub fn start(&self, launch: Launch) -> Result<Child, WorldError> {
-        self.start_in(launch, Surroundings::default())
+        self.start_in(launch, SpawnOptions::default())
     }
 
-    /// Like [`Spawner::start`], in the given surroundings.
+    /// Like [`Spawner::start`], with options.
     ///
     /// # Errors
     /// Returns the same errors as [`Spawner::start`].
-    pub fn start_in(&self, launch: Launch, surroundings: Surroundings) -> Result<Child, WorldError> {
-        let (answer, answers) = mpsc::channel();
+    pub fn start_in(&self, launch: Launch, options: SpawnOptions) -> Result<Child, WorldError> {
+        let (reply, replies) = mpsc::channel();
         let gone = |program| WorldError::Spawn {
             program,
             source: io::Error::other("the thread that starts children has ended"),
         };
         let program = launch.program.clone();
         self.requests
-            .send(Request {
+            .send(SpawnRequest {
                 launch,
-                surroundings,
+                options,
                 host: self.host.clone(),
-                answer,
+                reply,
             })
             .map_err(|_| gone(program.clone()))?;
-        answers.recv().map_err(|_| gone(program))?
+        replies.recv().map_err(|_| gone(program))?
     }
 }
 
@@ -153,18 +154,18 @@ fn spawn(
     trampoline: &Path,
     host: Option<&Path>,
     launch: &Launch,
-    surroundings: &Surroundings,
+    options: &SpawnOptions,
     has_keepers: bool,
 ) -> Result<Child, WorldError> {
     let open = || OpenOptions::new().create(true).append(true).open(&launch.log);
     let output = open().map_err(WorldError::file("open", &launch.log))?;
     let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
-    let disk = surroundings.disk.as_ref();
+    let disk = options.disk.as_ref();
     let mut command = crate::helper::without_program(trampoline, disk.map(|(data, control)| (&**data, &**control)));
     if let Some(ticket) = host {
         command.arg("--host").arg(ticket);
     }
-    let shape = match (surroundings.leaves_others, has_keepers && disk.is_none()) {
+    let shape = match (options.leaves_others, has_keepers && disk.is_none()) {
         (true, _) => Shape::OpenGroup,
         (false, true) => Shape::Kept,
         (false, false) => Shape::Group,
@@ -178,10 +179,10 @@ fn spawn(
         .stdout(output)
         .stderr(errors)
         .process_group(0);
-    if surroundings.is_piped {
+    if options.is_piped {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
     }
-    if let Some(directory) = &surroundings.directory {
+    if let Some(directory) = &options.directory {
         command.current_dir(directory);
     }
     // etcd also reads every setting from the environment; the user's own settings must not affect the nodes.
@@ -210,8 +211,8 @@ impl Child {
     }
 
     /// Reaps the child if it has ended, and returns its exit status.
-    pub fn poll(&mut self) -> Option<Ending> {
-        self.0.poll().map(Ending)
+    pub fn poll(&mut self) -> Option<ExitStatus> {
+        self.0.poll().map(ExitStatus)
     }
 
     /// Returns whether every thread of the program and of its descendants is stopped.
@@ -229,9 +230,10 @@ impl Child {
 
     /// Kills the child and its descendants, and waits a moment to reap the child.
     pub fn kill_and_reap(&mut self) {
-        let _ = self.signal(Signal::SIGKILL);
-        let deadline = Instant::now() + Duration::from_millis(100);
-        while self.poll().is_none() && Instant::now() < deadline {
+        // A child that has been reaped, or has changed its user, cannot be killed.
+        let is_killed = self.signal(Signal::SIGKILL).is_ok();
+        let deadline = Instant::now() + Duration::from_secs(2);
+        while self.poll().is_none() && is_killed && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(1));
         }
     }
@@ -247,8 +249,8 @@ impl Child {
             pid,
             reason,
         };
-        if let Some(ending) = self.0.status().map(Ending) {
-            return Err(failed(format!("it has ended: {ending}")));
+        if let Some(status) = self.0.status().map(ExitStatus) {
+            return Err(failed(format!("it has ended: {status}")));
         }
         self.0.signal(signal).map_err(|error| failed(error.to_string()))
     }
@@ -256,12 +258,12 @@ impl Child {
 
 /// The exit status of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ending(ExitStatus);
+pub struct ExitStatus(process::ExitStatus);
 
-impl Ending {
-    /// Creates an ending from a status of wait(2).
+impl ExitStatus {
+    /// Converts a status of wait(2).
     pub(crate) fn from_raw(status: i32) -> Self {
-        Self(ExitStatus::from_raw(status))
+        Self(process::ExitStatus::from_raw(status))
     }
 
     /// Returns the signal that ended it, if any.
@@ -275,7 +277,7 @@ impl Ending {
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ExitStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.code(), self.signal()) {
             (Some(code), _) => write!(f, "exit status {code}"),

@@ -30,11 +30,15 @@ pub mod network;
 mod procfs;
 mod sock_diag;
 pub mod ssh;
+#[doc(hidden)]
+pub mod supervisor;
 pub mod system;
 mod world;
 
 pub use addresses::Addresses;
-pub use children::{CANNOT_EXECUTE, Child, Ending, Launch, NOT_FOUND, Process, Spawner, Surroundings, own_executable};
+pub use children::{
+    CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,
+};
 pub use client::TonicClient;
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
 pub use env::{ToolClock, ToolEnv, ToolRuntime};
@@ -42,7 +46,9 @@ pub use error::WorldError;
 #[doc(hidden)]
 pub use harness::{Harness, LOG_FILE};
 pub use link::{Blocked, LinkEnd, Links, Terms};
-pub use messages::{MessageClient, Troubles};
+pub use messages::{MessageClient, ProtocolErrors};
 pub use network::NetworkMode;
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use world::{ProcessClient, ProcessWorld};
+#[doc(hidden)]
+pub use {children::Ending, children::Surroundings, messages::Troubles};

@@ -3,7 +3,7 @@
 //! Each client has a process. An `init` message names its node, and then it gets one request at a time. A client's
 //! error only affects the current operation: a response to another request, a second response, a line that is not a
 //! message, an exit, or silence make the operation indeterminate, and the process is replaced. Violations of the
-//! protocol are also collected in [`Troubles`], since there may be no operation at that moment.
+//! protocol are also collected in [`ProtocolErrors`], since there may be no operation at that moment.
 //!
 //! A request timeout does not yet replace the process: the late response is awaited before the next request, for
 //! clients whose own timeout is a little longer than ours. Blocking is not a violation, because a client may wait for
@@ -12,43 +12,46 @@
 mod routing;
 
 use std::collections::BTreeMap;
-use std::io;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures_util::FutureExt as _;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
+use tokio::time::{Instant, timeout, timeout_at};
 use tribunal_history::{CauseCode, NodeId};
-use tribunal_maelstrom::{BadLine, Body, ErrorCode, Lines, Message};
+use tribunal_maelstrom::{Body, ErrorCode, Lines, Message};
 use tribunal_workload::{Call, Client, Failure, Response};
 
-use crate::children::{Child, Launch, Spawner, Surroundings};
+use crate::children::{Launch, Spawner};
 use crate::cluster::log_tail;
+use crate::error::WorldError;
+use crate::supervisor::{ChildError, ChildOutput, SupervisedChild};
 pub(crate) use routing::KnownLeader;
 use routing::Router;
 
 /// Time for a late response before the process is replaced.
-const LATE_WITHIN: Duration = Duration::from_secs(5);
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NO_INIT_RESPONSE: &str = "has not responded to `init` yet; does it flush its output?";
 
 /// Maximum number of different errors; further ones are only counted.
-const TROUBLES_MAX: usize = 20;
+const PROTOCOL_ERRORS_MAX: usize = 20;
 
-/// Protocol errors of clients, with their numbers.
+/// The protocol errors of clients, each with a count.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<BTreeMap<String, u64>>>);
+pub struct ProtocolErrors(Arc<Mutex<BTreeMap<String, u64>>>);
 
-impl Troubles {
+#[doc(hidden)]
+pub use ProtocolErrors as Troubles;
+
+impl ProtocolErrors {
     /// Counts an error.
     pub fn note(&self, what: String) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let what = if known.len() < TROUBLES_MAX || known.contains_key(&what) {
-            what
-        } else {
-            "something else".to_owned()
-        };
+        let has_room = known.len() < PROTOCOL_ERRORS_MAX || known.contains_key(&what);
+        let what = if has_room { what } else { "something else".to_owned() };
         *known.entry(what).or_default() += 1;
     }
 
@@ -76,8 +79,8 @@ pub struct MessageClient {
     name: String,
     start: ClientStart,
     spawner: Arc<Spawner>,
-    troubles: Troubles,
-    running: Option<Running>,
+    protocol_errors: ProtocolErrors,
+    running: Option<ClientProcess>,
     /// True once a process of this client has accepted `init`.
     has_started: bool,
     /// True once a process of this client has exited, or has violated the protocol.
@@ -87,34 +90,33 @@ pub struct MessageClient {
 
 /// The running process of a client.
 #[derive(Debug)]
-struct Running {
-    child: Child,
+struct ClientProcess {
+    _child: SupervisedChild,
     input: pipe::Sender,
-    output: pipe::Receiver,
-    lines: Lines,
+    output: ChildOutput,
     log: PathBuf,
-    /// The number of the last request.
+    /// The `msg_id` of the last request.
     last_id: i64,
-    /// The time at which it was sent, until it is answered.
-    open: Option<Instant>,
+    /// The time at which the last request was sent; `None` once it has a response.
+    pending_since: Option<Instant>,
     is_ready: bool,
 }
 
 /// The reason why there is no response.
 #[derive(Debug)]
-struct Trouble {
+struct ClientError {
     code: CauseCode,
     text: String,
     /// True if it violates the protocol.
-    is_wrong: bool,
+    violates_protocol: bool,
 }
 
-impl Trouble {
-    fn wrong(text: String) -> Self {
+impl ClientError {
+    fn violation(text: String) -> Self {
         Self {
             code: CauseCode::BadReply,
             text,
-            is_wrong: true,
+            violates_protocol: true,
         }
     }
 
@@ -123,14 +125,8 @@ impl Trouble {
         Self {
             code: CauseCode::Timeout,
             text,
-            is_wrong: !has_worked,
+            violates_protocol: !has_worked,
         }
-    }
-}
-
-impl From<BadLine> for Trouble {
-    fn from(line: BadLine) -> Self {
-        Self::wrong(format!("the client printed {line}"))
     }
 }
 
@@ -140,14 +136,14 @@ impl MessageClient {
         number: u32,
         start: ClientStart,
         spawner: Arc<Spawner>,
-        troubles: Troubles,
+        protocol_errors: ProtocolErrors,
     ) -> Self {
         Self {
             node,
             name: format!("c{number}"),
             start,
             spawner,
-            troubles,
+            protocol_errors,
             running: None,
             has_started: false,
             has_crashed: false,
@@ -157,10 +153,10 @@ impl MessageClient {
 
     /// Starts the process if necessary, sends a request that is not part of a workload, and returns the response. The
     /// error is human-readable.
-    pub(crate) async fn request(&mut self, body: Body, deadline: Instant) -> Result<Body, String> {
-        let left = || deadline.saturating_duration_since(Instant::now());
+    pub(crate) async fn request(&mut self, body: Body, deadline: std::time::Instant) -> Result<Body, String> {
+        let left = || deadline.saturating_duration_since(std::time::Instant::now());
         let response = match self.prepare(left()).await {
-            Ok(()) => self.ask(body, left()).await,
+            Ok(()) => self.send_request(body, left()).await,
             Err(failure) => Err(failure),
         };
         response.map_err(|failure| match failure {
@@ -176,79 +172,45 @@ impl MessageClient {
     }
 
     /// Sends a request and waits for the response, which may be an error message.
-    ///
-    /// # Errors
-    /// Returns an error if there is none in time, or something else arrives.
-    async fn ask(&mut self, body: Body, within: Duration) -> Result<Body, Failure> {
+    async fn send_request(&mut self, body: Body, within: Duration) -> Result<Body, Failure> {
         let until = Instant::now() + within;
         // Taken out, so that an abandoned call leaves no process with an open request.
         let Some(mut running) = self.running.take() else {
             return Err(Failure::NotSent("the client is not running".to_owned()));
         };
         running.last_id += 1;
-        let message = Message::new(&*self.name, self.node.to_string(), body.with("msg_id", running.last_id));
-        match tokio::time::timeout(within, running.input.write_all(message.to_line().as_bytes())).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => {
-                let ended = running.ended().await;
-                return Err(self.given_up(ended));
-            }
-            Err(_) => {
-                let text = "the client did not read its request".to_owned();
-                return Err(self.given_up(Trouble::wrong(text)));
-            }
-        }
-        running.open = Some(Instant::now());
-        let left = until.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, running.answer()).await {
-            Ok(Ok(answer)) => {
-                self.running = Some(running);
-                Ok(answer)
-            }
-            Ok(Err(trouble)) => Err(self.given_up(trouble)),
-            Err(_) => {
-                self.running = Some(running);
-                Err(Failure::Deadline)
-            }
-        }
+        let sent = running.send(&self.name, self.node, body, within).await;
+        sent.map_err(|error| self.record_error(error))?;
+        let response = match timeout_at(until, running.response()).await {
+            Ok(response) => Ok(response.map_err(|error| self.record_error(error))?),
+            Err(_) => Err(Failure::Deadline),
+        };
+        self.running = Some(running);
+        response
     }
 
-    fn given_up(&mut self, trouble: Trouble) -> Failure {
-        self.has_crashed |= trouble.code != CauseCode::Timeout;
-        if trouble.is_wrong {
-            self.troubles.note(trouble.text.clone());
+    fn record_error(&mut self, error: ClientError) -> Failure {
+        self.has_crashed |= error.code != CauseCode::Timeout;
+        if error.violates_protocol {
+            self.protocol_errors.note(error.text.clone());
         }
         Failure::Indefinite {
-            code: trouble.code,
-            text: trouble.text,
+            code: error.code,
+            text: error.text,
         }
     }
 
-    fn begin(&self) -> Result<Running, String> {
-        let surroundings = Surroundings {
-            directory: Some(self.start.directory.clone()),
-            is_piped: true,
-            leaves_others: false,
-            disk: None,
-        };
-        let launch = self.start.launch.clone();
+    fn spawn(&self) -> Result<ClientProcess, WorldError> {
+        let ClientStart { launch, directory, .. } = self.start.clone();
         let log = launch.log.clone();
-        let child = self.spawner.start_in(launch, surroundings);
-        let mut child = child.map_err(|error| error.to_string())?;
-        let (input, output) = child.take_pipes().ok_or("the client has no pipes")?;
-        let pipes = || -> io::Result<_> {
-            let input = pipe::Sender::from_owned_fd(OwnedFd::from(input))?;
-            Ok((input, pipe::Receiver::from_owned_fd(OwnedFd::from(output))?))
-        };
-        let (input, output) = pipes().map_err(|error| error.to_string())?;
-        Ok(Running {
-            child,
+        let (_child, input, output) = SupervisedChild::start(&self.spawner, launch, Some(directory))?;
+        Ok(ClientProcess {
+            _child,
             input,
             output,
-            lines: Lines::default(),
             log,
             last_id: 0,
-            open: None,
+            pending_since: None,
             is_ready: false,
         })
     }
@@ -257,108 +219,74 @@ impl MessageClient {
     async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
         let until = Instant::now() + within;
         if self.running.is_none() {
-            let mut running = self.begin().map_err(Failure::NotSent)?;
-            let nodes = self.start.nodes.iter().map(NodeId::to_string);
-            let init = Body::init(&self.node.to_string(), nodes).with("msg_id", 0);
-            let line = Message::new(&*self.name, self.node.to_string(), init).to_line();
-            running.open = Some(Instant::now());
-            // An empty pipe accepts it at once.
-            if running.input.write_all(line.as_bytes()).await.is_err() {
-                let ended = running.ended().await;
-                return Err(self.given_up(ended));
-            }
+            let mut running = self.spawn().map_err(|error| Failure::NotSent(error.to_string()))?;
+            let init = Body::init(&self.node.to_string(), self.start.nodes.iter().map(NodeId::to_string));
+            let sent = running.send(&self.name, self.node, init, self.start.init_within).await;
+            sent.map_err(|error| self.record_error(error))?;
             self.running = Some(running);
         }
-        let Some(running) = &mut self.running else {
-            return Ok(());
+        let running = self.running.as_mut().expect("it was just started");
+        let (time_limit, subject, still_waiting) = match running.is_ready {
+            true => (LATE_RESPONSE_TIMEOUT, "", "is still busy with its last request"),
+            false => (self.start.init_within, " to `init`", NO_INIT_RESPONSE),
         };
-        let patience = if running.is_ready {
-            LATE_WITHIN
-        } else {
-            self.start.init_within
-        };
-        let (trouble, answer) = match running.open {
-            None => (running.unasked().await, None),
-            Some(since) => {
-                let left = until.saturating_duration_since(Instant::now());
-                match tokio::time::timeout(left, running.answer()).await {
-                    Ok(Ok(answer)) => (None, Some(answer)),
-                    Ok(Err(trouble)) => (Some(trouble), None),
-                    Err(_) if since.elapsed() < patience => {
-                        let what = match running.is_ready {
-                            true => "the client is still busy with its last request",
-                            false => "the client has not responded to `init` yet; does it flush its output?",
-                        };
-                        return Err(Failure::NotSent(what.to_owned()));
-                    }
-                    Err(_) => {
-                        let text = match running.is_ready {
-                            true => format!("the client did not respond within {} s", patience.as_secs()),
-                            false => format!("the client did not respond to `init` within {} s", patience.as_secs()),
-                        };
-                        (Some(Trouble::unavailable(text, self.has_started)), None)
-                    }
+        let error = match running.pending_since {
+            // Without a pending request, any output is an error.
+            None => running.response().now_or_never().and_then(Result::err),
+            Some(since) => match timeout_at(until, running.response()).await {
+                Ok(Ok(response)) if running.is_ready || response.kind() == Some("init_ok") => None,
+                Ok(Ok(response)) => Some(ClientError::unavailable(
+                    format!("the client responded to `init` with {:?}", response.kind()),
+                    self.has_started && response.as_error().is_some(),
+                )),
+                Ok(Err(error)) => Some(error),
+                Err(_) if since.elapsed() < time_limit => {
+                    return Err(Failure::NotSent(format!("the client {still_waiting}")));
                 }
-            }
+                Err(_) => Some(ClientError::unavailable(
+                    format!("the client did not respond{subject} within {} s", time_limit.as_secs()),
+                    self.has_started,
+                )),
+            },
         };
-        let refused = answer.filter(|answer| !running.is_ready && answer.kind() != Some("init_ok"));
-        let refused = refused.map(|answer| {
-            let text = format!("the client responded to `init` with {:?}", answer.kind());
-            Trouble::unavailable(text, self.has_started && answer.as_error().is_some())
-        });
-        running.is_ready = true;
-        match trouble.or(refused) {
-            None => {
-                self.has_started = true;
-                Ok(())
-            }
-            Some(trouble) => {
-                self.running = None;
-                Err(self.given_up(trouble))
-            }
+        if let Some(error) = error {
+            self.running = None;
+            return Err(self.record_error(error));
         }
+        (running.is_ready, self.has_started) = (true, true);
+        Ok(())
     }
 }
 
-impl Running {
-    /// Returns the response to the last request. Earlier requests have been answered, or their process has been
-    /// replaced.
-    async fn answer(&mut self) -> Result<Body, Trouble> {
-        loop {
-            if let Some(line) = self.lines.next() {
-                let message = line?;
-                if self.open.is_some() && message.body.in_reply_to() == Some(self.last_id) {
-                    self.open = None;
-                    return Ok(message.body);
-                }
-                return Err(self.unexpected(&message));
-            }
-            let mut buffer = [0; 1 << 14];
-            match self.output.read(&mut buffer).await {
-                Ok(0) | Err(_) => return Err(self.ended().await),
-                Ok(length) => self.lines.push(&buffer[..length]),
-            }
+impl ClientProcess {
+    /// Writes a request with the `msg_id` in `last_id`.
+    async fn send(&mut self, client: &str, node: NodeId, body: Body, within: Duration) -> Result<(), ClientError> {
+        let line = Message::new(client, node.to_string(), body.with("msg_id", self.last_id)).to_line();
+        let Ok(written) = timeout(within, self.input.write_all(line.as_bytes())).await else {
+            return Err(ClientError::violation("the client did not read its request".to_owned()));
+        };
+        if written.is_err() {
+            let error = self.output.end().await;
+            return Err(self.describe(&error));
         }
+        self.pending_since = Some(Instant::now());
+        Ok(())
     }
 
-    /// Returns an error if the client printed something without a request.
-    async fn unasked(&mut self) -> Option<Trouble> {
-        let mut buffer = [0; 1 << 14];
-        match self.output.try_read(&mut buffer) {
-            Ok(0) => return Some(self.ended().await),
-            Ok(length) => self.lines.push(&buffer[..length]),
-            Err(_) => {}
+    /// Returns the response to the last request. Earlier requests have had theirs, or their process was replaced.
+    async fn response(&mut self) -> Result<Body, ClientError> {
+        let message = self.output.next(Lines::next).await;
+        let message = message.map_err(|error| self.describe(&error))?;
+        if self.pending_since.take().is_none() || message.body.in_reply_to() != Some(self.last_id) {
+            return Err(self.unexpected(&message));
         }
-        match self.lines.next()? {
-            Ok(message) => Some(self.unexpected(&message)),
-            Err(line) => Some(line.into()),
-        }
+        Ok(message.body)
     }
 
-    fn unexpected(&self, message: &Message) -> Trouble {
+    fn unexpected(&self, message: &Message) -> ClientError {
         let kind = message.body.kind().unwrap_or_default();
         let kind: String = kind.chars().take(40).flat_map(char::escape_debug).collect();
-        Trouble::wrong(match message.body.in_reply_to() {
+        ClientError::violation(match message.body.in_reply_to() {
             None => format!("the client sent {kind} without in_reply_to"),
             Some(reply) if (0..=self.last_id).contains(&reply) => {
                 format!("the client responded to a request twice, with {kind}")
@@ -367,40 +295,17 @@ impl Running {
         })
     }
 
-    /// Returns the reason for the end of a process.
-    async fn ended(&mut self) -> Trouble {
-        if let Some(line) = self.lines.finish() {
-            return line.into();
+    fn describe(&self, error: &ChildError) -> ClientError {
+        if let ChildError::BadLine(line) = error {
+            return ClientError::violation(format!("the client printed {line}"));
         }
-        // Its pipes are closed shortly before it can be reaped.
-        let deadline = Instant::now() + Duration::from_millis(20);
-        let mut ending = self.child.poll();
-        while ending.is_none() && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            ending = self.child.poll();
-        }
-        let how = ending.map_or_else(|| "it closed its output".to_owned(), |ending| ending.to_string());
-        let last = log_tail(&self.log, 1);
-        let last = if last.is_empty() {
-            String::new()
-        } else {
-            format!("; the last line of its log: {last}")
-        };
-        Trouble {
+        ClientError {
             code: CauseCode::ConnectionLost,
-            text: format!("the client exited ({how}){last}"),
-            is_wrong: false,
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // If it still runs, it is killed, and can be reaped shortly after.
-        let _ = self.child.signal(Signal::SIGKILL);
-        let deadline = Instant::now() + Duration::from_millis(100);
-        while self.child.poll().is_none() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(1));
+            text: match log_tail(&self.log, 1).as_str() {
+                "" => format!("the client exited ({error})"),
+                last => format!("the client exited ({error}); the last line of its log: {last}"),
+            },
+            violates_protocol: false,
         }
     }
 }
@@ -421,7 +326,7 @@ impl Client for MessageClient {
                 "this client only supports the message protocol".to_owned(),
             ));
         };
-        let response = self.ask(body, within).await;
+        let response = self.send_request(body, within).await;
         if let Some(router) = &mut self.router {
             let is_unavailable = |code: ErrorCode| code == ErrorCode::TEMPORARILY_UNAVAILABLE || !code.is_definite();
             let has_failed = |body: &Body| body.as_error().is_some_and(|(code, _)| is_unavailable(code));

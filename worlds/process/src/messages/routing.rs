@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use tribunal_history::NodeId;
 
-use super::{ClientStart, MessageClient, Running};
+use super::{ClientProcess, ClientStart, MessageClient};
 
 /// The leader that the cluster has seen last.
 #[derive(Clone, Debug, Default)]
@@ -31,10 +31,10 @@ impl KnownLeader {
 pub(super) struct Router {
     starts: BTreeMap<NodeId, ClientStart>,
     /// The processes for the nodes that the client has left.
-    idle: BTreeMap<NodeId, Running>,
+    idle: BTreeMap<NodeId, ClientProcess>,
     /// `None` if the system cannot name its leader, so that the client tries the nodes in turn.
     leader: Option<KnownLeader>,
-    is_eager: bool,
+    follows_leader_at_once: bool,
     /// True if the client has not chosen a node yet, or its node has failed a request.
     pub(super) must_choose: bool,
 }
@@ -52,7 +52,7 @@ impl MessageClient {
             idle: BTreeMap::new(),
             must_choose: leader.is_some(),
             leader,
-            is_eager: number % 2 == 1,
+            follows_leader_at_once: number % 2 == 1,
         });
         self
     }
@@ -61,7 +61,9 @@ impl MessageClient {
     pub(super) fn route(&mut self) {
         let Some(router) = &mut self.router else { return };
         let next = match &router.leader {
-            Some(leader) => leader.get().filter(|_| router.must_choose || router.is_eager),
+            Some(leader) => leader
+                .get()
+                .filter(|_| router.must_choose || router.follows_leader_at_once),
             None => {
                 let mut nodes = router
                     .starts
