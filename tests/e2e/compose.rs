@@ -42,6 +42,16 @@ fn under_podman_the_users_files_do_not_change() {
 }
 
 #[test]
+fn under_docker_the_whole_project_is_started() {
+    scenario("docker", "whole_project");
+}
+
+#[test]
+fn under_docker_a_failure_of_the_engine_is_a_harness_error() {
+    scenario("docker", "engine_failures");
+}
+
+#[test]
 fn under_docker_nothing_is_left_after_a_kill_during_each_fault() {
     scenario("docker", "killed");
 }

@@ -85,6 +85,77 @@ END
   [ "$(tar --sort=name -c project | sha256sum)" = "$before" ] || fail "the project has changed: $(ls -lR project)"
 }
 
+# Every part of this project is needed for its nodes to start.
+whole_project() {
+  mkdir -p project/more
+  cp client.py project
+  printf 'PASSWORD=secret\nCOMPOSE_PROFILES=tools\n' >project/.env
+  cat >project/compose.yaml <<'END'
+include: [more/compose.yaml]
+services:
+  db:
+    image: localhost/toy:1
+    pull_policy: never
+    expose: [7000]
+    deploy: {replicas: 2}
+    depends_on: [primary]
+    networks: [shop]
+    stop_signal: SIGINT
+    command: python3 -S -c 'raise SystemExit("the override file was ignored")'
+  join:
+    image: localhost/toy:1
+    profiles: [tools]
+    secrets: [password]
+    networks: [shop]
+    command: python3 -S -c 'raise SystemExit("cannot join with " + open("/run/secrets/password").read())'
+secrets:
+  password: {environment: PASSWORD}
+END
+  cat >project/more/compose.yaml <<'END'
+services:
+  primary:
+    image: localhost/toy:1
+    networks: [shop]
+    command: python3 -S /app/server.py register none n1 0.0.0.0:7000 0.0.0.0:7001 primary:7001 /
+networks:
+  shop: {external: true}
+END
+  echo 'services: {db: {command: "python3 -S /app/server.py register none n2 0.0.0.0:7000 0.0.0.0:7001 primary:7001 /"}}' >project/compose.override.yaml
+  sed 's/^services.*/services = ["primary", "db"]/' store.toml >project/store.toml
+  printf '[[steps]]\nfault = "restart"\ntarget = "n3"\nfor = "1s"\n' >restart.toml
+  local run=("$tribunal" run --system project/store.toml --min-ok 1 --no-sensitivity)
+  expect 0 "${run[@]}" --nemesis restart.toml --time-limit 8s
+  grep -q KeyboardInterrupt runs/run/latest/nodes/n3/log || fail "stop_signal was ignored"
+  grep -q 'cannot join with secret' runs/run/latest/services/join.log || fail "the log of a service is missing"
+  rm project/compose.override.yaml
+  sed -i 's/depends_on: .*/depends_on: {join: {condition: service_completed_successfully}}/' project/compose.yaml
+  expect 4 "${run[@]}" --nemesis none
+  grep -q 'the service "join" exited 1.*cannot join' out err || fail "the failed service is not reported: $(cat out err)"
+}
+
+engine_failures() {
+  is_harness_error() { # is_harness_error TEXT FILE…
+    grep -q "lost control of the container of n[123]: $1" "${@:2}" || fail "the cause is not named: $(cat "${@:2}")"
+    grep -q '"findings": *\[\]' runs/run/latest/report.json || fail "the store was blamed: $(cat "${@:2}")"
+  }
+  mkdir broken
+  printf '#!/bin/sh\n[ "$1" != "$BROKEN" ] || { echo out of order >&2; exit 1; }\nexec %s "$@"\n' "$(command -v docker)" >broken/docker
+  chmod +x broken/docker
+  for failure in kill:start pause:unpause; do
+    printf '[[steps]]\nfault = "%s"\ntarget = "n2"\nfor = "1s"\n' "${failure%:*}" >fault.toml
+    BROKEN=${failure#*:} PATH=$PWD/broken:$PATH expect 4 "${run[@]}" --nemesis fault.toml --time-limit 5m
+    is_harness_error "\`docker ${failure#*:}\` failed: out of order" out err
+    is_clean || fail "left after a run: $(labeled)"
+  done
+
+  during isolate
+  kill -9 "$(cat /run/docker.pid)" # the sandbox's own daemon
+  wait $pid
+  [ $? = 4 ] || fail "not a harness error: $(cat run.log)"
+  is_harness_error '`docker version` failed' run.log
+  exit 0
+}
+
 killed() {
   for fault in kill pause isolate; do
     during $fault
@@ -113,6 +184,8 @@ rejected() {
     is_clean || fail "something was started: $(labeled)"
   }
   rejects "names a remote engine" env DOCKER_HOST=tcp://127.0.0.1:1 "${run[@]}"
+  expect 0 docker context create elsewhere --docker host=tcp://127.0.0.1:1
+  rejects "context names a remote engine" env DOCKER_CONTEXT=elsewhere "${run[@]}"
   rejects "docker is not in PATH" env PATH=/nonexistent "${run[@]}"
   LC_ALL=C sed 's/"architecture": "a[mr][dm]64"/"architecture": "s390x"/; s,localhost/toy:1,localhost/toy:2,' toy.tar >foreign.tar
   expect 0 "$engine" load --input foreign.tar

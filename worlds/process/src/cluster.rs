@@ -191,6 +191,7 @@ impl Cluster {
         cluster.shared.build().await?;
         cluster.shared.start_containers().await?;
         cluster.shared.start_cluster(timeout).await?;
+        cluster.shared.project.iter().for_each(|project| project.mark_ready());
         Ok(cluster)
     }
 

@@ -6,14 +6,19 @@
 
 mod container;
 mod engine;
+mod error;
 mod janitor;
 mod mounts;
 mod rewrite;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::fs;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -23,15 +28,22 @@ use tribunal_history::{FaultKind, NodeId};
 pub(crate) use self::container::Container;
 use self::engine::Engine;
 pub use self::engine::EngineKind;
+use self::error::{ComposeError, EngineError};
 use self::janitor::{Janitor, Owner};
 pub use self::janitor::{remove_leftovers, serve_janitor};
 pub(crate) use self::mounts::MountMode;
 use self::mounts::PrivateMounts;
 use self::rewrite::Rewritten;
+use crate::cluster::log_tail;
 use crate::error::WorldError;
+use crate::harness::Harness;
 use crate::network::{Site, try_private_network};
 pub use crate::system::file::compose::{Compose, Service, services};
+use crate::system::file::declared::project_files;
 use crate::system::file::{SystemFile, SystemFileError};
+
+/// Time to save the log of a service that is not a node.
+const SERVICE_LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns what a fault would need that a container does not have; none if the fault is possible.
 pub fn lacks(fault: FaultKind) -> Option<String> {
@@ -48,7 +60,10 @@ pub(crate) struct Project {
     settings: Compose,
     /// The system file.
     file: PathBuf,
+    run_dir: PathBuf,
+    harness: Harness,
     rewritten: Rewritten,
+    is_ready: AtomicBool,
     /// The id of each node's container, once they have started.
     containers: OnceLock<BTreeMap<NodeId, String>>,
     /// Dropped in this order, so that the containers are gone before their files.
@@ -64,26 +79,34 @@ impl Project {
         helper: &Path,
         run_dir: &Path,
     ) -> Result<Self, WorldError> {
-        let project = settings
+        let path = &file.path;
+        settings
             .require_count(nodes)
-            .and_then(|()| Self::check(file.path.clone(), settings, helper, run_dir));
-        project.map_err(|message| error_in(&file.path, settings, message))
+            .map_err(|error| error_in(path, settings, error))?;
+        Self::check(path.clone(), settings, helper, run_dir).map_err(|error| error_in(path, settings, error))
     }
 
-    fn check(file: PathBuf, settings: &Compose, helper: &Path, run_dir: &Path) -> Result<Self, String> {
+    fn check(file: PathBuf, settings: &Compose, helper: &Path, run_dir: &Path) -> Result<Self, ComposeError> {
         if !nix::unistd::geteuid().is_root() {
-            return Err("attaching the switch to containers needs root; run this command with sudo".to_owned());
+            return Err(ComposeError::NeedsRoot);
         }
-        try_private_network(helper).map_err(|error| error.to_string())?;
+        try_private_network(helper)?;
         let engine = Engine::find(settings.engine, helper)?;
         janitor::remove_abandoned(&engine)?;
-        let owner = Owner::current().map_err(|error| format!("cannot identify this process: {error}"))?;
+        let owner = Owner::current()?;
         let name = owner.project();
-        let config = engine.compose(&name, &settings.file, &["config", "--format", "json"], engine::TIMEOUT)?;
-        let mut config: Value = serde_json::from_str(&config)
-            .map_err(|error| format!("`compose config` printed invalid JSON ({error}); install Compose 2 or later"))?;
-        let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"));
-        let mounts = mounts.map_err(|error| error.to_string())?;
+        let files = project_files(&settings.file)
+            .into_iter()
+            .flat_map(|file| ["--file".into(), file.into()]);
+        // A flag would replace the profiles that COMPOSE_PROFILES enables, so it is passed only if a node needs it.
+        let profiles = settings
+            .profiles
+            .iter()
+            .map(|profile| format!("--profile={profile}").into());
+        let options: Vec<OsString> = files.chain(profiles).collect();
+        let config = engine.compose(&name, &options, &["config", "--format", "json"], engine::TIMEOUT)?;
+        let mut config: Value = serde_json::from_str(&config)?;
+        let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
         let rewritten = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
         for image in &rewritten.native_images {
             engine.check_architecture(image)?;
@@ -94,7 +117,10 @@ impl Project {
             name,
             settings: settings.clone(),
             file,
+            run_dir: run_dir.to_owned(),
+            harness: Harness::current(),
             rewritten,
+            is_ready: AtomicBool::new(false),
             containers: OnceLock::new(),
         })
     }
@@ -122,41 +148,113 @@ impl Project {
         Ok(())
     }
 
-    fn start_services(&self, within: Duration) -> Result<BTreeMap<NodeId, String>, String> {
+    fn start_services(&self, within: Duration) -> Result<BTreeMap<NodeId, String>, ComposeError> {
         // It may contain secrets from the environment, so it does not go into the run's directory.
         let file = tempfile::Builder::new().suffix(".json").tempfile();
         let file = file.and_then(|mut file| write!(file, "{}", self.rewritten.config).map(|()| file));
-        let file = file.map_err(|error| format!("cannot write a temporary file: {error}"))?;
+        let file = file.map_err(ComposeError::io("write a temporary file"))?;
+        // Secrets can come from the `.env` in the project's directory.
+        let directory = self.settings.file.parent().unwrap_or(Path::new("/"));
+        let options = [
+            "--file".into(),
+            file.path().into(),
+            "--project-directory".into(),
+            directory.into(),
+        ];
         self.engine
-            .compose(&self.name, file.path(), &["up", "--detach", "--build"], within)?;
+            .compose(&self.name, &options, &["up", "--detach", "--build"], within)?;
 
-        let filter = format!("label=com.docker.compose.project={}", self.name);
-        let ids = self.engine.run(&["ps", "-aq", "--no-trunc", "--filter", &filter])?;
-        let format = r#"{{index .Config.Labels "com.docker.compose.service"}} {{.Id}}"#;
-        let inspect = ["inspect", "--format", format].into_iter().chain(ids.lines());
-        let listed = self.engine.run(&inspect.collect::<Vec<_>>())?;
-        let ids: BTreeMap<&str, &str> = listed.lines().filter_map(|line| line.split_once(' ')).collect();
+        let listed = self.list(&self.engine)?;
         let containers = (1..).map(NodeId).zip(&self.settings.services).map(|(node, service)| {
-            let id = ids.get(service.as_str());
-            let id = id.ok_or_else(|| format!("Compose created no container for the service {service:?}"))?;
-            Ok((node, (*id).to_owned()))
+            let container = listed.iter().find(|container| container.service == *service);
+            let container = container.ok_or_else(|| ComposeError::NoContainer(service.clone()))?;
+            Ok((node, container.id.clone()))
         });
         containers.collect()
+    }
+
+    fn list(&self, engine: &Engine) -> Result<Vec<ServiceContainer>, EngineError> {
+        let filter = format!("label=com.docker.compose.project={}", self.name);
+        let ids = engine.run(&["ps", "-aq", "--no-trunc", "--filter", &filter])?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let format = r#"{{index .Config.Labels "com.docker.compose.service"}} {{.Id}} {{.State.ExitCode}}"#;
+        let inspect = ["inspect", "--format", format].into_iter().chain(ids.lines());
+        let listed = engine.run(&inspect.collect::<Vec<_>>())?;
+        let parse = |line: &str| {
+            let mut words = line.split(' ');
+            Some(ServiceContainer {
+                service: words.next()?.to_owned(),
+                id: words.next()?.to_owned(),
+                exit_code: words.next()?.parse().ok()?,
+            })
+        };
+        Ok(listed.lines().filter_map(parse).collect())
     }
 
     fn container(&self, node: NodeId) -> Option<&str> {
         self.containers.get()?.get(&node).map(String::as_str)
     }
 
+    /// Records that the cluster has started, so that a service that fails no longer counts as the cause of an error.
+    pub(crate) fn mark_ready(&self) {
+        self.is_ready.store(true, Ordering::SeqCst);
+    }
+
     /// Interrupts the engine's commands, removes everything that was created, and waits for that.
     pub(crate) fn close(&self) {
         self.engine.close();
-        drop(self.cleanup.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let cleanup = self.cleanup.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if cleanup.is_some()
+            && let Err(error) = self.save_service_logs()
+        {
+            self.harness
+                .log(|| tracing::warn!("cannot save the logs of the services: {error}"));
+        }
+    }
+
+    /// Saves the logs of the containers that have not become nodes, and reports those that have failed.
+    fn save_service_logs(&self) -> Result<(), ComposeError> {
+        let engine = Engine::new(self.engine.kind, &self.engine.helper);
+        let is_node = |id: &String| {
+            self.containers
+                .get()
+                .is_some_and(|nodes| nodes.values().any(|it| it == id))
+        };
+        let directory = self.run_dir.join("services");
+        for ServiceContainer { service, id, exit_code } in self.list(&engine)?.iter().filter(|it| !is_node(&it.id)) {
+            let path = directory.join(format!("{service}.log"));
+            let saved = fs::create_dir_all(&directory).and_then(|()| {
+                let log = fs::File::options().create(true).append(true).open(&path)?;
+                let mut logs = engine.command(&["logs", id]);
+                let logs = engine::spawn(logs.stdout(log.try_clone()?).stderr(log))?;
+                engine.finish(logs, SERVICE_LOG_TIMEOUT)
+            });
+            saved.map_err(ComposeError::io("write the log of a service"))?;
+            let last_line = log_tail(&path, 1);
+            let failure = format!("the service {service:?} exited {exit_code}; its log ends with: {last_line}");
+            match (exit_code, self.is_ready.load(Ordering::SeqCst)) {
+                (0, _) => {}
+                // The cluster works without it, or one of the run's faults is the cause.
+                (_, true) => self.harness.log(|| tracing::warn!("{failure}")),
+                (_, false) => self.harness.report(failure),
+            }
+        }
+        Ok(())
     }
 }
 
+/// A container of the project, as the engine lists it.
+struct ServiceContainer {
+    service: String,
+    id: String,
+    /// 0 while it runs.
+    exit_code: i32,
+}
+
 /// Returns an error at the key `compose` of the system file.
-fn error_in(path: &Path, settings: &Compose, message: String) -> WorldError {
+fn error_in(path: &Path, settings: &Compose, error: impl Display) -> WorldError {
     let text = SystemFile::text(path);
-    SystemFileError::at(path, &text.unwrap_or_default(), settings.offset, message).into()
+    SystemFileError::at(path, &text.unwrap_or_default(), settings.offset, error.to_string()).into()
 }

@@ -1,13 +1,15 @@
 //! A node that is a container.
 //!
 //! The engine takes up to seconds for each command, and the cluster must not wait for that. So each incarnation has a
-//! thread, which starts the container, attaches the switch, sends the signals in order, and notices the exit.
+//! thread, which starts the container, attaches the switch, sends the signals in order, and notices the exit. If the
+//! engine fails, the state of the node is unknown, so the run ends with a harness error.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -17,8 +19,9 @@ use nix::sys::signal::Signal;
 use tokio::sync::oneshot;
 use tribunal_history::{FaultKind, NodeId};
 
+use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
-use crate::children::{Ending, Process};
+use crate::children::{ExitStatus, Process};
 use crate::error::WorldError;
 use crate::host::{ClockChange, Host, Job, Limits, Output, ProcessState, Running};
 use crate::network::Dialer;
@@ -71,20 +74,24 @@ fn append_to(log: &Path) -> Result<File, WorldError> {
 impl Host for Container {
     /// Starts the container. The Compose file has its command, so only the job's log is used.
     fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
-        let (sender, orders) = mpsc::channel();
-        let status = Arc::<Status>::default();
-        let supervisor = Supervisor {
+        let (sender, requests) = mpsc::channel();
+        let status = Arc::<ContainerState>::default();
+        let monitor = ContainerMonitor {
             id: self.project.container(self.node).ok_or(WorldError::Closed)?.to_owned(),
             project: Arc::clone(&self.project),
             node: self.node,
             dialer: self.dialer.clone(),
             log: append_to(job.log())?,
+            stop_signal: OnceLock::new(),
             status: Arc::clone(&status),
             is_attached: Arc::clone(&self.is_attached),
         };
         let is_restart = self.has_run.swap(true, Ordering::SeqCst);
-        let thread = std::thread::Builder::new().name("tribunal-container".to_owned());
-        let thread = thread.spawn(move || supervisor.run(is_restart, &orders));
+        let supervise = move || monitor.run(is_restart, &requests);
+        let thread = self
+            .project
+            .harness
+            .spawn_thread("the monitor of a container", supervise);
         thread.map_err(self.failure())?;
         Ok(Arc::new(Incarnation { sender, status }))
     }
@@ -96,15 +103,18 @@ impl Host for Container {
             let id = id.ok_or_else(|| self.failure()(io::Error::other("the container is not up")))?;
             let words = [&[OsString::from("exec"), id.into()], job.words()].concat();
             let (project, log) = (Arc::clone(&self.project), append_to(job.log())?);
-            let ran = tokio::task::spawn_blocking(move || {
-                let engine = &project.engine;
-                engine.execute(engine.command(&words), log, limits.within, limits.output_max as u64)
-            });
+            let ran = self
+                .project
+                .harness
+                .spawn_blocking("a command in a container", move || {
+                    let engine = &project.engine;
+                    engine.execute(engine.command(&words), log, limits.within, limits.output_max as u64)
+                });
             let (status, stdout) = ran
                 .await
                 .unwrap_or_else(|panic| Err(panic.into()))
                 .map_err(self.failure())?;
-            let ending = status.map(|status| Ending::from_raw(status.into_raw()));
+            let ending = status.map(|status| ExitStatus::from_raw(status.into_raw()));
             Ok(Output { ending, stdout })
         })
     }
@@ -122,27 +132,27 @@ impl Host for Container {
     }
 }
 
-/// What the supervisor knows about its incarnation.
+/// The state of one incarnation, which its monitor updates.
 #[derive(Debug, Default)]
-struct Status {
+struct ContainerState {
     /// The container's first process, as this machine sees it.
     root: OnceLock<Process>,
     is_paused: AtomicBool,
-    ending: OnceLock<Ending>,
+    exit_status: OnceLock<ExitStatus>,
 }
 
-/// An order to the supervisor.
+/// A request to the monitor.
 #[derive(Debug)]
-enum Order {
+enum Request {
     Signal(Signal),
-    /// Responds once the engine has carried out every earlier order.
+    /// Responds once the engine has carried out every earlier request.
     Confirm(oneshot::Sender<()>),
 }
 
 #[derive(Debug)]
 struct Incarnation {
-    sender: mpsc::Sender<Order>,
-    status: Arc<Status>,
+    sender: mpsc::Sender<Request>,
+    status: Arc<ContainerState>,
 }
 
 impl Running for Incarnation {
@@ -154,13 +164,13 @@ impl Running for Incarnation {
         self.status.root.get().copied()
     }
 
-    fn poll(&self) -> Option<Ending> {
-        self.status.ending.get().copied()
+    fn poll(&self) -> Option<ExitStatus> {
+        self.status.exit_status.get().copied()
     }
 
     fn signal(&self, signal: Signal) -> Result<(), WorldError> {
-        // The supervisor is gone only if the container is.
-        let _ = self.sender.send(Order::Signal(signal));
+        // The monitor is gone only if the container is.
+        let _ = self.sender.send(Request::Signal(signal));
         Ok(())
     }
 
@@ -168,7 +178,8 @@ impl Running for Incarnation {
         Box::pin(async move {
             // A slow engine must not make a short pause look as if it had no effect.
             let (confirm, confirmed) = oneshot::channel();
-            let _ = self.sender.send(Order::Confirm(confirm));
+            // Both fail only if the container has exited, and then it has no processes.
+            let _ = self.sender.send(Request::Confirm(confirm));
             let _ = confirmed.await;
             let all = self.root().map(|root| [vec![root], root.descendants()].concat());
             let mut states: Vec<ProcessState> = all.iter().flatten().filter_map(Process::state).collect();
@@ -191,47 +202,48 @@ impl Running for Incarnation {
 }
 
 /// Runs one incarnation of a container.
-struct Supervisor {
+struct ContainerMonitor {
     project: Arc<Project>,
     id: String,
     node: NodeId,
     dialer: Dialer,
     log: File,
-    status: Arc<Status>,
+    /// The signal that shuts the container down, from `stop_signal` or the image's `STOPSIGNAL`.
+    stop_signal: OnceLock<String>,
+    status: Arc<ContainerState>,
     is_attached: Arc<AtomicBool>,
 }
 
-impl Supervisor {
-    fn run(self, is_restart: bool, orders: &mpsc::Receiver<Order>) {
-        if let Err(error) = self.supervise(is_restart, orders) {
-            self.report(&error);
-            let _ = self.engine(&["kill"]);
+impl ContainerMonitor {
+    fn run(self, is_restart: bool, requests: &mpsc::Receiver<Request>) {
+        if let Err(error) = self.supervise(is_restart, requests) {
+            // The report comes first, or the exit would count as a crash of the node. The janitor removes the container.
+            if !self.project.engine.is_closed() {
+                let node = self.node;
+                self.project
+                    .harness
+                    .report(format_args!("lost control of the container of {node}: {error}"));
+            }
             self.exited(FAILED);
         }
     }
 
     /// Records the exit, unless it is already known. Engines report a signal as a shell does.
     fn exited(&self, code: i32) {
-        self.status.ending.get_or_init(|| {
+        self.status.exit_status.get_or_init(|| {
             self.is_attached.store(false, Ordering::SeqCst);
             let is_signal = (129..=159).contains(&code);
-            Ending::from_raw(if is_signal { code - 128 } else { code << 8 })
+            ExitStatus::from_raw(if is_signal { code - 128 } else { code << 8 })
         });
     }
 
-    fn report(&self, error: &str) {
-        if !self.project.engine.is_closed() {
-            let _ = writeln!(&self.log, "tribunal: {error}");
-        }
-    }
-
     /// Runs a command of the engine on the container.
-    fn engine(&self, arguments: &[&str]) -> Result<String, String> {
+    fn engine(&self, arguments: &[&str]) -> Result<String, EngineError> {
         self.project.engine.run(&[arguments, &[&self.id]].concat())
     }
 
     /// Returns once the container has exited.
-    fn supervise(&self, is_restart: bool, orders: &mpsc::Receiver<Order>) -> Result<(), String> {
+    fn supervise(&self, is_restart: bool, requests: &mpsc::Receiver<Request>) -> Result<(), ComposeError> {
         let engine = &self.project.engine;
         let mut logs = engine.command(&["logs", "--follow"]);
         if is_restart {
@@ -242,47 +254,59 @@ impl Supervisor {
             self.engine(&["start"])?;
         }
         let root = self.attach()?;
-        let follow = || {
-            engine::spawn(
-                logs.arg(&self.id)
-                    .stdout(self.log.try_clone()?)
-                    .stderr(self.log.try_clone()?),
-            )
-        };
-        let logs = { follow }().map_err(|error| format!("cannot follow the log: {error}"))?;
-        let mut is_killed = false;
-        while root.is_some_and(|root| root.is_alive()) && !engine.is_closed() {
-            match orders.recv_timeout(POLL_INTERVAL) {
-                Ok(Order::Signal(signal)) => match self.send(signal) {
+        let is_alive = || root.is_some_and(|root| root.is_alive());
+        let logs = self.follow(logs);
+        let mut logs = logs.map_err(ComposeError::io("follow the log"))?;
+        let (mut is_killed, mut is_following) = (false, true);
+        while is_alive() && !engine.is_closed() {
+            match requests.recv_timeout(POLL_INTERVAL) {
+                Ok(Request::Signal(signal)) => match self.send(signal) {
                     Ok(()) => is_killed |= signal == Signal::SIGKILL,
-                    Err(error) => self.report(&error),
+                    Err(error) if is_alive() => return Err(error.into()),
+                    // The container has exited in the meantime.
+                    Err(_) => {}
                 },
-                Ok(Order::Confirm(confirm)) => _ = confirm.send(()),
+                Ok(Request::Confirm(confirm)) => _ = confirm.send(()),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
+            // Containers outlive a daemon that crashes, but their logs end. This notices it between faults.
+            if is_following && !matches!(logs.try_wait(), Ok(None)) && is_alive() {
+                is_following = false;
+                engine.run(&["version"])?;
+            }
         }
-        if is_killed && !root.is_some_and(|root| root.is_alive()) {
+        let was_killed = is_killed && !is_alive();
+        if was_killed {
             self.exited(128 + Signal::SIGKILL as i32);
-            let _ = engine.finish(logs, LOG_TIMEOUT);
-            return Ok(());
         }
-        let code = self.engine(&["wait"]);
+        let code = (!was_killed).then(|| self.engine(&["wait"]));
         // The last line of the log explains a crash.
-        let _ = engine.finish(logs, LOG_TIMEOUT);
-        let code = code?;
-        let invalid = |_| format!("the engine returned the exit code {code:?}");
-        self.exited(code.parse().map_err(invalid)?);
+        engine
+            .finish(logs, LOG_TIMEOUT)
+            .map_err(ComposeError::io("follow the log"))?;
+        if let Some(code) = code.transpose()? {
+            self.exited(code.parse().map_err(|_| ComposeError::InvalidExitCode(code.clone()))?);
+        }
         Ok(())
     }
 
+    fn follow(&self, mut logs: Command) -> io::Result<Child> {
+        logs.arg(&self.id)
+            .stdout(self.log.try_clone()?)
+            .stderr(self.log.try_clone()?);
+        engine::spawn(&mut logs)
+    }
+
     /// Attaches the switch to the container's new network namespace. Returns its first process, unless it has exited.
-    fn attach(&self) -> Result<Option<Process>, String> {
-        let pid = self.engine(&["inspect", "--format", "{{.State.Pid}}"])?;
+    fn attach(&self) -> Result<Option<Process>, ComposeError> {
+        let facts = self.engine(&["inspect", "--format", "{{.State.Pid}} {{.Config.StopSignal}}"])?;
+        let (pid, stop_signal) = facts.split_once(' ').unwrap_or((&facts, "SIGTERM"));
+        self.stop_signal.get_or_init(|| stop_signal.to_owned());
         let Some(root) = pid.parse().ok().and_then(|pid| Process::with_pid(pid).ok()) else {
             let is_running = self.engine(&["inspect", "--format", "{{.State.Running}}"])? == "true";
             return if is_running {
-                Err(ELSEWHERE.to_owned())
+                Err(ComposeError::ProcessNotVisible)
             } else {
                 Ok(None)
             };
@@ -294,41 +318,36 @@ impl Supervisor {
         }
         // With an engine in a virtual machine, this pid belongs to an unrelated process, whose network is not ours.
         if !cgroup.contains(&self.id) {
-            return Err(ELSEWHERE.to_owned());
+            return Err(ComposeError::ProcessNotVisible);
         }
-        let namespace = namespace.map_err(|error| format!("cannot open the container's network: {error}"))?;
-        let network = self.dialer.network().ok_or("the run has ended")?;
-        network
-            .attach(self.node, &namespace)
-            .map_err(|error| error.to_string())?;
+        let namespace = namespace.map_err(ComposeError::io("open the container's network"))?;
+        // The network is gone only when the run has ended.
+        if let Some(network) = self.dialer.network() {
+            network.attach(self.node, &namespace)?;
+        }
         self.is_attached.store(true, Ordering::SeqCst);
         Ok(Some(*self.status.root.get_or_init(|| root)))
     }
 
-    fn send(&self, signal: Signal) -> Result<(), String> {
+    fn send(&self, signal: Signal) -> Result<(), EngineError> {
         let is_paused = self.status.is_paused.load(Ordering::SeqCst);
-        match signal {
-            Signal::SIGSTOP if !is_paused => {
-                self.engine(&["pause"])?;
-                self.status.is_paused.store(true, Ordering::SeqCst);
-            }
-            Signal::SIGCONT if is_paused => {
-                self.status.is_paused.store(false, Ordering::SeqCst);
-                self.engine(&["unpause"])?;
-            }
-            Signal::SIGSTOP | Signal::SIGCONT => {}
-            signal => {
-                let kill = || self.engine(&["kill", "--signal", signal.as_str()]);
-                // Some engines do not signal a paused container.
-                if let Err(error) = kill() {
-                    is_paused.then(|| self.send(Signal::SIGCONT)).ok_or(error)??;
-                    kill()?;
+        let name = match (signal, self.stop_signal.get()) {
+            (Signal::SIGSTOP | Signal::SIGCONT, _) => {
+                let pauses = signal == Signal::SIGSTOP;
+                if pauses != is_paused {
+                    self.engine(&[if pauses { "pause" } else { "unpause" }])?;
+                    self.status.is_paused.store(pauses, Ordering::SeqCst);
                 }
+                return Ok(());
             }
+            (Signal::SIGTERM, Some(stop_signal)) => stop_signal.as_str(),
+            _ => signal.as_str(),
+        };
+        let kill = || self.engine(&["kill", "--signal", name]).map(drop);
+        match kill() {
+            // Some engines do not signal a paused container.
+            Err(_) if is_paused => self.send(Signal::SIGCONT).and_then(|()| kill()),
+            result => result,
         }
-        Ok(())
     }
 }
-
-const ELSEWHERE: &str = "the container's process is not visible here, so the switch cannot be attached; use an engine that \
-                         runs on this machine, not in a virtual machine as Docker Desktop does";

@@ -1,6 +1,6 @@
 //! The command line of Docker or Podman. Every argument is a word of its own; no shell is involved.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
+use super::error::{ComposeError, EngineError};
 use crate::helper;
 
 /// Timeout of a command that does not build or pull.
@@ -66,51 +67,54 @@ impl Engine {
     }
 
     /// Returns the wanted engine, or else the first one that responds.
-    pub(super) fn find(wanted: Option<EngineKind>, helper: &Path) -> Result<Self, String> {
-        let mut reasons = String::new();
+    pub(super) fn find(wanted: Option<EngineKind>, helper: &Path) -> Result<Self, EngineError> {
+        let mut reasons = Vec::new();
         for &kind in wanted.as_ref().map_or(EngineKind::ALL, std::slice::from_ref) {
             let engine = Self::new(kind, helper);
             match engine.check() {
                 Ok(()) => return Ok(engine),
-                Err(reason) => reasons += &format!("\n  {reason}"),
+                Err(reason) => reasons.push(reason),
             }
         }
-        Err(format!(
-            "no container engine is available; install and start Docker or Podman{reasons}"
-        ))
+        Err(EngineError::NoneAvailable(reasons))
     }
 
     /// Returns an error unless the engine is installed, runs on this machine and responds.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), EngineError> {
         let program = self.kind.program();
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
-            return Err(format!("{program} is not in PATH"));
+            return Err(EngineError::NotInstalled(program));
         }
         let variable = match self.kind {
             EngineKind::Docker => "DOCKER_HOST",
             EngineKind::Podman => "CONTAINER_HOST",
         };
-        if std::env::var(variable).is_ok_and(|host| !host.is_empty() && !host.starts_with("unix://")) {
-            return Err(format!(
-                "{variable} names a remote engine, but the containers must run on this machine; unset it"
-            ));
+        let is_remote = |host: &str| !host.is_empty() && !host.starts_with("unix://");
+        if std::env::var(variable).is_ok_and(|host| is_remote(&host)) {
+            return Err(EngineError::Remote(variable));
+        }
+        // This reads only the client's configuration. Old clients have no contexts.
+        let context = || self.run(&["context", "inspect", "--format", "{{.Endpoints.docker.Host}}"]);
+        if self.kind == EngineKind::Docker && context().is_ok_and(|host| is_remote(&host)) {
+            return Err(EngineError::Remote("the current Docker context"));
         }
         self.run(&["version"]).map(drop)
     }
 
     /// Returns an error if the engine has this image, and it is for another kind of CPU.
-    pub(super) fn check_architecture(&self, image: &str) -> Result<(), String> {
+    pub(super) fn check_architecture(&self, image: &str) -> Result<(), ComposeError> {
         let own = match std::env::consts::ARCH {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
             _ => return Ok(()),
         };
         match self.run(&["image", "inspect", "--format", "{{.Architecture}}", "--", image]) {
-            Ok(found) if !found.is_empty() && found != own => Err(format!(
-                "the image {image} is for {found}, and this machine is {own}; use an image for {own}, or set `platform` \
-                 in the service to emulate it"
-            )),
+            Ok(found) if !found.is_empty() && found != own => Err(ComposeError::ForeignArchitecture {
+                image: image.to_owned(),
+                found,
+                own,
+            }),
             _ => Ok(()),
         }
     }
@@ -123,40 +127,38 @@ impl Engine {
     }
 
     /// Runs the engine's program, and returns its trimmed output.
-    pub(super) fn run(&self, arguments: &[&str]) -> Result<String, String> {
+    pub(super) fn run(&self, arguments: &[&str]) -> Result<String, EngineError> {
         let title = format!("{} {}", self.kind.program(), arguments[0]);
         self.output(&title, self.command(arguments), TIMEOUT)
     }
 
-    /// Runs Compose on a file, and returns its trimmed output.
+    /// Runs a command of Compose, and returns its trimmed output. `options` select the files.
     pub(super) fn compose(
         &self,
         project: &str,
-        file: &Path,
+        options: &[OsString],
         arguments: &[&str],
         within: Duration,
-    ) -> Result<String, String> {
+    ) -> Result<String, EngineError> {
         let (words, host) = match self.compose.get() {
             Some(found) => found,
             None => self.find_compose().map(|found| self.compose.get_or_init(|| found))?,
         };
         let mut command = helper::command(&self.helper, None);
-        command.args(words).args(["--project-name", project, "--file"]);
-        command.arg(file).args(arguments);
+        command.args(words).args(["--project-name", project]);
+        command.args(options).args(arguments);
         command.envs(host.iter().map(|host| ("DOCKER_HOST", host)));
         self.output(&format!("{} {}", words.join(" "), arguments[0]), command, within)
     }
 
-    fn find_compose(&self) -> Result<(Vec<&'static str>, Option<String>), String> {
+    fn find_compose(&self) -> Result<(Vec<&'static str>, Option<String>), EngineError> {
         let host = match self.kind {
             EngineKind::Docker => None,
             EngineKind::Podman => {
                 let socket = self.run(&["info", "--format", "{{.Host.RemoteSocket.Path}}"])?;
                 let socket = socket.trim_start_matches("unix://");
                 if !Path::new(socket).exists() {
-                    return Err(format!(
-                        "Compose needs Podman's socket {socket}; start it with `systemctl start podman.socket`"
-                    ));
+                    return Err(EngineError::NoPodmanSocket(socket.to_owned()));
                 }
                 Some(format!("unix://{socket}"))
             }
@@ -169,12 +171,14 @@ impl Engine {
         let words = [vec!["docker", "compose"], vec!["docker-compose"]]
             .into_iter()
             .find(works);
-        let missing = "neither `docker compose` nor `docker-compose` runs; install Docker Compose 2 or later";
-        Ok((words.ok_or(missing)?, host))
+        Ok((words.ok_or(EngineError::NoCompose)?, host))
     }
 
-    fn output(&self, title: &str, command: Command, within: Duration) -> Result<String, String> {
-        let failed = |error: io::Error| format!("cannot run `{title}`: {error}");
+    fn output(&self, title: &str, command: Command, within: Duration) -> Result<String, EngineError> {
+        let failed = |error: io::Error| EngineError::CannotRun {
+            command: title.to_owned(),
+            error,
+        };
         let mut errors = tempfile::tempfile().map_err(failed)?;
         let ran = errors
             .try_clone()
@@ -185,12 +189,15 @@ impl Engine {
                 let errors = read(&mut errors, OUTPUT_MAX).map_err(failed)?;
                 let errors = String::from_utf8_lossy(&errors);
                 let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-                Err(format!(
-                    "`{title}` failed: {}",
-                    last.chars().take(500).collect::<String>()
-                ))
+                Err(EngineError::Failed {
+                    command: title.to_owned(),
+                    message: last.chars().take(500).collect(),
+                })
             }
-            (None, _) => Err(format!("`{title}` did not finish within {within:?}")),
+            (None, _) => Err(EngineError::TimedOut {
+                command: title.to_owned(),
+                within,
+            }),
         }
     }
 

@@ -16,6 +16,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::engine::{Engine, EngineKind};
+use super::error::{ComposeError, EngineError};
 use crate::children::Process;
 use crate::system::versions::Versions;
 
@@ -43,7 +44,11 @@ pub(super) struct Owner {
 
 impl Owner {
     /// Returns a new owner in this process.
-    pub(super) fn current() -> io::Result<Self> {
+    pub(super) fn current() -> Result<Self, ComposeError> {
+        Self::from_proc().map_err(ComposeError::io("identify this process"))
+    }
+
+    fn from_proc() -> io::Result<Self> {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
         Ok(Self {
             boot: fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned(),
@@ -96,7 +101,7 @@ impl fmt::Display for Owner {
 pub(super) struct Janitor(Child);
 
 impl Janitor {
-    pub(super) fn start(engine: &Engine, owner: &Owner) -> Result<Self, String> {
+    pub(super) fn start(engine: &Engine, owner: &Owner) -> Result<Self, ComposeError> {
         if let Some(marker) = marker(engine.kind, &owner.to_string()) {
             // Without it, the next run still finds the label.
             let _ = marker.parent().map(fs::create_dir_all).map(|_| fs::write(marker, ""));
@@ -105,15 +110,13 @@ impl Janitor {
         command.arg0("tribunal").arg("__janitor").arg(engine.kind.program());
         command.arg(owner.to_string()).process_group(0);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
-        child
-            .map(Self)
-            .map_err(|error| format!("cannot start a process: {error}"))
+        child.map(Self).map_err(ComposeError::io("start the cleanup process"))
     }
 }
 
 impl Drop for Janitor {
     fn drop(&mut self) {
-        // This closes its input first. Each of its commands has a timeout.
+        // This closes its input first. Each of its commands has a timeout, and it prints its own errors.
         let _ = self.0.wait();
     }
 }
@@ -125,8 +128,9 @@ impl Drop for Janitor {
 pub fn serve_janitor(engine: &str, owner: &str, helper: &Path) -> Result<(), String> {
     let kind = EngineKind::ALL.iter().find(|kind| kind.program() == engine);
     let engine = Engine::new(*kind.ok_or("unknown engine")?, helper);
+    // An error on the pipe also means that Tribunal is gone.
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
-    remove(&engine, owner)
+    remove(&engine, owner).map_err(|error| error.to_string())
 }
 
 /// Returns the file that exists while an engine may have objects of an owner.
@@ -135,13 +139,13 @@ fn marker(engine: EngineKind, owner: &str) -> Option<PathBuf> {
     Some(cache.join("containers").join(engine.program()).join(owner))
 }
 
-fn list(engine: &Engine, (kind, flags): (&str, &str), label: &str) -> Result<String, String> {
+fn list(engine: &Engine, (kind, flags): (&str, &str), label: &str) -> Result<String, EngineError> {
     engine.run(&[kind, "ls", flags, "--filter", &format!("label={label}")])
 }
 
-fn remove(engine: &Engine, owner: &str) -> Result<(), String> {
+fn remove(engine: &Engine, owner: &str) -> Result<(), EngineError> {
     let mut result = Ok(());
-    for _ in 0..PASSES_MAX {
+    for pass in 0..PASSES_MAX {
         result = Ok(());
         let mut is_clean = true;
         for (kind, flags, options) in KINDS {
@@ -151,14 +155,15 @@ fn remove(engine: &Engine, owner: &str) -> Result<(), String> {
                 continue;
             }
             is_clean = false;
-            // Podman would otherwise give each container ten seconds to stop.
+            // Podman would otherwise give each container ten seconds to stop. Podman 3 rejects the flag.
             let at_once: &[&str] = match (engine.kind, kind) {
-                (EngineKind::Podman, "container") => &["--time", "0"],
+                (EngineKind::Podman, "container") if pass == 0 => &["--time", "0"],
                 _ => &[],
             };
             result = result.and(engine.run(&[&[kind, "rm"], options, at_once, &ids].concat()).map(drop));
         }
         if is_clean {
+            // A stale marker only makes `doctor` look at the engine once more.
             let _ = marker(engine.kind, owner).map(fs::remove_file);
             break;
         }
@@ -167,8 +172,8 @@ fn remove(engine: &Engine, owner: &str) -> Result<(), String> {
 }
 
 /// Removes the objects of runs whose process has exited, and returns the number of these runs.
-pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, String> {
-    let observer = Owner::current().map_err(|error| format!("cannot identify this process: {error}"))?;
+pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, ComposeError> {
+    let observer = Owner::current()?;
     let mut labels = marked(engine.kind);
     for (kind, flags, _) in KINDS {
         let ids = list(engine, (kind, flags), LABEL)?;
@@ -203,7 +208,7 @@ fn marked(engine: EngineKind) -> BTreeSet<String> {
 /// # Errors
 /// Returns the reason if there are such runs and the engine is not available, or does not remove something.
 pub fn remove_leftovers(kind: EngineKind, helper: &Path) -> Result<usize, String> {
-    let observer = Owner::current().map_err(|error| format!("cannot identify this process: {error}"))?;
+    let observer = Owner::current().map_err(|error| error.to_string())?;
     if !marked(kind)
         .iter()
         .filter_map(|label| Owner::parse(label))
@@ -212,8 +217,8 @@ pub fn remove_leftovers(kind: EngineKind, helper: &Path) -> Result<usize, String
         return Ok(0);
     }
     let engine = Engine::new(kind, helper);
-    engine.check()?;
-    remove_abandoned(&engine)
+    engine.check().map_err(|error| error.to_string())?;
+    remove_abandoned(&engine).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -7,10 +7,15 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::Ipv4Addr;
 
 use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha256};
 use tribunal_history::NodeId;
 
+use super::error::ComposeError;
 use super::janitor::LABEL;
 use crate::network::Site;
+
+/// Maximum number of replicas of a service. A /24 network has no addresses for more.
+const REPLICAS_MAX: u64 = 250;
 
 /// A range of addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +40,7 @@ impl Subnet {
 }
 
 /// Returns a random /24 network in `10.128.0.0/9` that no narrower route of this machine uses.
-pub(super) fn free_subnet() -> Result<Subnet, String> {
+pub(super) fn free_subnet() -> Result<Subnet, ComposeError> {
     let table = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -50,7 +55,7 @@ pub(super) fn free_subnet() -> Result<Subnet, String> {
     let random = RandomState::new();
     let mut candidates = (0..100).map(|attempt| 0x0a80_0000 | (random.hash_one(attempt) as u32 & 0x007f_ff00));
     let first = candidates.find(is_free);
-    let first = first.ok_or("10.128.0.0/9 has no free network; set a `subnet` for the network in the Compose file")?;
+    let first = first.ok_or(ComposeError::NoFreeSubnet)?;
     Ok(Subnet { first, prefix: 24 })
 }
 
@@ -79,7 +84,13 @@ fn children(parent: &mut Map<String, Value>, key: &str) -> Vec<String> {
 }
 
 /// Rewrites `config`. `nodes` are the services that become n1, n2, …, and `spare` is used if their network has no subnet.
-pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subnet) -> Result<Rewritten, String> {
+pub(super) fn rewrite(
+    mut config: Value,
+    nodes: &[String],
+    owner: &str,
+    spare: Subnet,
+) -> Result<Rewritten, ComposeError> {
+    split_replicas(&mut config, nodes);
     let network = network_of(&config, nodes)?;
     let pools = config["networks"][&network]["ipam"]["config"].as_array();
     let given = pools
@@ -91,20 +102,22 @@ pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subne
     let mut free = given.unwrap_or(spare).descending();
     let mut allocate = || {
         let address = free.find(|address| !text.contains(&format!("\"{address}\"")));
-        address.ok_or_else(|| format!("the subnet of the network {network:?} is too small; use a shorter prefix"))
+        address.ok_or_else(|| ComposeError::SubnetTooSmall(network.clone()))
     };
 
     let Value::Object(mut config) = config else {
-        return Err("`compose config` printed no services".to_owned());
+        unreachable!("it has the services of the nodes");
     };
     config.retain(|key, _| key != "name" && !key.starts_with("x-"));
     for section in ["networks", "volumes"] {
         for name in children(&mut config, section) {
             let resource = object(object(&mut config, section), &name);
             if resource.get("external").is_some_and(|external| *external != false) {
-                return Err(format!(
-                    "{section}.{name} is external, and a test must not change it; remove `external` in the Compose file"
-                ));
+                // A new network can stand in for the user's. A new volume would lack the contents that the services expect.
+                if section == "volumes" {
+                    return Err(ComposeError::ExternalVolume(name));
+                }
+                resource.clear();
             }
             resource.remove("name");
             object(resource, "labels").insert(LABEL.to_owned(), owner.into());
@@ -128,11 +141,20 @@ pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subne
         let service = object(object(&mut config, "services"), &name);
         object(service, "labels").insert(LABEL.to_owned(), owner.into());
         service.remove("ports");
+        // `compose config` has printed only the services whose profiles are active.
+        service.remove("profiles");
         match service.get("image").and_then(Value::as_str) {
             Some(image) if !service.contains_key("platform") => drop(rewritten.native_images.insert(image.to_owned())),
             Some(_) => {}
             // The default name contains the project's, and would leave one more image after each run.
-            None => drop(service.insert("image".to_owned(), format!("tribunal-{}", name.to_lowercase()).into())),
+            // The digest keeps concurrent runs of different projects apart.
+            None => {
+                let digest = hex::encode(&Sha256::digest(json!(service.get("build")).to_string())[..4]);
+                service.insert(
+                    "image".to_owned(),
+                    format!("tribunal-{}-{digest}", name.to_lowercase()).into(),
+                );
+            }
         }
         let mut aliases = Vec::from_iter(service.remove("container_name"));
         let node = (1..).zip(nodes).find(|(_, node)| **node == name);
@@ -189,35 +211,72 @@ pub(super) fn rewrite(config: Value, nodes: &[String], owner: &str, spare: Subne
     Ok(rewritten)
 }
 
+fn replica_count(service: &Value) -> u64 {
+    let count = service["deploy"]["replicas"].as_u64().or(service["scale"].as_u64());
+    count.unwrap_or(1)
+}
+
+/// Replaces each service whose replicas are nodes by one service per replica, because a fixed address belongs to a
+/// service. The replicas keep the service's name as a shared alias.
+fn split_replicas(config: &mut Value, nodes: &[String]) {
+    let Some(services) = config.get_mut("services").and_then(Value::as_object_mut) else {
+        return;
+    };
+    for name in services.keys().cloned().collect::<Vec<_>>() {
+        let numbers = 1..=replica_count(&services[&name]).min(REPLICAS_MAX);
+        let replicas: Vec<String> = numbers.map(|number| format!("{name}-{number}")).collect();
+        if !replicas
+            .iter()
+            .any(|it| nodes.contains(it) && !services.contains_key(it))
+        {
+            continue;
+        }
+        let Some(Value::Object(mut service)) = services.shift_remove(&name) else {
+            continue;
+        };
+        service.remove("scale");
+        object(&mut service, "deploy").remove("replicas");
+        for network in children(&mut service, "networks") {
+            let endpoint = object(object(&mut service, "networks"), &network);
+            let aliases = endpoint.get("aliases").and_then(Value::as_array).cloned();
+            endpoint.insert(
+                "aliases".to_owned(),
+                [aliases.unwrap_or_default(), vec![json!(name)]].concat().into(),
+            );
+        }
+        services.extend(replicas.iter().map(|replica| (replica.clone(), service.clone().into())));
+        for dependencies in services
+            .values_mut()
+            .filter_map(|it| it.get_mut("depends_on")?.as_object_mut())
+        {
+            if let Some(condition) = dependencies.remove(&name) {
+                dependencies.extend(replicas.iter().map(|replica| (replica.clone(), condition.clone())));
+            }
+        }
+    }
+}
+
 /// Returns the network of the nodes, if they have exactly one: traffic on another would bypass the switch.
-fn network_of(config: &Value, nodes: &[String]) -> Result<String, String> {
+fn network_of(config: &Value, nodes: &[String]) -> Result<String, ComposeError> {
     let mut networks = BTreeSet::new();
     for name in nodes {
         let service = &config["services"][name];
         if service.is_null() {
-            return Err(format!(
-                "the Compose file has no active service {name:?}; correct `services`"
-            ));
+            return Err(ComposeError::UnknownService(name.clone()));
         }
-        if [&service["scale"], &service["deploy"]["replicas"]]
-            .iter()
-            .any(|count| !count.is_null() && **count != 1)
-        {
-            return Err(format!(
-                "the service {name:?} has replicas; write one service for each node"
-            ));
+        if replica_count(service) != 1 {
+            return Err(ComposeError::UnlistedReplicas(name.clone()));
         }
         let own = service["networks"]
             .as_object()
             .filter(|_| service["network_mode"].is_null());
-        let own =
-            own.ok_or_else(|| format!("the service {name:?} has no network of its own; remove `network_mode`"))?;
+        let own = own.ok_or_else(|| ComposeError::NoOwnNetwork(name.clone()))?;
         networks.extend(own.keys());
     }
     match Vec::from_iter(networks)[..] {
         [only] => Ok(only.clone()),
-        ref several => Err(format!(
-            "the nodes use the networks {several:?}; put them all on exactly one"
+        ref several => Err(ComposeError::SeveralNetworks(
+            several.iter().copied().cloned().collect(),
         )),
     }
 }
@@ -242,7 +301,7 @@ mod tests {
 
     fn rewritten(config: Value) -> Result<Rewritten, String> {
         let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
-        rewrite(config, &["b".to_owned(), "a".to_owned()], "me", spare)
+        rewrite(config, &["b".to_owned(), "a".to_owned()], "me", spare).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -278,6 +337,22 @@ mod tests {
         let addresses = rewritten(config).expect("valid").addresses;
         let addresses: Vec<String> = addresses.values().map(ToString::to_string).collect();
         assert_eq!(addresses, ["172.30.255.254", "172.30.255.252", "172.30.255.253"]);
+    }
+
+    #[test]
+    fn replicas_become_services_and_an_external_network_becomes_private() {
+        let mut config = config();
+        config["networks"]["default"] = json!({"name": "shop", "external": true});
+        config["services"]["b"]["deploy"] = json!({"replicas": 2});
+        config["services"]["a"]["depends_on"] = json!({"b": {"condition": "service_started"}});
+        let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
+        let rewritten = rewrite(config, &["b-1".to_owned(), "b-2".to_owned()], "me", spare).expect("valid");
+        let (services, text) = (&rewritten.config["services"], rewritten.config.to_string());
+        assert!(!text.contains("external") && !text.contains("replicas"), "{text}");
+        assert_eq!(services["b-2"]["networks"]["default"]["aliases"], json!(["b", "n2"]));
+        let dependencies = services["a"]["depends_on"].as_object().expect("a map");
+        assert_eq!(Vec::from_iter(dependencies.keys()), ["b-1", "b-2"]);
+        assert_eq!(rewritten.addresses.len(), 3);
     }
 
     #[test]

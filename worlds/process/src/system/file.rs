@@ -6,6 +6,7 @@
 mod client;
 pub(crate) mod command;
 pub(crate) mod compose;
+pub(crate) mod declared;
 mod details;
 pub(crate) mod document;
 pub(crate) mod error;

@@ -1,13 +1,11 @@
 //! The keys `compose`, `services`, `port`, `engine` and `mounts`: nodes that are the services of a Compose file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
-
-use serde_json::Value;
 
 use super::NodeCommand;
 use super::Spanned;
+use super::declared::{ComposeFileError, DeclaredService, file_services, project_services};
 use super::error::{Mistake, unknown};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
@@ -16,21 +14,20 @@ use crate::system::template::Template;
 /// Maximum number of nodes.
 const NODES_MAX: usize = 9;
 
-/// Maximum size of a Compose file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
-
 /// Nodes that are the services of a Compose file.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Compose {
     /// The absolute path of the Compose file.
     pub file: PathBuf,
-    /// The services that are n1, n2, ….
+    /// The services that are n1, n2 and so on. The replicas of a service `db` are `db-1`, `db-2` and so on.
     pub services: Vec<String>,
     /// The port at which they serve clients.
     pub port: u16,
     /// The engine, if the system file chooses one.
     pub engine: Option<EngineKind>,
+    /// The profiles that the nodes need.
+    pub(crate) profiles: BTreeSet<String>,
     /// The modes of bind mounts, by their path inside the containers.
     pub(crate) mounts: BTreeMap<String, MountMode>,
     /// The position of the key `compose` in the system file.
@@ -69,37 +66,30 @@ pub struct Service {
 /// # Errors
 /// Returns an error if the file cannot be read, is not YAML, or has no such service.
 pub fn services(path: &Path) -> Result<Vec<Service>, String> {
-    let mut text = String::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match read {
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
-        Ok(length) if length as u64 > FILE_BYTES_MAX => Err(format!("{} is larger than 1 MiB", path.display())),
-        Ok(_) => parse(&text).map_err(|error| format!("{}: {error}", path.display())),
-    }
-}
-
-fn parse(text: &str) -> Result<Vec<Service>, String> {
-    let document = serde_saphyr::from_str::<Value>(text);
-    let document = document.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?;
-    let services = document["services"].as_object().into_iter().flatten();
-    let services = services.filter(|(_, service)| service["profiles"].is_null());
-    let services = services.map(|(name, service)| Service {
-        name: name.clone(),
-        image: service["image"].as_str().map(str::to_owned),
-        port: [&service["expose"][0], &service["ports"][0]]
-            .into_iter()
-            .find_map(container_port),
-    });
+    let declared = file_services(path).map_err(|error| error.to_string())?;
+    let active = declared.into_iter().filter(|service| service.profile.is_none());
+    let services = active.map(|DeclaredService { name, image, port, .. }| Service { name, image, port });
     Some(services.collect::<Vec<_>>())
         .filter(|services| !services.is_empty())
-        .ok_or_else(|| "expected a Compose file with at least one entry under `services`".to_owned())
+        .ok_or_else(|| ComposeFileError::NoServices(path.to_owned()).to_string())
 }
 
-/// Reads `6379`, `"7001:6379/tcp"` or `{target: 6379}`.
-fn container_port(entry: &Value) -> Option<u16> {
-    let entry = entry.get("target").unwrap_or(entry);
-    let text = entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
-    text.rsplit(':').next()?.split(['/', '-']).next()?.parse().ok()
+/// Returns the nodes that a name in `services` stands for: a service, all of its replicas, or one replica.
+fn nodes_named<'a>(name: &str, all: &'a [DeclaredService]) -> Option<Vec<(String, &'a DeclaredService)>> {
+    let Some(service) = all.iter().find(|service| service.name == name) else {
+        let (service, _) = name
+            .rsplit_once('-')
+            .filter(|(_, number)| number.parse::<u8>().is_ok())?;
+        let service = all.iter().find(|it| it.name == service && it.replicas.is_some())?;
+        return Some(vec![(name.to_owned(), service)]);
+    };
+    Some(match service.replicas.as_ref().and_then(serde_json::Value::as_u64) {
+        None | Some(1) => vec![(name.to_owned(), service)],
+        Some(count) => (1..=count)
+            .take(NODES_MAX + 1)
+            .map(|number| (format!("{name}-{number}"), service))
+            .collect(),
+    })
 }
 
 /// The keys `services`, `port`, `engine` and `mounts`.
@@ -133,20 +123,33 @@ pub(super) fn check(
         ));
     }
     let path = directory.join(file.get_ref());
-    let all = services(&path).map_err(|message| (file.span(), message))?;
+    let all = project_services(&path).and_then(|all| match all.is_empty() {
+        true => Err(ComposeFileError::NoServices(path.clone())),
+        false => Ok(all),
+    });
+    let all = all.map_err(|error| (file.span(), error.to_string()))?;
     let span = chosen.as_ref().map_or(file.span(), Spanned::span);
-    let mut nodes: Vec<&Service> = all.iter().collect();
-    if let Some(chosen) = chosen {
-        let mut seen = BTreeSet::new();
-        let find = |name: Spanned<String>| match all.iter().find(|service| service.name == *name.get_ref()) {
-            Some(service) if seen.insert(&service.name) => Ok(service),
-            Some(_) => Err((name.span(), "this service is listed twice; remove one".to_owned())),
-            None => {
-                let known = all.iter().map(|service| service.name.as_str());
-                Err((name.span(), unknown("service", name.get_ref(), known)))
-            }
-        };
-        nodes = chosen.into_inner().into_iter().map(find).collect::<Result<_, _>>()?;
+    let names: Vec<_> = match chosen {
+        Some(chosen) => chosen
+            .into_inner()
+            .into_iter()
+            .map(|name| (name.span(), name.into_inner()))
+            .collect(),
+        // Services that other files add are usually tools, unless the main file has none of its own.
+        None => all
+            .iter()
+            .filter(|service| service.profile.is_none() && service.is_in_main_file == all[0].is_in_main_file)
+            .map(|service| (file.span(), service.name.clone()))
+            .collect(),
+    };
+    let mut nodes: Vec<(String, &DeclaredService)> = Vec::new();
+    for (span, name) in names {
+        let known = all.iter().map(|service| service.name.as_str());
+        let named = nodes_named(&name, &all).ok_or_else(|| (span.clone(), unknown("service", &name, known)))?;
+        if named.iter().any(|node| nodes.contains(node)) {
+            return Err((span, "this service is listed twice; remove one".to_owned()));
+        }
+        nodes.extend(named);
     }
     if !(1..=NODES_MAX).contains(&nodes.len()) {
         return Err((
@@ -155,11 +158,15 @@ pub(super) fn check(
         ));
     }
     let span = port.as_ref().map_or(file.span(), Spanned::span);
-    let port = port.map(Spanned::into_inner).or(nodes[0].port);
+    let port = port.map(Spanned::into_inner).or(nodes[0].1.port);
     let missing = "expected the port at which the nodes serve clients; add a line such as `port = 6379`";
     let compose = Compose {
         file: path,
-        services: nodes.iter().map(|service| service.name.clone()).collect(),
+        services: nodes.iter().map(|(name, _)| name.clone()).collect(),
+        profiles: nodes
+            .iter()
+            .filter_map(|(_, service)| service.profile.clone())
+            .collect(),
         // The placeholders for peers use the next two ports.
         port: port
             .filter(|port| (1..=u16::MAX - 2).contains(port))
@@ -178,43 +185,4 @@ pub(super) fn check(
         damage: Vec::new(),
     };
     Ok(Some((node, compose)))
-}
-
-#[cfg(test)]
-mod tests {
-    use rand::{RngExt as _, SeedableRng as _};
-
-    use super::*;
-
-    const FILE: &str = r#"
-x-node: &node {image: db, expose: [7000]}
-services:
-  z: *node
-  b: {<<: *node, command: run}
-  c: {ports: ["127.0.0.1:7001:6379/tcp"]}
-  d: {ports: [{target: 80, published: 8080}]}
-  e:
-  debug: {profiles: [tools]}
-"#;
-
-    #[test]
-    fn services_keep_their_order_and_have_the_port_inside_the_container() {
-        let services = parse(FILE).expect("a Compose file");
-        let ports: Vec<_> = services
-            .iter()
-            .map(|it| (it.name.as_str(), it.port.unwrap_or(0)))
-            .collect();
-        assert_eq!(ports, [("z", 7000), ("b", 7000), ("c", 6379), ("d", 80), ("e", 0)]);
-        assert!(parse("version: 3").is_err_and(|error| error.contains("`services`")));
-    }
-
-    #[test]
-    fn a_damaged_file_causes_no_panic() {
-        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
-        for _ in 0..300 {
-            let mut bytes = FILE.as_bytes().to_vec();
-            bytes[rng.random_range(0..FILE.len())] = b"{}[]:*&-\" \n0"[rng.random_range(0..12)];
-            let _ = parse(&String::from_utf8_lossy(&bytes));
-        }
-    }
 }
