@@ -55,3 +55,8 @@ fn a_killed_tribunal_leaves_nothing() {
 fn a_silent_loss_of_the_connection_leaves_nothing() {
     scenario("leaves_nothing_after_a_silent_loss");
 }
+
+#[test]
+fn a_broken_connection_is_a_harness_error() {
+    scenario("a_broken_connection_is_a_harness_error");
+}

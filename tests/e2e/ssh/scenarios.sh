@@ -144,4 +144,16 @@ leaves_nothing_after_a_silent_loss() {
   grep -q 'lost the connection to SSH host' out || fail "the loss is not reported"
 }
 
+a_broken_connection_is_a_harness_error() {
+  system ops none
+  start_until pause
+  # The server's end of the connection, inside the host's own PID namespace.
+  local inside=(nsenter -t "$(cat "$HOSTS/db2/pid")" -p -m)
+  "${inside[@]}" kill -KILL $("${inside[@]}" pgrep -f '^sshd[a-z-]*: ops')
+  wait $!
+  [ $? = 4 ] || fail "a broken connection must not count against the system"
+  grep -q 'HARNESS ERROR.*lost the connection to SSH host ops@db2' out || fail "the cause is not named"
+  is_clean_within 10 db1 db2 db3
+}
+
 "${@:2}"

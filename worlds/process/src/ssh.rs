@@ -1,8 +1,9 @@
 //! Nodes on other machines, reached through the system's `ssh`.
 //!
-//! Before a run, a [`Survey`] connects to every host, copies the agent there, and tries what the host allows. During the
-//! run, each node has one connection, on which its agent takes orders (`tribunal-agent`).
+//! Before a run, an [`SshFleet`] connects to every host, copies the agent there, and tries what the host allows. During the
+//! run, each node has one connection, on which its agent receives requests (`tribunal-agent`).
 
+mod error;
 mod install;
 mod session;
 mod upload;
@@ -13,9 +14,10 @@ use std::thread;
 
 use tribunal_history::{FaultKind, NodeId};
 
+use self::error::HostError;
 use self::install::Login;
 pub(crate) use self::session::Remote;
-use self::session::{Abilities, try_abilities};
+use self::session::{HostCapabilities, probe_capabilities};
 use crate::harness::Harness;
 use crate::network::{NetworkMode, PRIVATE_FAULTS};
 use crate::system::System;
@@ -27,40 +29,43 @@ use crate::system::file::SshHosts;
 pub struct SshError(String);
 
 impl SshError {
-    fn at(destination: &str) -> impl Fn(String) -> Self {
+    fn at(destination: &str) -> impl Fn(HostError) -> Self {
         move |reason| Self(format!("SSH host {destination}: {reason}"))
     }
 }
 
 /// The SSH hosts of a system, each with the agent installed, and what they allow.
 #[derive(Debug)]
-pub struct Survey {
+pub struct SshFleet {
     settings: SshHosts,
-    hosts: Vec<(Login, Abilities)>,
+    hosts: Vec<(Login, HostCapabilities)>,
 }
 
-impl Survey {
+#[doc(hidden)]
+pub use SshFleet as Survey;
+
+impl SshFleet {
     /// Connects to the hosts of a system; none if it has no `hosts`. A success is remembered for the life of the process.
     ///
     /// # Errors
     /// Returns an error if a host cannot be reached or cannot run the agent.
     pub fn of(system: &System) -> Result<Option<Arc<Self>>, SshError> {
-        static KNOWN: Mutex<Vec<Arc<Survey>>> = Mutex::new(Vec::new());
+        static KNOWN: Mutex<Vec<Arc<SshFleet>>> = Mutex::new(Vec::new());
         let Some(settings) = system.details().ok().and_then(|details| details.ssh) else {
             return Ok(None);
         };
         let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(survey) = known.iter().find(|survey| survey.settings == settings) {
-            return Ok(Some(Arc::clone(survey)));
+        if let Some(fleet) = known.iter().find(|fleet| fleet.settings == settings) {
+            return Ok(Some(Arc::clone(fleet)));
         }
         let hosts = concurrently(&settings.destinations, |destination| {
             let login = Login::new(&settings, destination).map_err(SshError::at(destination))?;
-            let abilities = try_abilities(&login, &settings).map_err(SshError::at(destination))?;
-            Ok((login, abilities))
+            let capabilities = probe_capabilities(&login, &settings).map_err(SshError::at(destination))?;
+            Ok((login, capabilities))
         })?;
-        let survey = Arc::new(Self { settings, hosts });
-        known.push(Arc::clone(&survey));
-        Ok(Some(survey))
+        let fleet = Arc::new(Self { settings, hosts });
+        known.push(Arc::clone(&fleet));
+        Ok(Some(fleet))
     }
 
     /// Returns a line for each host: its name, its address and its architecture.
@@ -87,7 +92,7 @@ impl Survey {
     /// # Errors
     /// Returns an error if the private network is required and a host does not allow it.
     pub fn network(&self, mode: NetworkMode) -> Result<NetworkMode, SshError> {
-        match (mode, self.first_lack(|abilities| &abilities.network)) {
+        match (mode, self.first_missing(|capabilities| &capabilities.network)) {
             (NetworkMode::Private, Some(reason)) => Err(SshError(format!("no private network on {reason}"))),
             (_, Some(_)) => Ok(NetworkMode::Proxy),
             (mode, None) => Ok(mode),
@@ -96,7 +101,7 @@ impl Survey {
 
     /// Returns the reason why the nodes cannot have volatile disks, if they cannot.
     pub fn disk_error(&self) -> Option<String> {
-        self.first_lack(|abilities| &abilities.disk)
+        self.first_missing(|capabilities| &capabilities.disk)
     }
 
     /// Returns what a fault would need that the hosts do not have; none if it is possible on this network.
@@ -107,7 +112,7 @@ impl Survey {
                 Some("a data directory on this machine".to_owned())
             }
             _ if is_of_network && network != NetworkMode::Private => {
-                Some(match self.first_lack(|abilities| &abilities.network) {
+                Some(match self.first_missing(|capabilities| &capabilities.network) {
                     Some(reason) => format!("the private network, which is not possible on {reason}"),
                     None => "the private network (--network private)".to_owned(),
                 })
@@ -115,7 +120,7 @@ impl Survey {
             (_, "disk") => self
                 .disk_error()
                 .map(|reason| format!("a volatile disk, which is not possible on {reason}")),
-            (_, "clock") if self.hosts.iter().any(|(_, abilities)| !abilities.can_skew_clocks) => {
+            (_, "clock") if self.hosts.iter().any(|(_, capabilities)| !capabilities.can_skew_clocks) => {
                 Some("x86-64 hosts".to_owned())
             }
             _ => None,
@@ -124,11 +129,10 @@ impl Survey {
 
     /// Returns the address of each host, as seen from this machine.
     pub(crate) fn addresses(&self) -> Result<Vec<IpAddr>, SshError> {
-        let unknown = || "its SSH server does not report its address; use --network private".to_owned();
         let address = |login: &Login| {
             login
                 .address
-                .ok_or_else(unknown)
+                .ok_or(HostError::NoAddress)
                 .map_err(SshError::at(&login.destination))
         };
         self.hosts.iter().map(|(login, _)| address(login)).collect()
@@ -138,10 +142,10 @@ impl Survey {
         &self.hosts[usize::from(node.0) - 1].0
     }
 
-    /// Returns the first host that lacks an ability, with the reason.
-    fn first_lack(&self, ability: fn(&Abilities) -> &Result<(), String>) -> Option<String> {
-        self.hosts.iter().find_map(|(login, abilities)| {
-            let reason = ability(abilities).as_ref().err()?;
+    /// Returns the first host that lacks a capability, with the reason.
+    fn first_missing(&self, capability: fn(&HostCapabilities) -> &Result<(), HostError>) -> Option<String> {
+        self.hosts.iter().find_map(|(login, capabilities)| {
+            let reason = capability(capabilities).as_ref().err()?;
             Some(format!("{}: {reason}", login.destination))
         })
     }

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::children::{Child, Launch, NOT_FOUND, Spawner, Surroundings};
+use super::error::HostError;
+use crate::children::{Child, Launch, NOT_FOUND, SpawnOptions, Spawner};
 use crate::cluster::log_tail;
 use crate::helper;
 use crate::system::file::SshHosts;
@@ -24,16 +25,25 @@ use crate::system::file::SshHosts;
 pub(super) const CACHE: &str = ".cache/tribunal";
 
 /// Options that keep `ssh` from prompting, hanging or altering the stream. Everything else is the user's configuration.
-const OPTIONS: [&str; 4] = ["-T", "-oBatchMode=yes", "-oConnectTimeout=10", "-oRemoteCommand=none"];
+const OPTIONS: [&str; 6] = [
+    "-T",
+    "-oBatchMode=yes",
+    "-oConnectTimeout=10",
+    "-oRemoteCommand=none",
+    // A second login could not listen on the same forwarded ports.
+    "-oClearAllForwardings=yes",
+    // This still uses the user's shared connection. As its master, our `ssh` would end the sessions of other runs.
+    "-oControlMaster=no",
+];
 
 /// Time for a login and a short command.
-const LOGIN_WITHIN: Duration = Duration::from_secs(30);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time to copy the agent; enough for 50 MB at 1 Mbit/s.
-const COPY_WITHIN: Duration = Duration::from_secs(600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The start of the line with a host's facts, among the output of login scripts.
-const MARK: &str = "tribunal-host";
+const FACTS_PREFIX: &str = "tribunal-host";
 
 /// A host on which the agent is installed.
 #[derive(Clone, Debug)]
@@ -56,8 +66,8 @@ impl fmt::Display for Login {
 }
 
 impl Login {
-    /// Logs in, and copies the agent unless the host has it. The errors are human-readable.
-    pub(super) fn new(settings: &SshHosts, destination: &str) -> Result<Self, String> {
+    /// Logs in, and copies the agent unless the host has it.
+    pub(super) fn new(settings: &SshHosts, destination: &str) -> Result<Self, HostError> {
         let mut login = Self {
             destination: destination.to_owned(),
             address: None,
@@ -65,23 +75,25 @@ impl Login {
             config: settings.config.clone(),
             agent: String::new(),
         };
-        let probe = format!("echo; echo {MARK} $(uname -sm) $SSH_CONNECTION; ls {CACHE} 2>/dev/null; true");
-        let printed = login.run(&probe, None, LOGIN_WITHIN).map_err(|reason| {
-            format!("cannot log in: {reason}\ncheck that `ssh {destination} true` works without a prompt")
-        })?;
-        let facts = printed.lines().find_map(|line| line.strip_prefix(MARK));
+        let probe = format!("echo; echo {FACTS_PREFIX} $(uname -sm) $SSH_CONNECTION; ls {CACHE} 2>/dev/null; true");
+        let printed = login
+            .run(&probe, None, LOGIN_TIMEOUT)
+            .map_err(|cause| HostError::Login {
+                destination: destination.to_owned(),
+                cause: cause.into(),
+            })?;
+        let facts = printed.lines().find_map(|line| line.strip_prefix(FACTS_PREFIX));
         let facts: Vec<&str> = facts.unwrap_or_default().split_whitespace().collect();
         let ["Linux", architecture, ref connection @ ..] = facts[..] else {
-            return Err(format!(
-                "nodes need Linux, but `uname` printed {:?}",
-                facts.first().unwrap_or(&"")
+            return Err(HostError::NotLinux(
+                facts.first().copied().unwrap_or_default().to_owned(),
             ));
         };
         architecture.clone_into(&mut login.architecture);
         login.address = connection.get(2).and_then(|address| address.parse().ok());
 
         let agent = choose_agent(settings, architecture)?;
-        let unreadable = |error| format!("cannot read the agent {agent:?}: {error}");
+        let unreadable = |error| HostError::AgentUnreadable(agent.clone(), error);
         let file = File::open(&agent).map_err(unreadable)?;
         let metadata = file.metadata().map_err(unreadable)?;
         // Hashing the contents would cost more than the rest of the login.
@@ -99,8 +111,8 @@ impl Login {
                  cat > agent-$$ && test $(wc -c < agent-$$) -eq {} && chmod 755 agent-$$ && mv agent-$$ {name}",
                 metadata.len()
             );
-            let copied = login.run(&copy, Some(file), COPY_WITHIN);
-            copied.map_err(|reason| format!("cannot copy the agent to ~/{CACHE}: {reason}"))?;
+            let copied = login.run(&copy, Some(file), COPY_TIMEOUT);
+            copied.map_err(|cause| HostError::AgentCopy(cause.into()))?;
         }
         let sudo = if settings.uses_sudo { "sudo -n " } else { "" };
         login.agent = format!("exec {sudo}{CACHE}/{name} {} remote", tribunal_agent::VERB);
@@ -108,11 +120,11 @@ impl Login {
     }
 
     /// Starts the agent. The errors of `ssh` and of the agent are appended to `log`.
-    pub(super) fn start_agent(&self, spawner: &Spawner, log: &Path) -> Result<Child, String> {
+    pub(super) fn start_agent(&self, spawner: &Spawner, log: &Path) -> Result<Child, HostError> {
         self.start(spawner, &self.agent, log)
     }
 
-    fn start(&self, spawner: &Spawner, script: &str, log: &Path) -> Result<Child, String> {
+    fn start(&self, spawner: &Spawner, script: &str, log: &Path) -> Result<Child, HostError> {
         assert!(
             !script.contains(['\'', '\\', '!', '\n']),
             "a login shell may misread {script:?}"
@@ -125,50 +137,53 @@ impl Login {
             arguments,
             log: log.to_owned(),
         };
-        let piped = Surroundings {
+        let piped = SpawnOptions {
             is_piped: true,
-            // The master of a shared connection is the user's.
+            // A proxy command may start the master of a shared connection, which is the user's.
             leaves_others: true,
-            ..Surroundings::default()
+            ..SpawnOptions::default()
         };
-        spawner.start_in(launch, piped).map_err(|error| error.to_string())
+        Ok(spawner.start_in(launch, piped)?)
     }
 
     /// Runs a script on the host, and returns its output.
-    fn run(&self, script: &str, input: Option<File>, within: Duration) -> Result<String, String> {
-        let log = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
-        let spawner = Spawner::new(helper::path()).map_err(|error| error.to_string())?;
+    fn run(&self, script: &str, input: Option<File>, within: Duration) -> Result<String, HostError> {
+        let log = tempfile::NamedTempFile::new()?;
+        let spawner = Spawner::new(helper::path())?;
         let mut child = self.start(&spawner, script, log.path())?;
-        let (mut stdin, stdout) = child.take_pipes().ok_or("ssh has no pipes")?;
+        let (mut stdin, stdout) = child.take_pipes().expect("it was started with pipes");
+        // If the copy fails, the script finds that the size is wrong.
         thread::spawn(move || input.map(|mut input| io::copy(&mut input, &mut stdin)));
         let reader = thread::spawn(move || {
             let mut printed = Vec::new();
-            let _ = stdout.take(1 << 20).read_to_end(&mut printed);
-            String::from_utf8_lossy(&printed).into_owned()
+            stdout.take(1 << 20).read_to_end(&mut printed)?;
+            Ok(String::from_utf8_lossy(&printed).into_owned())
         });
         let deadline = Instant::now() + within;
         while (child.poll().is_none() || !reader.is_finished()) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(5));
         }
         match (child.poll(), log_tail(log.path(), 1)) {
-            (Some(ending), _) if ending.code() == Some(0) && reader.is_finished() => {
-                Ok(reader.join().unwrap_or_default())
+            (Some(status), _) if status.code() == Some(0) && reader.is_finished() => {
+                reader.join().expect("the reader does not panic")
             }
-            (Some(ending), said) if ending.code() == Some(NOT_FOUND.into()) && said.contains("execute") => {
-                Err("there is no `ssh` in PATH; install the OpenSSH client".to_owned())
+            (Some(status), last_line) if status.code() == Some(NOT_FOUND.into()) && last_line.contains("execute") => {
+                Err(HostError::NoSshClient)
             }
-            (Some(ending), said) if said.is_empty() => Err(ending.to_string()),
-            (Some(_), said) => Err(said),
+            (Some(status), last_line) if last_line.is_empty() => Err(HostError::Remote(status.to_string())),
+            (Some(_), last_line) => Err(HostError::Remote(last_line)),
             (None, _) => {
                 child.kill_and_reap();
-                Err(format!("no response within {} s", within.as_secs()))
+                Err(HostError::TimedOut {
+                    seconds: within.as_secs(),
+                })
             }
         }
     }
 }
 
 /// Returns the program to copy to a host with this architecture.
-fn choose_agent(settings: &SshHosts, architecture: &str) -> Result<PathBuf, String> {
+fn choose_agent(settings: &SshHosts, architecture: &str) -> Result<PathBuf, HostError> {
     let own = helper::path();
     let resolved = fs::canonicalize(&own).unwrap_or_else(|_| own.clone());
     let is_name = architecture
@@ -179,16 +194,16 @@ fn choose_agent(settings: &SshHosts, architecture: &str) -> Result<PathBuf, Stri
         Some(agent) => agent.clone(),
         None if is_name && sibling.is_file() => sibling,
         None if helper::is_tribunal(&own) => own,
-        None => return Err(helper::INSTALL.to_owned()),
+        None => return Err(HostError::NoAgent),
     };
     let mut header = [0; 20];
     let read = File::open(&agent).and_then(|mut file| file.read_exact(&mut header));
-    read.map_err(|error| format!("cannot read the agent {agent:?}: {error}"))?;
+    read.map_err(|error| HostError::AgentUnreadable(agent.clone(), error))?;
     match architecture_of(&header) {
-        Some(built_for) if built_for != architecture => Err(format!(
-            "it is an {architecture} machine, but the agent is built for {built_for}; build one with `cargo build \
-             --release -p tribunal-agent --target {architecture}-unknown-linux-musl`, and set `agent` in [ssh] to its path"
-        )),
+        Some(built_for) if built_for != architecture => Err(HostError::AgentArchitecture {
+            host: architecture.to_owned(),
+            agent: built_for,
+        }),
         _ => Ok(agent),
     }
 }

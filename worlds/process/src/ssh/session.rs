@@ -15,9 +15,10 @@ use tribunal_agent::wire::{self, LEASE, Reply, Setup};
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_switch::Device;
 
+use super::error::HostError;
 use super::install::{CACHE, Login};
 use super::upload::upload;
-use super::{SshError, Survey};
+use super::{SshError, SshFleet};
 use crate::children::{Child, Spawner};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
@@ -37,44 +38,47 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
 
 /// Time for an agent to stop its node, remove the data and exit.
-const EXIT_WITHIN: Duration = Duration::from_secs(15);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Size of the tunnel's socket buffers, as far as the machine allows it. A full buffer loses packets.
 const TUNNEL_BYTES: usize = 4 << 20;
 
-/// What a host allows. The errors are human-readable.
+/// The features that a host supports, or the reasons why it does not.
 #[derive(Debug)]
-pub(super) struct Abilities {
-    pub(super) network: Result<(), String>,
-    pub(super) disk: Result<(), String>,
+pub(super) struct HostCapabilities {
+    pub(super) network: Result<(), HostError>,
+    pub(super) disk: Result<(), HostError>,
     pub(super) can_skew_clocks: bool,
 }
 
-/// Runs an agent on a host and tries what it can do there.
-pub(super) fn try_abilities(login: &Login, settings: &SshHosts) -> Result<Abilities, String> {
-    let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+/// Runs an agent on a host and finds out which features work there.
+pub(super) fn probe_capabilities(login: &Login, settings: &SshHosts) -> Result<HostCapabilities, HostError> {
+    let scratch = tempfile::tempdir()?;
     let open = |network| {
         let mut setup = setup(settings, "trial");
         (setup.network, setup.keeps_directory) = (network, false);
         Session::open(login, setup, &scratch.path().join("ssh.log"))
     };
-    let (session, network) = match open(Some(place(NodeId(1), &[]))) {
+    let (session, network) = match open(Some(network_settings(NodeId(1), &[]))) {
         Ok(session) => (session, Ok(())),
         Err(reason) => (
-            open(None).map_err(|reason| format!("the agent does not start: {reason}"))?,
+            open(None).map_err(|cause| HostError::AgentStart(cause.into()))?,
             Err(reason),
         ),
     };
     let log = scratch.path().join("log");
     let job = Job::new(["true"], &log).data(session.directory.join(wire::DATA));
-    let ending = session
+    let status = session
         .connection
-        .run_blocking(job.disk(session.directory.join(wire::DISK)))?;
-    let disk = match ending.code() {
+        .run_blocking(job.disk(session.directory.join(wire::DISK)))
+        .map_err(HostError::Remote)?;
+    let disk = match status.code() {
         Some(0) => Ok(()),
-        _ => Err(log_tail(&log, 1).trim_start_matches("tribunal: ").to_owned()),
+        _ => Err(HostError::Remote(
+            log_tail(&log, 1).trim_start_matches("tribunal: ").to_owned(),
+        )),
     };
-    Ok(Abilities {
+    Ok(HostCapabilities {
         network,
         disk,
         can_skew_clocks: session.can_skew_clocks,
@@ -96,8 +100,8 @@ fn setup(settings: &SshHosts, name: &str) -> Setup {
     setup
 }
 
-/// Returns the place of a node in a private network with these nodes.
-fn place(node: NodeId, nodes: &[NodeId]) -> wire::Network {
+/// Returns the settings of a node in a private network with these nodes.
+fn network_settings(node: NodeId, nodes: &[NodeId]) -> wire::Network {
     let sites = nodes.iter().copied().map(Site::Node).chain([Site::Clients]);
     let names = sites.map(|site| (site.address(), site.name())).collect();
     wire::Network::new(node.to_string(), Site::Node(node).address(), names)
@@ -115,12 +119,12 @@ struct Session {
 }
 
 impl Session {
-    fn open(login: &Login, setup: Setup, log: &Path) -> Result<Self, String> {
-        let spawner = Spawner::new(helper::path()).map_err(|error| error.to_string())?;
+    fn open(login: &Login, setup: Setup, log: &Path) -> Result<Self, HostError> {
+        let spawner = Spawner::new(helper::path())?;
         let mut ssh = login.start_agent(&spawner, log)?;
-        let (input, output) = ssh.take_pipes().ok_or("ssh has no pipes")?;
+        let (input, output) = ssh.take_pipes().expect("it was started with pipes");
         let mut session = Self {
-            connection: Connection::new(input, output, log).map_err(|error| error.to_string())?,
+            connection: Connection::new(input, output, log)?,
             ssh: Mutex::new(ssh),
             directory: PathBuf::new(),
             can_skew_clocks: false,
@@ -131,7 +135,7 @@ impl Session {
                 directory,
                 can_skew_clocks,
             }) => (session.directory, session.can_skew_clocks) = (directory.into(), can_skew_clocks),
-            other => return Err(reason(other)),
+            other => return Err(HostError::Remote(reason(other))),
         }
         Ok(session)
     }
@@ -140,7 +144,7 @@ impl Session {
         let is_lost = self.connection.loss().is_some();
         self.connection.close();
         let mut ssh = self.ssh.lock().unwrap_or_else(PoisonError::into_inner);
-        let deadline = Instant::now() + EXIT_WITHIN;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while !is_lost && ssh.poll().is_none() && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(2));
         }
@@ -158,32 +162,32 @@ impl Drop for Session {
 #[derive(Debug)]
 pub(crate) struct Remote {
     session: Session,
-    survey: Arc<Survey>,
+    fleet: Arc<SshFleet>,
     node: NodeId,
     network: NetworkMode,
     /// The node's directory in the run directory.
     directory: PathBuf,
     /// The result of the upload, which waits for the first job because the system's build comes first.
-    uploaded: OnceLock<Result<(), String>>,
+    uploaded: OnceLock<Result<(), SshError>>,
 }
 
 impl Remote {
     /// Starts the agent of `node`, and plugs it into the private network if there is one. `directory` is the node's
     /// directory in the run directory.
     pub(crate) fn open(
-        survey: &Arc<Survey>,
+        fleet: &Arc<SshFleet>,
         (node, nodes): (NodeId, &[NodeId]),
         directory: &Path,
         network: Option<&Arc<PrivateNetwork>>,
         has_disk: bool,
     ) -> Result<Self, SshError> {
-        let login = survey.login(node);
+        let login = fleet.login(node);
         let failed = SshError::at(&login.destination);
-        let local = |error: io::Error| failed(error.to_string());
+        let local = |error: io::Error| failed(error.into());
         let directory = std::path::absolute(directory).map_err(local)?;
         fs::create_dir_all(&directory).map_err(local)?;
-        let mut setup = setup(&survey.settings, &node.to_string());
-        setup.network = network.map(|_| place(node, nodes));
+        let mut setup = setup(&fleet.settings, &node.to_string());
+        setup.network = network.map(|_| network_settings(node, nodes));
         let session = Session::open(login, setup, &directory.join("ssh.log")).map_err(&failed)?;
         let connection = &session.connection;
         connection.report_to(Harness::current(), format!("SSH host {}", login.destination));
@@ -207,7 +211,7 @@ impl Remote {
             .map_err(local)?;
         Ok(Self {
             session,
-            survey: Arc::clone(survey),
+            fleet: Arc::clone(fleet),
             node,
             network: network.map_or(NetworkMode::Proxy, |_| NetworkMode::Private),
             directory,
@@ -217,14 +221,13 @@ impl Remote {
 
     /// Returns a job as the host needs it, once the files are there.
     fn prepare(&self, job: Job) -> Result<Job, WorldError> {
-        let uploaded = self
-            .uploaded
-            .get_or_init(|| upload(&self.session.connection, &self.survey.settings));
-        match uploaded {
+        let on_host = SshError::at(&self.fleet.login(self.node).destination);
+        let upload = || upload(&self.session.connection, &self.fleet.settings).map_err(on_host);
+        match self.uploaded.get_or_init(upload) {
             Ok(()) => Ok(job.relocated(|path| self.locate(path))),
-            Err(reason) => Err(WorldError::Spawn {
+            Err(error) => Err(WorldError::Spawn {
                 program: job.program().to_owned(),
-                source: io::Error::other(SshError::at(&self.survey.login(self.node).destination)(reason.clone())),
+                source: io::Error::other(error.clone()),
             }),
         }
     }
@@ -258,7 +261,7 @@ impl Host for Remote {
         // The run directory may be inside the system's directory, so it comes first.
         let places = [
             (&self.directory, self.session.directory.clone()),
-            (&self.survey.settings.folder, self.session.directory.join(wire::FILES)),
+            (&self.fleet.settings.folder, self.session.directory.join(wire::FILES)),
         ];
         let located = places.into_iter().find_map(|(here, mut there)| {
             there.extend(absolute.strip_prefix(here).ok()?);
@@ -268,7 +271,7 @@ impl Host for Remote {
     }
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {
-        self.survey.lacks(fault, self.network)
+        self.fleet.lacks(fault, self.network)
     }
 
     fn close(&self) {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tribunal_agent::wire::{Order, Reply};
 
+use super::error::HostError;
 use crate::host::{Connection, reason};
 use crate::system::file::SshHosts;
 
@@ -15,12 +16,12 @@ use crate::system::file::SshHosts;
 const PART_BYTES: u64 = 128 << 10;
 
 /// Maximum number of files and directories, which also ends a cycle of symbolic links.
-const ENTRIES_MAX: usize = 10_000;
+pub(super) const ENTRIES_MAX: usize = 10_000;
 
-/// Copies the files. The errors are human-readable.
-pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(), String> {
+/// Copies the files.
+pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(), HostError> {
     for path in files(settings)? {
-        let unreadable = |error| format!("cannot read {path:?}: {error}");
+        let unreadable = |error| HostError::Unreadable(path.clone(), error);
         let mut file = File::open(&path).map_err(unreadable)?;
         let mode = file.metadata().map_err(unreadable)?.permissions().mode();
         let name = path.strip_prefix(&settings.folder).unwrap_or(&path);
@@ -34,7 +35,7 @@ pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(),
             match connection.call(Order::Upload(name.into(), mode, part)) {
                 Some(Reply::Done) if (length as u64) < PART_BYTES => break,
                 Some(Reply::Done) => {}
-                other => return Err(format!("cannot upload {name:?}: {}", reason(other))),
+                other => return Err(HostError::Upload(name.to_owned(), reason(other))),
             }
         }
     }
@@ -42,36 +43,33 @@ pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(),
 }
 
 /// Returns the files that the patterns match, and those in the directories that they match.
-fn files(settings: &SshHosts) -> Result<BTreeSet<PathBuf>, String> {
+fn files(settings: &SshHosts) -> Result<BTreeSet<PathBuf>, HostError> {
     let folder = glob::Pattern::escape(&settings.folder.to_string_lossy());
-    let mut left = Vec::new();
+    let mut pending = Vec::new();
     for pattern in &settings.upload {
-        let matches =
-            glob::glob(&Path::new(&folder).join(pattern).to_string_lossy()).map_err(|error| error.to_string())?;
-        let before = left.len();
-        left.extend(matches.flatten().take(ENTRIES_MAX + 1));
-        if left.len() == before {
-            return Err(format!(
-                "`upload` has {pattern:?}, which matches no file in {:?}",
-                settings.folder
-            ));
+        let matches = glob::glob(&Path::new(&folder).join(pattern).to_string_lossy())?;
+        let before = pending.len();
+        pending.extend(matches.flatten().take(ENTRIES_MAX + 1));
+        if pending.len() == before {
+            return Err(HostError::NothingToUpload {
+                pattern: pattern.clone(),
+                directory: settings.folder.clone(),
+            });
         }
     }
     let mut files = BTreeSet::new();
     for _ in 0..=ENTRIES_MAX {
-        match left.pop() {
+        match pending.pop() {
             None => return Ok(files),
             Some(path) if path.is_file() => drop(files.insert(path)),
-            Some(path) => left.extend(
-                fs::read_dir(path)
-                    .into_iter()
-                    .flatten()
-                    .flatten()
-                    .map(|entry| entry.path()),
-            ),
+            Some(path) if path.is_dir() => {
+                let entries = fs::read_dir(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+                let entries = entries.map_err(|error| HostError::Unreadable(path, error))?;
+                pending.extend(entries.iter().map(fs::DirEntry::path));
+            }
+            // Sockets and broken links have no contents.
+            Some(_) => {}
         }
     }
-    Err(format!(
-        "`upload` matches more than {ENTRIES_MAX} files; install large programs on the hosts instead"
-    ))
+    Err(HostError::TooManyUploads)
 }
