@@ -84,6 +84,10 @@ impl RunDir {
     /// Points `latest` at this run, atomically.
     pub fn link_latest(&self) -> Result<(), RunDirError> {
         let path = self.path.with_file_name(LATEST);
+        // Only a link can be ours. Anything else with this name is the user's, and stays.
+        if path.exists() && !path.is_symlink() {
+            return Ok(());
+        }
         let temporary = self.path.with_file_name(format!(".latest-{}", self.name));
         let linked = std::os::unix::fs::symlink(&self.name, &temporary).and_then(|()| fs::rename(&temporary, &path));
         linked.map_err(|source| RunDirError { path, source })
@@ -142,6 +146,14 @@ mod tests {
         fs::create_dir_all(second.path().join("nodes/n1/data/wal")).expect("makes directorys");
         fs::write(second.path().join("nodes/n1/log"), "x").expect("writes");
         assert_eq!(second.files(), ["nodes/n1/data/", "nodes/n1/log"]);
+    }
+
+    #[test]
+    fn a_file_named_latest_is_not_replaced() {
+        let runs = tempfile::tempdir().expect("a directory");
+        fs::write(runs.path().join(LATEST), "mine").expect("writes");
+        RunDir::create(runs.path(), ".", "t", 1).expect("makes it");
+        assert_eq!(fs::read(runs.path().join(LATEST)).expect("reads"), b"mine");
     }
 
     #[test]

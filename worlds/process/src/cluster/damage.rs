@@ -180,6 +180,8 @@ fn written(file: &File) -> io::Result<u64> {
 
 /// Returns the non-empty files in `data` that match one of the patterns, in order.
 fn matching(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
+    // A link in the data directory may lead to the user's own files.
+    let inside = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     let data = glob::Pattern::escape(&data.display().to_string());
     let found = patterns
         .iter()
@@ -187,6 +189,7 @@ fn matching(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
     let holds_something = |path: &PathBuf| {
         let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
         is_file
+            && path.canonicalize().is_ok_and(|path| path.starts_with(&inside))
             && File::open(path)
                 .and_then(|file| written(&file))
                 .is_ok_and(|written| written > 0)
@@ -416,6 +419,10 @@ mod tests {
         ] {
             std::fs::write(data.join(name), text).expect("written");
         }
+        std::fs::write(folder.path().join("mine"), "x").expect("written");
+        std::os::unix::fs::symlink("..", data.join("outside")).expect("linked");
+        assert!(matching(&data, &["outside/mine".to_owned()]).is_empty());
+        std::fs::remove_file(data.join("outside")).expect("removed");
         let found = |pattern: &str| matching(&data, &[pattern.to_owned()]);
         assert_eq!(found("a/*.log"), [data.join("a/1.log")]);
         assert_eq!(found("**/*.log"), [data.join("a/1.log"), data.join("a/b/2.log")]);
