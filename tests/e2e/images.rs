@@ -81,32 +81,30 @@ fn the_correct_toy_passes() {
     }
 }
 
-#[test]
-fn an_entry_point_does_not_change_the_users_files() {
+/// Runs a scenario of `images/scenarios.sh`.
+fn scenario(name: &str) {
     if !nix::unistd::geteuid().is_root() || Command::new("python3").arg("--version").output().is_err() {
-        return skip("changing the owner of files needs root and python3");
+        return skip("changing users and owners needs root and python3");
     }
-    let script = r#"
-        mkdir project
-        cp "$TOY"/{careless,client}.py project
-        echo mine >project/notes
-        python3 "$TOY/make_image.py" project/toy.tar
-        sed '/^count/s/3/2/; /^disk/s/.*/image = "toy.tar"/
-             s#server.py WORKLOAD BUG#careless.py . /app/server.py register none#' "$TOY/store.toml" >project/store.toml
-        before=$(tar --sort=name -c project | sha256sum)
-        for _ in 1 2; do "$0" run --system project/store.toml --nemesis none --time-limit 1s --min-ok 1; done
-        ls -ln project
-        [ "$(tar --sort=name -c project | sha256sum)" = "$before" ]"#;
-    let directory = tempfile::tempdir().expect("a directory");
-    let output = Command::new("bash")
-        .args(["-ec", script, program()])
-        .current_dir(&directory)
-        .env("TOY", Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/toy"))
-        .env("XDG_CACHE_HOME", directory.path())
-        .output()
-        .expect("bash runs");
+    let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/images/scenarios.sh"));
+    let output = script.arg(name).env("TRIBUNAL", program()).output().expect("bash runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{text}");
+}
+
+#[test]
+fn an_entry_point_does_not_change_the_users_files() {
+    scenario("private_files");
+}
+
+#[test]
+fn an_image_runs_with_its_own_settings() {
+    scenario("own_settings");
+}
+
+#[test]
+fn volumes_and_the_working_directory_outlast_a_kill() {
+    scenario("lasting_files");
 }
 
 #[test]

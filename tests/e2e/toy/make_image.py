@@ -1,7 +1,7 @@
 """Writes the toy store as an archive in the format of `docker save`, from this machine's Python.
 
-Usage: make_image.py ARCHIVE. The image is named localhost/toy:1. It has `python3` in its PATH, /app/server.py, and the
-user `toy`. Python needs the flag -S there.
+Usage: make_image.py ARCHIVE [SETTINGS]. The image is named localhost/toy:1. It has `python3` in its PATH,
+/app/server.py, and the user `toy`. Python needs the flag -S there. SETTINGS is JSON for the image's configuration.
 """
 
 import hashlib
@@ -45,13 +45,14 @@ def archive(files: dict[str, bytes], links: dict[str, str]) -> bytes:
     return buffer.getvalue()
 
 
-def main(path: str) -> None:
+def main(path: str, settings: str = "{}") -> None:
     python = archive({file: Path(file).read_bytes() for file in needed_files()}, {"opt/bin/python3": PYTHON})
-    toy = archive({"app/server.py": SERVER.read_bytes(), "etc/passwd": b"toy:x:4242:4242::/:\n"}, {})
+    accounts = {"etc/passwd": b"toy:x:4242:4242::/app:\n", "etc/group": b"certs:x:77:toy\n"}
+    toy = archive({"app/server.py": SERVER.read_bytes(), **accounts}, {})
     config = {
         "os": "linux",
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-        "config": {"Env": ["PATH=/opt/bin"]},
+        "config": {"Env": ["PATH=/opt/bin"], **json.loads(settings)},
         "rootfs": {
             "type": "layers",
             "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}" for layer in (python, toy)],
@@ -64,4 +65,4 @@ def main(path: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(*sys.argv[1:])

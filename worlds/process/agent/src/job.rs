@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::root::ImageOptions;
+
 /// A program to run on a node, with its environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
@@ -18,6 +20,7 @@ pub struct Job {
     pub(crate) data_at: Option<OsString>,
     pub(crate) disk_control: Option<OsString>,
     pub(crate) image: Option<OsString>,
+    pub(crate) image_options: ImageOptions,
     pub(crate) leaves_others: bool,
 }
 
@@ -60,7 +63,8 @@ impl Job {
         self
     }
 
-    /// Also mounts the data directory at `path`, for this job only. The parent of `path` must exist and not be `/`.
+    /// Also mounts the data directory at `path`, for this job only. Outside of an image, the parent of
+    /// `path` must exist and not be `/`.
     #[must_use]
     pub fn data_at(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_at = Some(absolute(path));
@@ -81,6 +85,22 @@ impl Job {
         self.image = Some(absolute(root));
         let environment = environment.map(|(name, value)| (name.into(), value.into()));
         self.variables.splice(0..0, environment);
+        self
+    }
+
+    /// Sets the rest of the settings for the job's image.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn image_options(mut self, options: ImageOptions) -> Self {
+        self.image_options = options;
+        self
+    }
+
+    /// Replaces the program and its arguments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_words(mut self, words: Vec<OsString>) -> Self {
+        self.words = words;
         self
     }
 

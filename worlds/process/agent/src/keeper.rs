@@ -93,6 +93,7 @@ pub fn keep(parent: u32, words: &[OsString]) -> u8 {
 pub(crate) fn keep_assigned() -> io::Result<u8> {
     let assignment = Assignment::read()?;
     let (job, parent) = (&assignment.job, assignment.parent);
+    root::prepare(job)?;
     if assignment.is_node || job.user.is_some() {
         user::hand_over_data(job, assignment.is_node)?;
     }
@@ -109,7 +110,7 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
     }
     user::switch(job, assignment.real_ids, &mut command)?;
     // After the mounts, which may cover the directory.
-    if let Some(directory) = &job.directory {
+    if let Some(directory) = job.image_options.working_directory.as_ref().or(job.directory.as_ref()) {
         std::env::set_current_dir(directory).map_err(cannot(format_args!("enter {directory:?}")))?;
     }
     command.env_remove(VARIABLE).envs(job.variables.iter().cloned());

@@ -48,6 +48,8 @@ pub use job::Job;
 pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
 pub use mirror::{Changes, Mirror};
 pub use process::{Process, ProcessState};
+#[doc(hidden)]
+pub use root::ImageOptions;
 pub use serve::serve_embedded;
 pub use tree::{Shape, Tree};
 pub use vdso::{IS_POSSIBLE as CAN_SKEW_CLOCKS, Skew};

@@ -45,9 +45,9 @@ pub(crate) fn mount_shared_memory(needed: &[PathBuf]) -> io::Result<()> {
     cover(directory, "mode=1777", entries_toward(directory, needed))
 }
 
-/// Mounts the data directory at the job's private path, if it has one.
+/// Mounts the data directory at the job's private path, if it has one. In an image, `root::enter` does that.
 pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
-    let (Some(data), Some(target)) = (&job.data, &job.data_at) else {
+    let (Some(data), Some(target), None) = (&job.data, &job.data_at, &job.image) else {
         return Ok(());
     };
     let target = Path::new(target);

@@ -1,17 +1,19 @@
 //! Runs a job in the file system of an unpacked image.
 //!
-//! Each job gets its own writable layer, in memory, so it starts from the unchanged image like a new container. Its
-//! working directory is the user's project, and gets such a layer too, because entry points often change the owner of
-//! everything in it.
+//! Each job gets its own writable layer, in memory, so it starts from the unchanged image like a new container. The
+//! image's volumes and a private view of the user's project belong to the node instead, and outlast its restarts. The
+//! view protects the project from entry points, which often change the owner of everything in their directory.
 
+use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::unistd::pivot_root;
+use nix::unistd::{getppid, pivot_root};
+use serde::{Deserialize, Serialize};
 
 use crate::cannot;
 use crate::job::Job;
@@ -29,22 +31,82 @@ const HOSTS: &str = "/etc/hosts";
 /// The place of the previous root while the new one is set up.
 const OLD_ROOT: &str = ".host";
 
+/// The settings that a job takes from its image.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ImageOptions {
+    /// The user's primary group, followed by the supplementary groups.
+    pub groups: Vec<u32>,
+    /// The working directory inside the image, in place of the job's.
+    pub working_directory: Option<OsString>,
+    /// The absolute paths of the volumes, parents first.
+    pub volumes: Vec<OsString>,
+    /// True if the volumes are stored in the data directory, and not in memory.
+    pub has_volumes_in_data: bool,
+}
+
+/// Creates the parts of an image that belong to the node, unless an earlier job has. This comes before a volatile disk
+/// is mounted, so that a kill cannot lose the directory of a volume.
+pub(crate) fn prepare(job: &Job) -> io::Result<()> {
+    let Some(image) = job.image.as_deref().map(Path::new) else {
+        return Ok(());
+    };
+    // The jobs of a node share its namespaces, which the agent is not in. A node without namespaces has no place for
+    // lasting mounts, so each of its jobs gets new ones.
+    if getppid().as_raw() != 0 {
+        make_private().map_err(cannot("create a mount namespace for the image; run `tribunal doctor`"))?;
+    }
+    // The node's commands may start at the same time.
+    let lock = File::open(image)?;
+    lock.lock()?;
+    let memory = node_memory(image);
+    if !memory.join("project").exists() {
+        fs::create_dir_all(&memory)?;
+        mount_memory(&memory)?;
+        let project = Path::new(job.directory.as_deref().unwrap_or(image.as_os_str()));
+        let view = memory.join("project");
+        // Not every directory can be a layer: without root, one that contains a mount point cannot.
+        let mounted = mount_overlay(&File::open(project)?, "project", 0o777)
+            .or_else(|_| bind(project, &view).and_then(|()| make_read_only(&view)));
+        mounted.map_err(cannot(format_args!("mount a private view of {project:?}")))?;
+    }
+    for (volume, storage) in volumes(image, job).filter(|(_, storage)| !storage.exists()) {
+        fs::create_dir_all(&storage)?;
+        let contents = image.join(relative(volume));
+        if contents.is_dir() {
+            copy_tree(&contents, &storage).map_err(cannot(format_args!("fill the volume {volume:?}")))?;
+        }
+    }
+    Ok(())
+}
+
 /// Makes `image` the root directory of this process. The job's working directory and the directories of its log and
 /// its data stay at their paths.
 pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
-    let own = [&job.data, &job.data_at].into_iter().flatten().map(Path::new);
-    let paths = SYSTEM_PATHS.iter().map(Path::new).chain(job.log().parent()).chain(own);
-    // Links must be resolved before the root changes.
-    let mut shared: Vec<(&Path, PathBuf)> = paths
-        .filter_map(|path| Some((path, path.canonicalize().ok()?)))
+    let (directory, data) = (
+        job.directory.as_deref().map(Path::new),
+        job.data.as_deref().map(Path::new),
+    );
+    let unmoved = SYSTEM_PATHS.iter().map(Path::new).chain(job.log().parent()).chain(data);
+    let mounts = unmoved
+        .map(|path| (path, path.to_owned()))
+        .chain(directory.map(|path| (path, node_memory(image).join("project"))))
+        .chain(job.data_at.as_deref().map(Path::new).zip(data.map(Path::to_owned)))
+        .chain(volumes(image, job));
+    // Links must be resolved before the root changes. Parents sort before their children.
+    let mut shared: Vec<(&Path, PathBuf)> = mounts
+        .filter_map(|(target, source)| Some((target, source.canonicalize().ok()?)))
         .collect();
+    shared.sort();
     let hosts = fs::read(HOSTS).unwrap_or_default();
 
     make_private().map_err(cannot("create a mount namespace for the image; run `tribunal doctor`"))?;
-    let (root, project) = mount_layers(image, job.directory.as_deref().map(Path::new))?;
-    shared.extend(job.directory.as_deref().map(Path::new).zip(project));
-    // Parents sort before their children.
-    shared.sort();
+    // The new layer is mounted over the image, which stays reachable through its descriptor.
+    let lower = File::open(image)?;
+    mount_memory(image)?;
+    mount_overlay(&lower, "root", 0o755)
+        .map_err(cannot("mount the image, which needs overlayfs and Linux 5.11 or later"))?;
+    let root = image.join("root");
     fs::create_dir(root.join(OLD_ROOT))?;
     pivot_root(&root, &root.join(OLD_ROOT)).map_err(cannot("enter the image"))?;
     std::env::set_current_dir("/")?;
@@ -52,7 +114,7 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
     fs::write(HOSTS, hosts).map_err(cannot("write /etc/hosts in the image"))?;
     fs::set_permissions(HOSTS, Permissions::from_mode(0o644))?;
     for (target, source) in shared {
-        let source = Path::new(OLD_ROOT).join(source.strip_prefix("/").unwrap_or(&source));
+        let source = Path::new(OLD_ROOT).join(relative(&source));
         let mounted = fs::create_dir_all(target).and_then(|()| bind(&source, target));
         mounted.map_err(cannot(format_args!("mount {target:?} in the image")))?;
     }
@@ -61,26 +123,60 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
         protected.map_err(cannot(format_args!("make {path:?} read-only in the image")))?;
     }
     umount2(OLD_ROOT, MntFlags::MNT_DETACH)?;
-    fs::remove_dir(OLD_ROOT)
+    fs::remove_dir(OLD_ROOT)?;
+    job.image_options
+        .working_directory
+        .iter()
+        .try_for_each(fs::create_dir_all)
 }
 
-/// Mounts private views of the image and of the project, and returns their paths.
-fn mount_layers(image: &Path, project: Option<&Path>) -> io::Result<(PathBuf, Option<PathBuf>)> {
-    // The new layers are mounted over the image, which stays reachable through its descriptor.
-    let lower = File::open(image)?;
-    mount(Some("tmpfs"), image, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
-    // Relative paths need no escaping in the options.
-    std::env::set_current_dir(image)?;
-    mount_overlay(&lower, "root", 0o755)
-        .map_err(cannot("mount the image, which needs overlayfs and Linux 5.11 or later"))?;
-    if let Some(project) = project {
-        let view = image.join("project");
-        // Not every directory can be a layer: without root, one that contains a mount point cannot.
-        let mounted = mount_overlay(&File::open(project)?, "project", 0o777)
-            .or_else(|_| bind(project, &view).and_then(|()| make_read_only(&view)));
-        mounted.map_err(cannot(format_args!("mount a private view of {project:?}")))?;
+/// Returns the mount point of the node's files in memory. Outside of the node, it is an empty directory.
+fn node_memory(image: &Path) -> PathBuf {
+    image.with_file_name("node")
+}
+
+/// Returns the path of each volume in the image, with the directory that stores it.
+fn volumes<'a>(image: &Path, job: &'a Job) -> impl Iterator<Item = (&'a Path, PathBuf)> + use<'a> {
+    let storage = match &job.data {
+        Some(data) if job.image_options.has_volumes_in_data => PathBuf::from(data),
+        _ => node_memory(image).join("volumes"),
+    };
+    let volumes = job.image_options.volumes.iter().map(Path::new);
+    // `data_path` replaces a volume.
+    let volumes = volumes.filter(|volume| job.data_at.as_ref().is_none_or(|data_at| !volume.starts_with(data_at)));
+    volumes.map(move |volume| (volume, storage.join(relative(volume))))
+}
+
+fn relative(path: &Path) -> &Path {
+    path.strip_prefix("/").unwrap_or(path)
+}
+
+/// Copies a directory of the image, with its owners and modes.
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    let mut pending = vec![(from.to_owned(), to.to_owned())];
+    while let Some((from, to)) = pending.pop() {
+        let metadata = fs::symlink_metadata(&from)?;
+        if metadata.is_dir() {
+            fs::create_dir_all(&to)?;
+            fs::set_permissions(&to, metadata.permissions())?;
+            for entry in fs::read_dir(&from)? {
+                let name = entry?.file_name();
+                pending.push((from.join(&name), to.join(&name)));
+            }
+        } else if metadata.is_symlink() {
+            symlink(fs::read_link(&from)?, &to)?;
+        } else {
+            fs::copy(&from, &to)?;
+        }
+        lchown(&to, Some(metadata.uid()), Some(metadata.gid()))?;
     }
-    Ok((image.join("root"), project.map(|_| image.join("project"))))
+    Ok(())
+}
+
+/// Mounts an empty file system in memory, and enters it, because relative paths need no escaping in mount options.
+fn mount_memory(path: &Path) -> io::Result<()> {
+    mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
+    std::env::set_current_dir(path)
 }
 
 /// Mounts a writable view of `lower` at the relative path `name`. Its top directory gets `mode`.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
-use nix::unistd::{getegid, geteuid};
+use nix::unistd::{getegid, geteuid, setgid, setgroups, setuid};
 use serde::{Deserialize, Serialize};
 
 use crate::job::Job;
@@ -62,6 +62,11 @@ impl Account {
     fn of(job: &Job) -> io::Result<Option<Self>> {
         let Some(name) = &job.user else { return Ok(None) };
         let id = name.parse::<u32>().ok();
+        // The accounts of an image have been looked up already.
+        if let (Some(user), Some(&group)) = (id, job.image_options.groups.first()) {
+            let (ids, entry) = (Ids { user, group }, None);
+            return Ok(Some(Self { ids, entry }));
+        }
         // `getpwnam` would load NSS modules, which crashes a static binary. `getent` finds network accounts instead.
         let local = Self::find(&fs::read_to_string("/etc/passwd").unwrap_or_default(), name);
         let remote = || {
@@ -103,12 +108,19 @@ pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) ->
     match account.as_ref().map(|account| account.ids).or(real_ids) {
         Some(ids) if ids.user == Ids::own().user => Ok(()),
         Some(ids) if ids.can_be_taken() => {
-            command.uid(ids.user).gid(ids.group);
             if let Some((_, home)) = account.and_then(|account| account.entry) {
                 command.env("HOME", home);
             }
             // Without a mount namespace, the job still runs if its files are in a place that the user can reach.
             let _ = mounts::open_paths(job, ids);
+            if let groups @ [_, _, ..] = &job.image_options.groups[..] {
+                // `Command::uid` drops the supplementary groups, so the keeper itself becomes the user.
+                setgroups(&groups.iter().map(|group| (*group).into()).collect::<Vec<_>>())?;
+                setgid(ids.group.into())?;
+                setuid(ids.user.into())?;
+            } else {
+                command.uid(ids.user).gid(ids.group);
+            }
             Ok(())
         }
         Some(ids) => ids.appear().map_err(cannot(format_args!(
@@ -126,7 +138,9 @@ pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
         return Ok(());
     };
     let is_foreign = || fs::metadata(data).is_ok_and(|metadata| metadata.uid() != ids.user);
-    if ids.can_be_taken() && (is_thorough || is_foreign()) {
+    // An entry point that starts as root gives the data to the store's user itself.
+    let is_image_root = job.image.is_some() && ids.user == 0;
+    if !is_image_root && ids.can_be_taken() && (is_thorough || is_foreign()) {
         change_owner(Path::new(data), ids).map_err(cannot(format_args!("change the owner of {data:?}")))?;
     }
     Ok(())

@@ -73,7 +73,12 @@ fn apply_entry(
     }
     match kind {
         EntryType::Directory => fs::create_dir_all(&target)?,
-        EntryType::Link => return fs::hard_link(resolve(root, &entry.link_name()?.unwrap_or_default())?, target),
+        EntryType::Link => {
+            // Like link(2), this does not follow a symbolic link at the end of the path.
+            let source = normalize(&entry.link_name()?.unwrap_or_default());
+            let directory = resolve(root, source.parent().unwrap_or(&source))?;
+            return fs::hard_link(directory.join(source.file_name().unwrap_or_default()), target);
+        }
         EntryType::Regular | EntryType::Symlink | EntryType::GNUSparse => drop(entry.unpack(&target)?),
         // A node gets the machine's /dev.
         _ => return Ok(()),

@@ -9,7 +9,10 @@ mod layer;
 mod manifest;
 #[cfg(test)]
 mod tests;
+mod user;
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -17,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use archive::Archive;
 use manifest::{Config, Manifest};
+pub use user::User;
 
 /// Maximum size of a file that is read into memory: a manifest, a configuration or `/etc/passwd`.
 const SMALL_FILE_MAX: u64 = 16 << 20;
@@ -100,24 +104,54 @@ impl Image {
     /// # Errors
     /// Returns an error if the image has no such user.
     pub fn user_id(&self, user: Option<&str>) -> io::Result<u32> {
-        let user = user.unwrap_or(self.config.user());
-        let user = user.split(':').next().unwrap_or_default();
-        if user.is_empty() || user == "root" {
-            return Ok(0);
-        }
-        if let Ok(id) = user.parse() {
-            return Ok(id);
-        }
-        let file = layer::resolve(&self.root(), Path::new("/etc/passwd")).and_then(File::open);
-        let accounts = file.and_then(read_small).unwrap_or_default();
-        let accounts = String::from_utf8_lossy(&accounts);
-        let mut rows = accounts.lines().map(|line| line.split(':').collect::<Vec<_>>());
-        let id = rows.find(|row| row[0] == user).and_then(|row| row.get(2)?.parse().ok());
-        id.ok_or_else(|| {
-            invalid(format!(
-                "the image has no user {user:?}; set `user` to one from its /etc/passwd"
-            ))
-        })
+        self.user(user).map(|user| user.id)
+    }
+
+    /// Like [`Image::user_id`], with the groups and the home directory. `user` may have the form `USER:GROUP`.
+    ///
+    /// # Errors
+    /// Returns an error if the image has no such user or group.
+    pub fn user(&self, user: Option<&str>) -> io::Result<User> {
+        // An image with only numeric users needs neither file.
+        let [passwd, groups] = ["/etc/passwd", "/etc/group"].map(|path| {
+            let file = layer::resolve(&self.root(), Path::new(path)).and_then(File::open);
+            String::from_utf8_lossy(&file.and_then(read_small).unwrap_or_default()).into_owned()
+        });
+        let own = self.config.defaults().and_then(|defaults| defaults.user.as_deref());
+        user::resolve(user.or(own).unwrap_or_default(), &passwd, &groups)
+    }
+
+    /// Returns the image's `ENTRYPOINT`, followed by `arguments`, or by its `CMD` if there are none.
+    pub fn command(&self, arguments: &[OsString]) -> Vec<OsString> {
+        let defaults = self.config.defaults().cloned().unwrap_or_default();
+        let default_arguments = defaults.cmd.filter(|_| arguments.is_empty());
+        let words = [defaults.entrypoint, default_arguments].into_iter().flatten().flatten();
+        words.map(OsString::from).chain(arguments.iter().cloned()).collect()
+    }
+
+    /// Returns the image's `WORKDIR`.
+    pub fn working_directory(&self) -> PathBuf {
+        let directory = self.config.defaults().and_then(|it| it.working_dir.as_deref());
+        Path::new("/").join(directory.unwrap_or_default())
+    }
+
+    /// Returns the image's `VOLUME`s as absolute paths without links, parents first.
+    pub fn volumes(&self) -> BTreeSet<PathBuf> {
+        let volumes = self.config.defaults().and_then(|it| it.volumes.as_ref());
+        let resolve = |path: &String| {
+            let resolved = layer::resolve(&self.root(), Path::new(path)).ok()?;
+            Some(Path::new("/").join(resolved.strip_prefix(self.root()).ok()?))
+        };
+        let paths = volumes
+            .into_iter()
+            .flat_map(|volumes| volumes.keys())
+            .filter_map(resolve);
+        paths.filter(|path| path.parent().is_some()).collect()
+    }
+
+    /// Returns the image's `STOPSIGNAL`, which is a name or a number.
+    pub fn stop_signal(&self) -> Option<&str> {
+        self.config.defaults()?.stop_signal.as_deref()
     }
 }
 

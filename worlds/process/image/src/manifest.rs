@@ -1,9 +1,10 @@
 //! The JSON files that describe an image, in Docker's and in the OCI format.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use sha2::{Digest as _, Sha256};
 
 use crate::archive::{Archive, NOT_AN_IMAGE};
@@ -60,11 +61,17 @@ pub(crate) struct Config {
     rootfs: RootFs,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+/// The settings of a container that its user can override.
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Defaults {
+pub(crate) struct Defaults {
     env: Option<Vec<String>>,
-    user: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) entrypoint: Option<Vec<String>>,
+    pub(crate) cmd: Option<Vec<String>>,
+    pub(crate) working_dir: Option<String>,
+    pub(crate) volumes: Option<BTreeMap<String, IgnoredAny>>,
+    pub(crate) stop_signal: Option<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -102,9 +109,8 @@ impl Config {
         self.config.iter().flat_map(|defaults| &defaults.env).flatten()
     }
 
-    pub(crate) fn user(&self) -> &str {
-        let user = self.config.as_ref().and_then(|defaults| defaults.user.as_deref());
-        user.unwrap_or_default()
+    pub(crate) fn defaults(&self) -> Option<&Defaults> {
+        self.config.as_ref()
     }
 }
 
@@ -148,6 +154,10 @@ fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
         }
         let is_native = |image: &Descriptor| image.platform.as_ref().is_none_or(Platform::is_native);
         found.manifests.retain(is_native);
+        // Of several entries for this platform, such as variants of the CPU, the specification says to take the first.
+        found.manifests.dedup_by(|later, first| {
+            later.digest == first.digest || later.platform.is_some() && first.platform.is_some()
+        });
         name = only(found.manifests)?.path();
     }
     Err(invalid("its indexes are nested too deeply"))

@@ -44,7 +44,7 @@ fn digest(bytes: &[u8]) -> String {
 
 fn config(architecture: &str, layers: &[Vec<u8>]) -> Vec<u8> {
     let digests: Vec<String> = layers.iter().map(|layer| digest(layer)).collect();
-    let defaults = json!({"Env": ["PATH=/opt/bin"], "User": "db:db"});
+    let defaults = json!({"Env": ["PATH=/opt/bin"], "User": "db:999", "Entrypoint": ["start"], "Cmd": ["db"], "Volumes": {"/opt/bin/../data/": {}, "/": {}}});
     let config =
         json!({"os": "linux", "architecture": architecture, "config": defaults, "rootfs": {"diff_ids": digests}});
     config.to_string().into_bytes()
@@ -174,6 +174,7 @@ fn an_oci_layout_provides_the_image_for_this_machine() {
     let platforms = json!({"manifests": [
         {"digest": "sha256:absent", "platform": {"os": "linux", "architecture": "vax"}},
         {"digest": blob(manifest.to_string().as_bytes()), "platform": {"os": "linux", "architecture": architecture()}},
+        {"digest": "sha256:absent", "platform": {"os": "linux", "architecture": architecture(), "variant": "v2"}},
     ]});
     let index = json!({"manifests": [{"digest": blob(platforms.to_string().as_bytes())}]});
     fs::write(scratch.path().join("index.json"), index.to_string()).unwrap();
@@ -185,6 +186,21 @@ fn an_oci_layout_provides_the_image_for_this_machine() {
     assert_eq!(image.user_id(None).unwrap(), 999);
     assert_eq!(image.user_id(Some("70")).unwrap(), 70);
     assert!(image.user_id(Some("joe")).is_err());
+    assert_eq!(image.command(&[]), ["start", "db"]);
+    assert_eq!(image.command(&["-v".into()]), ["start", "-v"]);
+    assert_eq!(Vec::from_iter(image.volumes()), [Path::new("/usr/data")]);
+}
+
+#[test]
+fn a_hard_link_to_a_symbolic_link_is_not_followed() {
+    let scratch = tempfile::tempdir().unwrap();
+    let layer = tar(&[
+        (Directory, "usr", b""),
+        (Symlink, "lib", b"usr"),
+        (Link, "lib64", b"lib"),
+    ]);
+    let image = open(&saved(&[layer]), scratch.path()).unwrap();
+    assert_eq!(fs::read_link(image.root().join("lib64")).unwrap(), Path::new("usr"));
 }
 
 #[test]

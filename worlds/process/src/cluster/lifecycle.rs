@@ -113,7 +113,7 @@ impl Shared {
         if let Some(path) = self.details.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
         }
-        if let Some(path) = &role.data_path {
+        if let Some(path) = role.data_path.as_ref().filter(|_| role.image.is_none()) {
             job = job.data_at(path);
         }
         if !role.env.is_empty() {
@@ -123,7 +123,7 @@ impl Shared {
             }
         }
         match &role.image {
-            Some(image) => image.enter(job, starts_node),
+            Some(image) => image.enter(job, starts_node, role.data_path.as_deref()),
             None => job,
         }
     }

@@ -207,7 +207,9 @@ impl Shared {
         {
             let mut state = self.lock();
             self.reap(&mut state);
-            self.signal(&mut state, &[node], Signal::SIGTERM, |up| up.asked_to_end = true)?;
+            let image = self.details.roles.of(node).image.as_ref();
+            let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);
+            self.signal(&mut state, &[node], signal, |up| up.asked_to_end = true)?;
         }
         let is_up = || {
             let mut state = self.lock();

@@ -1,6 +1,7 @@
 //! The tables `[node]` and `[[role]]`, and `endpoints` in their place.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Component, Path};
 
 use schemars::JsonSchema;
@@ -11,9 +12,9 @@ use super::NodeCommand;
 use super::Spanned;
 use super::command::{Words, command, probe, steps};
 use super::error::{Mistake, unknown};
-use super::image::RoleImage;
+use super::image::{ENTRY_POINT, RoleImage};
 use super::roles::{Role, Roles};
-use crate::system::template;
+use crate::system::template::{self, Template};
 
 /// Maximum number of nodes in a file.
 const NODES_MAX: u16 = 9;
@@ -26,8 +27,9 @@ pub(crate) struct NodeTable {
     name: Option<Spanned<String>>,
     /// The number of nodes. `--nodes` overrides the total. Default: 3 in `[node]`, 1 in `[[role]]`.
     count: Option<Spanned<u16>>,
-    /// The command that runs a node.
-    command: Spanned<Words>,
+    /// The command that runs a node. `@image` stands for the entry point of `image`. Default: `@image` if there is an
+    /// image; otherwise it is required.
+    command: Option<Spanned<Words>>,
     /// The command for the first start of each node, if that differs from a restart. Default: `command`.
     first_start: Option<Spanned<Words>>,
     /// The command for the first start of the first node. The other nodes start once that node is ready. Default: all
@@ -43,8 +45,8 @@ pub(crate) struct NodeTable {
     /// A container image in which the node runs, without an engine: the path of a `.tar` archive or of an OCI layout, or
     /// a name such as `"redis:7"`. Default: the node runs a program of this machine.
     image: Option<String>,
-    /// A fixed path, such as `"/var/lib/mydb"`, at which each node also sees its own `{data}` directory. The parent
-    /// directory must exist, and must not be `/`. Default: none.
+    /// A fixed path, such as `"/var/lib/mydb"`, at which each node also sees its own `{data}` directory. Without
+    /// `image`, the parent directory must exist, and must not be `/`. Default: none.
     data_path: Option<Spanned<String>>,
     /// Environment variables for the node and its commands. The values may contain placeholders.
     #[serde(default)]
@@ -112,7 +114,7 @@ fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(
     let (mut roles, mut total) = (Vec::new(), 0);
     for table in tables {
         let span = table.span();
-        let role = table.into_inner().check(own_faults)?;
+        let role = table.into_inner().check(span.clone(), own_faults)?;
         total += role.count;
         if total > NODES_MAX {
             return Err((
@@ -133,7 +135,17 @@ fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(
 }
 
 impl NodeTable {
-    fn check(self, own_faults: &[String]) -> Result<Role, Mistake> {
+    /// Returns true if the table gives the store a way to find its data directory.
+    fn uses_data(&self) -> bool {
+        let words = self.command.iter().flat_map(|words| match words.get_ref() {
+            Words::Line(line) => std::slice::from_ref(line),
+            Words::List(words) => words.as_slice(),
+        });
+        let mut texts = words.chain(self.env.values().map(Spanned::get_ref));
+        self.data_path.is_some() || texts.any(|text| text.contains("{data}"))
+    }
+
+    fn check(self, span: Range<usize>, own_faults: &[String]) -> Result<Role, Mistake> {
         if let Some(count) = self
             .count
             .as_ref()
@@ -147,6 +159,21 @@ impl NodeTable {
                 "expected the name or number of a user, such as \"nobody\"".to_owned(),
             ));
         }
+        let uses_data = self.uses_data();
+        let main_command = match (self.command, &self.image) {
+            (Some(words), _) => command(words)?,
+            (None, Some(_)) => {
+                Template::new(vec![ENTRY_POINT.to_owned()]).map_err(|message| (span.clone(), message))?
+            }
+            (None, None) => return Err((span, "this table has no key `command`; add it".to_owned())),
+        };
+        let has_image = self.image.is_some();
+        if main_command.program() == ENTRY_POINT && !has_image {
+            return Err((
+                span,
+                "@image needs the key `image`; add it, or name a program".to_owned(),
+            ));
+        }
         let files = texts(
             self.files,
             |name| !name.contains('/') && !name.starts_with('.'),
@@ -158,7 +185,7 @@ impl NodeTable {
             "expected the name of an environment variable, without `=`",
         )?;
         let node = NodeCommand {
-            command: command(self.command)?,
+            command: main_command,
             files,
             count: None,
             damage: self.damage.into_iter().map(pattern).collect::<Result<_, _>>()?,
@@ -169,8 +196,8 @@ impl NodeTable {
             name: self.name.map_or(default.name, Spanned::into_inner),
             count: self.count.map_or(default.count, Spanned::into_inner),
             node: Some(node),
-            image: self.image.map(|name| RoleImage::new(name, user.clone())),
-            data_path: self.data_path.map(data_path).transpose()?,
+            image: self.image.map(|name| RoleImage::new(name, user.clone(), uses_data)),
+            data_path: self.data_path.map(|path| data_path(path, has_image)).transpose()?,
             user,
             env,
             init: steps(self.init, false)?,
@@ -199,9 +226,11 @@ fn texts(
     entries.collect()
 }
 
-fn data_path(path: Spanned<String>) -> Result<String, Mistake> {
+fn data_path(path: Spanned<String>, has_image: bool) -> Result<String, Mistake> {
     let parts: Vec<Component<'_>> = Path::new(path.get_ref()).components().collect();
-    if matches!(parts[..], [Component::RootDir, _, _, ..]) && !parts.contains(&Component::ParentDir) {
+    // On this machine, the mount point is created in a private copy of its parent, which cannot be the root.
+    let is_deep_enough = parts.len() > if has_image { 1 } else { 2 };
+    if parts.first() == Some(&Component::RootDir) && is_deep_enough && !parts.contains(&Component::ParentDir) {
         return Ok(path.into_inner());
     }
     let message = "expected an absolute path that is at least two levels deep, such as \"/var/lib/mydb\"";

@@ -1,0 +1,92 @@
+//! Resolves an image's `USER` as an engine does.
+//!
+//! Source: `config.md` of <https://github.com/opencontainers/image-spec>, and `GetExecUser` in
+//! <https://github.com/moby/sys>.
+
+use std::io;
+
+use crate::invalid;
+
+/// An account of an image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct User {
+    /// The user id.
+    pub id: u32,
+    /// The name, if `/etc/passwd` lists the user.
+    pub name: Option<String>,
+    /// The primary group, followed by the supplementary groups.
+    pub groups: Vec<u32>,
+    /// The home directory.
+    pub home: String,
+}
+
+/// Resolves `USER` or `USER:GROUP`, by name or number, with the texts of `/etc/passwd` and `/etc/group`.
+pub(crate) fn resolve(wanted: &str, passwd: &str, group_file: &str) -> io::Result<User> {
+    let (user, group) = wanted.split_once(':').unwrap_or((wanted, ""));
+    let user = if user.is_empty() || user == "root" { "0" } else { user };
+    let account = find(passwd, user).unwrap_or_default();
+    let id = number(&account, 2).or(user.parse().ok()).ok_or_else(|| {
+        invalid(format!(
+            "the image has no user {user:?}; set `user` to one from its /etc/passwd"
+        ))
+    })?;
+    let groups = if group.is_empty() {
+        let has_member = |row: &Vec<&str>| {
+            row.get(3)
+                .is_some_and(|all| all.split(',').any(|it| account.first() == Some(&it)))
+        };
+        let supplementary = rows(group_file).filter(has_member).filter_map(|row| number(&row, 2));
+        // A user without an account is in the group 0.
+        [number(&account, 3).unwrap_or(0)]
+            .into_iter()
+            .chain(supplementary)
+            .collect()
+    } else {
+        let found = find(group_file, group).and_then(|row| number(&row, 2));
+        let found = found.or(group.parse().ok()).or((group == "root").then_some(0));
+        vec![found.ok_or_else(|| invalid(format!("the image has no group {group:?}; set `user` to USER:GROUP")))?]
+    };
+    let home = account.get(5).copied().filter(|home| !home.is_empty());
+    let home = home.unwrap_or("/").to_owned();
+    let name = account.first().map(|name| (*name).to_owned());
+    Ok(User { id, name, groups, home })
+}
+
+fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    text.lines().map(|line| line.split(':').collect())
+}
+
+/// Both files have the name in their first column, and the id in their third.
+fn find<'a>(text: &'a str, wanted: &str) -> Option<Vec<&'a str>> {
+    rows(text).find(|row| row[0] == wanted || row.get(2) == Some(&wanted))
+}
+
+fn number(row: &[&str], column: usize) -> Option<u32> {
+    row.get(column)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_gets_the_groups_and_the_home_that_an_engine_would_give() {
+        let passwd = "root:x:0:0::/root:/bin/sh\ndb:x:1000:999::/home/db:/bin/sh\n\nbroken";
+        let groups = "root:x:0:\ncerts:x:101:other,db\nwheel:x:10:other";
+        for (wanted, expected) in [
+            ("", "0 [0] /root"),
+            ("db", "1000 [999, 101] /home/db"),
+            ("1000", "1000 [999, 101] /home/db"),
+            ("db:wheel", "1000 [10] /home/db"),
+            ("1000:0", "1000 [0] /home/db"),
+            ("1001", "1001 [0] /"),
+        ] {
+            let User { id, groups, home, .. } = resolve(wanted, passwd, groups).expect(wanted);
+            assert_eq!(format!("{id} {groups:?} {home}"), expected);
+        }
+        for unknown in ["joe", "broken", "db:staff"] {
+            assert!(resolve(unknown, passwd, groups).is_err(), "{unknown}");
+        }
+    }
+}
