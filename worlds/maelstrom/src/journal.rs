@@ -17,7 +17,7 @@ const FILE: &str = "messages.jsonl";
 /// Name of the diagram in the run directory.
 pub const DRAWING: &str = "messages.svg";
 
-/// Most messages in the diagram before a finding, and from each end of it.
+/// Maximum number of messages in the diagram before a finding, and at each end of the finding.
 const DRAWN: usize = 60;
 
 /// Largest size of the file, enough for about a million messages.
@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 600;
 pub(crate) struct Entry {
     /// When it was sent, in nanoseconds since the start of the run.
     sent_ns: u64,
-    /// When it arrived, likewise; none if it was lost.
+    /// When it arrived, on the same clock; `None` if it was lost.
     received_ns: Option<u64>,
     /// The sender that the message names.
     src: String,
@@ -69,7 +69,7 @@ impl Entry {
     }
 }
 
-/// Cuts a text off after `chars_max` characters.
+/// Truncates a text to `chars_max` characters.
 pub(crate) fn clipped(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {
         return text.to_owned();

@@ -1,5 +1,5 @@
 //! The services that nodes may use: three key-value stores with different consistency, and a source of timestamps. They
-//! answer at once; only the network delays them. Numbers longer than 64 bits lose their last digits.
+//! respond at once; only the network delays them. Numbers longer than 64 bits lose their last digits.
 //!
 //! Source: `doc/services.md` of <https://github.com/jepsen-io/maelstrom>.
 
@@ -35,7 +35,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// Answers a request of `client`. The answer does not refer to the request yet.
+    /// Returns the response to a request of `client`, without `in_reply_to`.
     pub fn answer(&mut self, service: Service, client: &str, request: &Body, rng: &mut ChaCha8Rng) -> Body {
         if service == Service::LinTso {
             if request.kind() != Some("ts") {
@@ -104,7 +104,7 @@ impl KvRequest {
         Ok(Self { key, action })
     }
 
-    /// Returns the answer of a store whose value for the key is `stored`, and the new value if it changes.
+    /// Returns the response of a store whose value for the key is `stored`, and the new value if it changes.
     fn apply(&self, stored: Option<&Value>) -> (Body, Option<Value>) {
         let absent = || Body::error(ErrorCode::KEY_DOES_NOT_EXIST, "key does not exist");
         match (&self.action, stored) {
@@ -223,9 +223,9 @@ mod tests {
 
     use super::*;
 
-    struct Asking(Services, ChaCha8Rng);
+    struct TestServices(Services, ChaCha8Rng);
 
-    impl Asking {
+    impl TestServices {
         fn new() -> Self {
             Self(Services::default(), ChaCha8Rng::seed_from_u64(7))
         }
@@ -240,8 +240,8 @@ mod tests {
 
     #[test]
     fn a_linearizable_store_compares_and_creates() {
-        let mut asking = Asking::new();
-        let mut ask = |request| asking.ask(Service::LinKv, "n1", request);
+        let mut services = TestServices::new();
+        let mut ask = |request| services.ask(Service::LinKv, "n1", request);
         assert_eq!(ask(json!({"type":"read","key":1}))["code"], 20);
         assert_eq!(ask(json!({"type":"cas","key":1,"from":0,"to":2}))["code"], 20);
         let create = json!({"type":"cas","key":1,"from":0,"to":2,"create_if_not_exists":true});
@@ -255,22 +255,22 @@ mod tests {
         );
         assert_eq!(ask(json!({"type":"write","key":1}))["code"], 12);
         assert_eq!(ask(json!({"type":"shout","key":1}))["code"], 10);
-        let first = asking.ask(Service::LinTso, "n1", json!({"type":"ts"}));
-        let second = asking.ask(Service::LinTso, "n2", json!({"type":"ts"}));
+        let first = services.ask(Service::LinTso, "n1", json!({"type":"ts"}));
+        let second = services.ask(Service::LinTso, "n2", json!({"type":"ts"}));
         assert!(first["ts"].as_u64() < second["ts"].as_u64(), "{first} {second}");
     }
 
     /// Reads may see old states, but never an older one after a newer one, and a client sees its own writes.
     #[test]
     fn a_sequential_store_never_goes_back_for_a_client() {
-        let mut asking = Asking::new();
+        let mut services = TestServices::new();
         let mut last = -1;
         let mut is_ever_old = false;
         for number in 0..200 {
-            asking.ask(Service::SeqKv, "n1", json!({"type":"write","key":"x","value":number}));
-            let own = asking.ask(Service::SeqKv, "n1", json!({"type":"read","key":"x"}));
+            services.ask(Service::SeqKv, "n1", json!({"type":"write","key":"x","value":number}));
+            let own = services.ask(Service::SeqKv, "n1", json!({"type":"read","key":"x"}));
             assert_eq!(own["value"], number);
-            let read = asking.ask(Service::SeqKv, "n2", json!({"type":"read","key":"x"}));
+            let read = services.ask(Service::SeqKv, "n2", json!({"type":"read","key":"x"}));
             let read = read["value"].as_i64().unwrap_or(-1);
             assert!(read >= last, "{read} after {last}");
             assert!(number - read <= STATES as i64, "{read} is too old at {number}");
@@ -282,11 +282,11 @@ mod tests {
 
     #[test]
     fn replicas_differ_for_a_while_and_the_last_write_wins() {
-        let mut asking = Asking::new();
+        let mut services = TestServices::new();
         let mut is_ever_old = false;
         for number in 0..200 {
-            asking.ask(Service::LwwKv, "n1", json!({"type":"write","key":"x","value":number}));
-            let read = asking.ask(Service::LwwKv, "n1", json!({"type":"read","key":"x"}));
+            services.ask(Service::LwwKv, "n1", json!({"type":"write","key":"x","value":number}));
+            let read = services.ask(Service::LwwKv, "n1", json!({"type":"read","key":"x"}));
             is_ever_old |= read["value"] != number;
         }
         assert!(is_ever_old, "its replicas never differ");

@@ -79,7 +79,7 @@ impl Spawner {
     /// Starts the thread. `trampoline` is the [helper](crate::helper).
     ///
     /// # Errors
-    /// Returns an error if the system refuses to create a thread.
+    /// Returns an error if no thread can be created.
     pub fn new(trampoline: PathBuf) -> Result<Self, WorldError> {
         Self::start_thread(trampoline, false)
     }
@@ -241,7 +241,7 @@ impl Child {
     /// Signals the child and its descendants, unless the child has been reaped; a signal to a zombie has no effect.
     ///
     /// # Errors
-    /// Returns an error if it has been reaped, or if the system refuses, since it may have changed its user.
+    /// Returns an error if it has been reaped, or if it has changed its user.
     pub fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {
         let pid = self.process().pid;
         let failed = |reason: String| WorldError::Signal {

@@ -33,7 +33,7 @@ use self::janitor::{Janitor, Owner};
 pub use self::janitor::{remove_leftovers, serve_janitor};
 pub(crate) use self::mounts::MountMode;
 use self::mounts::PrivateMounts;
-use self::rewrite::Rewritten;
+use self::rewrite::IsolatedProject;
 use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
@@ -62,7 +62,7 @@ pub(crate) struct Project {
     file: PathBuf,
     run_dir: PathBuf,
     harness: Harness,
-    rewritten: Rewritten,
+    isolated: IsolatedProject,
     is_ready: AtomicBool,
     /// The id of each node's container, once they have started.
     containers: OnceLock<BTreeMap<NodeId, String>>,
@@ -107,8 +107,8 @@ impl Project {
         let config = engine.compose(&name, &options, &["config", "--format", "json"], engine::TIMEOUT)?;
         let mut config: Value = serde_json::from_str(&config)?;
         let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
-        let rewritten = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
-        for image in &rewritten.native_images {
+        let isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
+        for image in &isolated.native_images {
             engine.check_architecture(image)?;
         }
         Ok(Self {
@@ -119,7 +119,7 @@ impl Project {
             file,
             run_dir: run_dir.to_owned(),
             harness: Harness::current(),
-            rewritten,
+            isolated,
             is_ready: AtomicBool::new(false),
             containers: OnceLock::new(),
         })
@@ -127,12 +127,12 @@ impl Project {
 
     /// Returns the address of each node and of the clients.
     pub(crate) fn addresses(&self) -> &BTreeMap<Site, Ipv4Addr> {
-        &self.rewritten.addresses
+        &self.isolated.addresses
     }
 
     /// Returns the names by which clients reach the nodes.
     pub(crate) fn names(&self) -> &[(Ipv4Addr, String)] {
-        &self.rewritten.names
+        &self.isolated.names
     }
 
     /// Returns the port at which the nodes serve clients.
@@ -151,7 +151,7 @@ impl Project {
     fn start_services(&self, within: Duration) -> Result<BTreeMap<NodeId, String>, ComposeError> {
         // It may contain secrets from the environment, so it does not go into the run's directory.
         let file = tempfile::Builder::new().suffix(".json").tempfile();
-        let file = file.and_then(|mut file| write!(file, "{}", self.rewritten.config).map(|()| file));
+        let file = file.and_then(|mut file| write!(file, "{}", self.isolated.config).map(|()| file));
         let file = file.map_err(ComposeError::io("write a temporary file"))?;
         // Secrets can come from the `.env` in the project's directory.
         let directory = self.settings.file.parent().unwrap_or(Path::new("/"));

@@ -241,7 +241,7 @@ impl System {
             .is_some_and(|file| matches!(file.nodes, file::Nodes::Running(_)))
     }
 
-    /// Returns the arguments of a node; none for a system that a file describes, since the file has the whole command.
+    /// Returns the arguments of a node; `None` for a system that a file describes, since the file has the whole command.
     pub fn arguments(&self, start: &NodeStart<'_>) -> Vec<OsString> {
         let mut arguments = Arguments::default();
         if let Self::Builtin(_) = self {
@@ -325,7 +325,7 @@ impl System {
         kinds
     }
 
-    /// Returns patterns, within the data folder, for the files that may be damaged: those whose damage the system
+    /// Returns patterns, within the data directory, for the files that may be damaged: those whose damage the system
     /// claims to detect.
     pub fn files_to_damage(&self) -> Vec<String> {
         let own: &[&str] = match self {

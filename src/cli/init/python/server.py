@@ -1,6 +1,6 @@
 """A toy store. The node n1 keeps the data and syncs each write to a file; the others forward to it.
 
-A request is a line: `read KEY`, `write KEY VALUE` or `cas KEY FROM TO`. The answer is a line too: `ok`, `ok VALUE`,
+A request is a line: `read KEY`, `write KEY VALUE` or `cas KEY FROM TO`. The response is a line too: `ok`, `ok VALUE`,
 `none` for a key without a value, `differs`, `refused` if nothing was done, or `unknown`.
 """
 

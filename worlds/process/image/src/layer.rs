@@ -25,7 +25,7 @@ const LINKS_MAX: usize = 40;
 
 /// Applies the layer in `reader` to `root`, and checks that its uncompressed bytes have this digest.
 pub(crate) fn apply(reader: impl Read, digest: &str, root: &Path) -> io::Result<()> {
-    let mut archive = tar::Archive::new(Hashing(decompress(reader)?, Sha256::new()));
+    let mut archive = tar::Archive::new(HashingReader(decompress(reader)?, Sha256::new()));
     let mut written = BTreeSet::new();
     for entry in archive.entries()? {
         let mut entry = entry?;
@@ -144,9 +144,9 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// A reader that hashes the bytes that pass through it.
-struct Hashing<R>(R, Sha256);
+struct HashingReader<R>(R, Sha256);
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(buffer)?;
         self.1.update(&buffer[..count]);

@@ -61,7 +61,7 @@ pub(super) fn free_subnet() -> Result<Subnet, ComposeError> {
 
 /// The project to start.
 #[derive(Debug)]
-pub(super) struct Rewritten {
+pub(super) struct IsolatedProject {
     pub(super) config: Value,
     pub(super) addresses: BTreeMap<Site, Ipv4Addr>,
     /// Every name of every node.
@@ -89,7 +89,7 @@ pub(super) fn rewrite(
     nodes: &[String],
     owner: &str,
     spare: Subnet,
-) -> Result<Rewritten, ComposeError> {
+) -> Result<IsolatedProject, ComposeError> {
     split_replicas(&mut config, nodes);
     let network = network_of(&config, nodes)?;
     let pools = config["networks"][&network]["ipam"]["config"].as_array();
@@ -131,7 +131,7 @@ pub(super) fn rewrite(
         shared.insert("ipam".to_owned(), json!({"config": [{"subnet": subnet}]}));
     }
 
-    let mut rewritten = Rewritten {
+    let mut rewritten = IsolatedProject {
         config: Value::Null,
         addresses: [(Site::Clients, allocate()?)].into(),
         names: Vec::new(),
@@ -299,14 +299,14 @@ mod tests {
         })
     }
 
-    fn rewritten(config: Value) -> Result<Rewritten, String> {
+    fn rewritten(config: Value) -> Result<IsolatedProject, String> {
         let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
         rewrite(config, &["b".to_owned(), "a".to_owned()], "me", spare).map_err(|error| error.to_string())
     }
 
     #[test]
     fn the_project_shares_no_name_and_no_port_with_the_original() {
-        let Rewritten {
+        let IsolatedProject {
             config,
             names,
             native_images,

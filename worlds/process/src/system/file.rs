@@ -52,7 +52,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub struct SystemFile {
     /// The path of the file, followed by `:NAME=VALUE,...` if options are set.
     pub path: PathBuf,
-    /// The absolute path of its folder, in which commands run.
+    /// The absolute path of its directory, in which commands run.
     pub folder: PathBuf,
     /// The name of the system.
     pub name: String,
@@ -89,11 +89,11 @@ pub enum Nodes {
 pub struct NodeCommand {
     /// The program and its arguments.
     pub command: Template,
-    /// Files to write into the data folder before the first start, with placeholders.
+    /// Files to write into the data directory before the first start, with placeholders.
     pub files: BTreeMap<String, String>,
     /// The default number of nodes.
     pub count: Option<u16>,
-    /// Patterns for the files in the data folder that may be damaged.
+    /// Patterns for the files in the data directory that may be damaged.
     pub damage: Vec<String>,
 }
 
@@ -144,7 +144,7 @@ impl SystemFile {
         }
     }
 
-    /// Parses the text of the file at `path`; commands run in the folder of its `absolute` path.
+    /// Parses the text of the file at `path`; commands run in the directory of its `absolute` path.
     ///
     /// # Errors
     /// Returns an error if the text has a mistake.

@@ -167,7 +167,7 @@ impl Values {
         values
     }
 
-    /// Returns the values for a running node that serves clients at `client`. It has no data folder and no proxy.
+    /// Returns the values for a running node that serves clients at `client`. It has no data directory and no proxy.
     pub fn of_endpoint(node: NodeId, folder: &Path, client: &str) -> Self {
         let (host, port) = client.rsplit_once(':').unwrap_or((client, ""));
         let mut values = Self::default();

@@ -1,6 +1,6 @@
 //! Any published version of etcd: taken from the cache, or built.
 //!
-//! Binaries are kept in `tribunal-peers/VERSION/etcd` in the user's cache folder. They are built from Go's module
+//! Binaries are kept in `tribunal-peers/VERSION/etcd` in the user's cache directory. They are built from Go's module
 //! proxy, through a module of our own that imports the server: `go install` refuses to build it, since the server's
 //! module has `replace` directives. A binary is put there atomically, and two runs that need the same version build it
 //! only once.
@@ -19,7 +19,7 @@ use crate::helper;
 /// The server's module, since 3.5.
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
 
-/// The error if the user has no cache folder.
+/// The error if the user has no cache directory.
 pub(super) const NO_HOME: &str = "this user has no home directory for the cache; set XDG_CACHE_HOME";
 
 /// Number of lines of Go's output in an error.
@@ -45,11 +45,11 @@ pub fn is_at_least(version: &str, [major, minor]: [u32; 2]) -> bool {
 /// The cache of versions, and the tools to build them.
 #[derive(Clone, Debug)]
 pub struct Versions {
-    /// The folder; none if the user has no folder that others cannot write to.
+    /// The directory; `None` if the user has no directory that others cannot write to.
     folder: Option<PathBuf>,
     /// The `go` command, searched in PATH like in a shell.
     go: PathBuf,
-    /// The program that ensures that a child ends with us; none to start the child directly.
+    /// The program that ensures that a child ends with us; `None` to start the child directly.
     trampoline: Option<PathBuf>,
 }
 
@@ -58,7 +58,7 @@ impl Versions {
     pub fn of_user() -> Self {
         let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let is_there = |folder: &PathBuf| !folder.as_os_str().is_empty();
-        // There is no default without a home directory: in a folder for temporary files, another user could have placed
+        // There is no default without a home directory: in a directory for temporary files, another user could have placed
         // a program.
         let home = || std::env::home_dir().filter(is_there).map(|home| home.join(".cache"));
         let cache = named.filter(is_there).or_else(home);
@@ -69,7 +69,7 @@ impl Versions {
         }
     }
 
-    /// Returns the folder of the cache.
+    /// Returns the directory of the cache.
     pub(crate) fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()
     }

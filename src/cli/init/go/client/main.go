@@ -1,7 +1,7 @@
-// Speaks for one node of the store: Maelstrom's messages on standard input and output.
+// A client for one node. It exchanges Maelstrom's messages with Tribunal on standard input and output.
 //
-// The answers matter most. An error 11 promises that nothing was done and never will be; an error 0 says that nobody
-// knows. When in doubt it is 0: a wrong 11 accuses an innocent store.
+// Choose the error codes with care. Error 11 means that the request had no effect and never will, and error 0 that the
+// outcome is unknown. If in doubt, use 0, because a wrong 11 causes false violations.
 package main
 
 import (
@@ -25,7 +25,7 @@ type message struct {
 
 var store net.Conn
 
-// ask sends a line to the store and returns its answer.
+// ask sends a line to the store and returns its response.
 func ask(words ...any) string {
 	if store == nil {
 		conn, err := net.DialTimeout("tcp", os.Args[1], 900*time.Millisecond)

@@ -1,4 +1,4 @@
-// Prints the operations of the workload `custom`, one JSON object on each line. Tribunal deals them to its clients.
+// Prints the operations of the workload `custom`, one JSON object on each line. Tribunal distributes them to its clients.
 package main
 
 import (
