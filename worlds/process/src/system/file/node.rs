@@ -22,6 +22,7 @@ const NODES_MAX: u16 = 9;
 /// Nodes that Tribunal starts.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("if" = {"required": ["image"]}, "else" = {"required": ["command"]}))]
 pub(crate) struct NodeTable {
     /// The name of the role, for `{role.NAME|...}`. Required in `[[role]]`.
     name: Option<Spanned<String>>,
