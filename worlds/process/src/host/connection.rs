@@ -363,8 +363,10 @@ impl State {
 
     /// Queues an order, unless the connection has ended.
     fn post(&self, id: Id, order: Order) {
-        // If the writer has ended, the reader is about to, and then fails all listeners.
-        let _ = self.orders.as_ref().map(|orders| orders.send((id, order)));
+        if let Some(orders) = &self.orders {
+            // If the writer has ended, the reader is about to, and then fails all listeners.
+            let _ = orders.send((id, order));
+        }
     }
 
     /// Reports a harness error, unless the connection is closed: the agent is then stopping its processes.
