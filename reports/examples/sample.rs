@@ -1,7 +1,7 @@
 //! Writes the run directories of invented runs, one passing and several not, for a look at their pages.
 //!
 //! ```text
-//! cargo run -p tribunal-reports --example sample -- FOLDER
+//! cargo run -p tribunal-reports --example sample -- DIR
 //! ```
 
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::process::ExitCode;
 mod support;
 
 fn main() -> ExitCode {
-    let Some(folder) = std::env::args_os().nth(1) else {
-        eprintln!("usage: sample FOLDER");
+    let Some(directory) = std::env::args_os().nth(1) else {
+        eprintln!("usage: sample DIR");
         return ExitCode::from(64);
     };
     let mut several = support::failing();
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
         ("empty", support::empty()),
     ];
     for (name, (report, events)) in runs {
-        let dir = Path::new(&folder).join(name);
+        let dir = Path::new(&directory).join(name);
         let written = std::fs::create_dir_all(&dir).and_then(|()| tribunal_reports::write(&dir, &report, &events));
         if let Err(error) = written {
             eprintln!("{}: {error}", dir.display());

@@ -1,4 +1,4 @@
-//! Escapes text from outside: keys, values, errors and names from a system under test or from a received folder.
+//! Escapes text from outside: keys, values, errors and names from a system under test or from a received directory.
 //!
 //! There is one function for each output format: [`printed`] and [`json`] for terminals and logs, [`markdown`] and
 //! [`fenced`] for Markdown, [`shell_word`] for commands and scripts. Pages and drawings are escaped by their template
@@ -22,9 +22,9 @@ pub fn printed(text: &str) -> String {
             lines.push('\n');
         }
         let line = visible(line);
-        let said = line.trim_start();
-        let line = match said.strip_prefix("::") {
-            Some(rest) => format!("{}: :{rest}", &line[..line.len() - said.len()]),
+        let text = line.trim_start();
+        let line = match text.strip_prefix("::") {
+            Some(rest) => format!("{}: :{rest}", &line[..line.len() - text.len()]),
             None => line,
         };
         for (index, part) in line.split("##").enumerate() {

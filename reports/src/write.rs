@@ -27,7 +27,7 @@ pub fn write(dir: &Path, report: &Report, events: &[Event]) -> io::Result<Vec<St
 }
 
 /// Like [`write()`], with the traces that led to the findings, as far as there are any. They are drawn in place of
-/// operations, and stored in the findings' folders.
+/// operations, and stored in the findings' directories.
 ///
 /// Returns the same errors as [`write()`].
 pub fn write_with(
@@ -65,12 +65,12 @@ pub fn write_annotated(
         }
     }
     for (index, finding) in report.findings.iter().enumerate() {
-        let folder = finding_dir(dir, index + 1);
-        write_finding(&folder, finding, &report)?;
+        let directory = finding_dir(dir, index + 1);
+        write_finding(&directory, finding, &report)?;
         if let Some(Some(trace)) = traces.get(index) {
-            put(&folder.join(TRACE_FILES[0]), trace.to_json().as_bytes())?;
+            put(&directory.join(TRACE_FILES[0]), trace.to_json().as_bytes())?;
             put(
-                &folder.join(TRACE_FILES[1]),
+                &directory.join(TRACE_FILES[1]),
                 svg::sequence::standalone(trace).as_bytes(),
             )?;
         }
@@ -166,7 +166,7 @@ fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
 }
 
-/// The files in the folder of a finding.
+/// The files in the directory of a finding.
 const FINDING_FILES: [&str; 4] = ["finding.json", "minimal.jsonl", "timeline.svg", "repro.sh"];
 
 /// The additional files of a finding with a trace.
@@ -187,7 +187,7 @@ fn write_finding(dir: &Path, finding: &Finding, report: &Report) -> io::Result<(
     named(&script, make_executable(&script))
 }
 
-/// Removes the folders of findings from number `n` on, except files that are not ours.
+/// Removes the directories of findings from number `n` on, except files that are not ours.
 fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
     for n in n.. {
         let dir = finding_dir(dir, n);
@@ -200,10 +200,10 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
                 _ => {}
             }
         }
-        // Fails if the folder contains other files, which are kept.
+        // Fails if the directory contains other files, which are kept.
         let _ = fs::remove_dir(&dir);
     }
-    // Only succeeds if the folder is empty.
+    // Only succeeds if the directory is empty.
     let _ = fs::remove_dir(dir.join("findings"));
     Ok(())
 }

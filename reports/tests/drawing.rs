@@ -151,7 +151,7 @@ fn the_order_is_numbered_and_each_state_is_shown() {
 }
 
 #[test]
-fn what_is_indeterminate_is_dashed_and_open_and_what_failed_is_grey() {
+fn what_is_indeterminate_is_dashed_and_open_and_what_failed_is_gray() {
     let elements = check(&timeline_svg(&support::lost_write(), &[]));
     let open = of_class(&elements, "bar info open");
     assert_eq!(open.len(), 1);

@@ -12,15 +12,15 @@ use tribunal_history::{
 };
 use tribunal_reports::{rebuild, write, write_with};
 
-/// Returns the relative paths of all files in a folder.
+/// Returns the relative paths of all files in a directory.
 fn files(dir: &Path) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let mut folders = vec![dir.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("lists") {
+    let mut directories = vec![dir.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("lists") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else {
                 let name = path.strip_prefix(dir).expect("it is in there");
                 names.insert(name.to_str().expect("our names are text").to_owned());
@@ -33,7 +33,7 @@ fn files(dir: &Path) -> BTreeSet<String> {
 #[test]
 fn what_is_named_is_written_and_nothing_else() {
     let (report, events) = support::failing();
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let names = write(dir.path(), &report, &events).expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));
     let saved = Report::load(&dir.path().join("report.json")).expect("reads back");
@@ -55,7 +55,7 @@ fn what_is_named_is_written_and_nothing_else() {
 
 #[test]
 fn a_passing_run_has_no_findings() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (report, events) = support::failing();
     write(dir.path(), &report, &events).expect("writes");
     fs::write(dir.path().join("notes.txt"), "mine").expect("writes");
@@ -90,7 +90,7 @@ fn the_smallest_history_has_the_operations_of_the_finding() {
     cut_short.operations[0].ending = Ending::Info;
     report.findings.push(support::lost_write());
     report.findings.push(cut_short);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     write(dir.path(), &report, &events).expect("writes");
     for (n, finding) in (1..).zip(&report.findings) {
         let path = dir.path().join(format!("findings/{n}/minimal.jsonl"));
@@ -116,7 +116,7 @@ fn save_history(dir: &Path, events: &[Event]) {
 #[test]
 fn a_report_made_again_is_the_same() {
     let (report, events) = support::failing();
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     save_history(dir.path(), &events);
     write(dir.path(), &report, &events).expect("writes");
     let pages = ["report.html", "junit.xml", "summary.md"];
@@ -162,7 +162,7 @@ fn the_way_to_a_finding_is_drawn_and_goes_with_it() {
     let (mut report, _) = support::failing();
     report.run.clients = 0;
     report.findings = vec![support::violated_invariant(), support::violated_invariant()];
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let names = write_with(dir.path(), &report, &[], &[Some(way())]).expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));
     assert!(names.contains(&"findings/1/sequence.svg".to_owned()));
@@ -181,7 +181,7 @@ fn the_way_to_a_finding_is_drawn_and_goes_with_it() {
 
 #[test]
 fn what_cannot_be_made_again_is_named() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let error = rebuild(dir.path()).expect_err("nothing is there").to_string();
     assert!(
         error.contains("report.json") && error.contains("tribunal check"),
@@ -204,7 +204,7 @@ fn what_cannot_be_made_again_is_named() {
 #[test]
 fn a_folder_that_cannot_be_written_is_an_error() {
     let (report, events) = support::failing();
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("findings"), "in the way").expect("writes");
     let error = write(dir.path(), &report, &events)
         .expect_err("a file is in the way")

@@ -37,7 +37,7 @@ fn a_page_needs_nothing_from_outside() {
         assert_eq!(
             links,
             page.matches("href=\"./").count() + page.matches("href=\"#").count(),
-            "{name}: links stay in the folder"
+            "{name}: links stay in the directory"
         );
         let addresses = page.matches("://").count();
         let name_spaces = page.matches("\"http://www.w3.org/2000/svg\"").count();
@@ -122,7 +122,7 @@ fn the_first_of_three_findings_is_open_and_the_others_are_folded() {
 }
 
 #[test]
-fn the_colour_of_the_banner_is_that_of_the_outcome() {
+fn the_color_of_the_banner_is_that_of_the_outcome() {
     for (outcome, banner) in [
         (RunOutcome::Pass, "banner pass"),
         (RunOutcome::Violation, "banner violation"),

@@ -1,6 +1,6 @@
 //! Drawings as SVG. This crate needs no template engine, so the checker can draw its findings without the reports.
 //!
-//! A [`Canvas`] writes the few elements that the drawings need. Colours come from `style.css`, so that a drawing
+//! A [`Canvas`] writes the few elements that the drawings need. Colors come from `style.css`, so that a drawing
 //! follows the reader's light or dark mode. Text is escaped here and nowhere else. A coordinate that is not finite is a
 //! bug and causes a panic instead of a wrong drawing.
 

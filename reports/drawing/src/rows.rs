@@ -1,7 +1,7 @@
 //! Arranges texts in rows, so that none overlaps another.
 
 /// Minimum distance between two texts in a row.
-const APART: f64 = 12.0;
+const SPACING: f64 = 12.0;
 
 /// The position up to which each row is occupied.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ impl Rows {
     pub fn free(&self, x: f64) -> usize {
         self.ends
             .iter()
-            .position(|end| *end + APART <= x)
+            .position(|end| *end + SPACING <= x)
             .unwrap_or(self.ends.len())
     }
 

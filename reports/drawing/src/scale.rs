@@ -1,19 +1,22 @@
 //! Time axes.
 //!
-//! [`Linear`] is the axis of a whole run. [`Broken`] is the axis of a counterexample: it has one scale, but spans
+//! [`LinearAxis`] is the axis of a whole run. [`BrokenAxis`] is the axis of a counterexample: it has one scale, but spans
 //! without events, or with nothing but waiting, are replaced by gaps of fixed width. Otherwise three operations of some
 //! milliseconds that are seconds apart would be invisible.
 
+#[doc(hidden)]
+pub use {BrokenAxis as Broken, LinearAxis as Linear};
+
 /// An axis with one scale.
 #[derive(Clone, Copy, Debug)]
-pub struct Linear {
+pub struct LinearAxis {
     from_ns: u64,
     to_ns: u64,
     left: f64,
     right: f64,
 }
 
-impl Linear {
+impl LinearAxis {
     /// Creates an axis from `from_ns` at `left` to `to_ns` at `right`.
     pub fn new(from_ns: u64, to_ns: u64, left: f64, right: f64) -> Self {
         Self {
@@ -65,7 +68,7 @@ pub struct Segment {
 
 /// An axis with one scale and gaps.
 #[derive(Clone, Debug)]
-pub struct Broken {
+pub struct BrokenAxis {
     segments: Vec<Segment>,
     units_per_ns: f64,
 }
@@ -80,7 +83,7 @@ const WAIT_MAX: u64 = 40;
 /// Width of a gap, if there is room; enough for a label with its length.
 const GAP_WIDTH: f64 = 78.0;
 
-impl Broken {
+impl BrokenAxis {
     /// Creates an axis from `left` to `right` that shows all these intervals; the end of an interval may be unknown.
     pub fn new(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
         assert!(right > left, "an axis from {left} to {right}");
@@ -204,7 +207,7 @@ mod tests {
 
     #[test]
     fn operations_close_together_need_no_gap() {
-        let axis = Broken::new(
+        let axis = BrokenAxis::new(
             &[(0, Some(2 * MS)), (MS, Some(3 * MS)), (5 * MS, Some(8 * MS))],
             0.0,
             800.0,
@@ -215,7 +218,7 @@ mod tests {
 
     #[test]
     fn operations_seconds_apart_keep_their_scale_around_a_gap() {
-        let axis = Broken::new(&[(0, Some(2 * MS)), (2_400 * MS, Some(2_404 * MS))], 100.0, 1_000.0);
+        let axis = BrokenAxis::new(&[(0, Some(2 * MS)), (2_400 * MS, Some(2_404 * MS))], 100.0, 1_000.0);
         let gaps: Vec<_> = axis.segments().iter().filter(|segment| segment.gap).collect();
         assert_eq!(gaps.len(), 1);
         assert_eq!((gaps[0].from_ns, gaps[0].to_ns), (2 * MS, 2_400 * MS));
@@ -230,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_long_wait_is_cut_too() {
-        let axis = Broken::new(
+        let axis = BrokenAxis::new(
             &[
                 (0, Some(1_000 * MS)),
                 (400 * MS, Some(402 * MS)),
@@ -249,7 +252,7 @@ mod tests {
     #[test]
     fn a_moment_and_nothing_at_all_have_an_axis() {
         for intervals in [vec![], vec![(7, None)], vec![(7 * MS, Some(7 * MS))]] {
-            let axis = Broken::new(&intervals, 0.0, 100.0);
+            let axis = BrokenAxis::new(&intervals, 0.0, 100.0);
             for ns in [0, 7, 7 * MS, u64::MAX] {
                 assert!((0.0..=100.0).contains(&axis.x(ns)), "{intervals:?}: {ns}");
             }
@@ -258,7 +261,7 @@ mod tests {
 
     #[test]
     fn what_never_ended_still_has_its_place() {
-        let axis = Broken::new(&[(0, None), (3 * MS, None), (4 * MS, None)], 0.0, 100.0);
+        let axis = BrokenAxis::new(&[(0, None), (3 * MS, None), (4 * MS, None)], 0.0, 100.0);
         assert!(axis.x(0) < axis.x(3 * MS) && axis.x(3 * MS) < axis.x(4 * MS));
     }
 

@@ -6,7 +6,7 @@ use super::timeline::Layout;
 use super::{Canvas, text_width};
 use crate::words;
 
-const APART: f64 = 18.0;
+const SPACING: f64 = 18.0;
 const ROW: f64 = 28.0;
 const STATE_CHARS_MAX: usize = 28;
 
@@ -30,14 +30,14 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
     let name = words::clip(&words::visible(&format!("state{of}")), 16);
     canvas.text("name", [8.0, top + 16.0], &name);
     let top = top + layout.name_row * 1.2;
-    let mut chips = vec![Chip::new(None, &finding.state_before.to_string(), layout.left)];
+    let mut chips = vec![StateChip::new(None, &finding.state_before.to_string(), layout.left)];
     for (index, step) in finding.longest_legal.iter().enumerate().take(STEPS_MAX) {
         let under = centers.get(step.operation).copied().flatten();
         let x = under.map_or(layout.left, |[x, _]| x - 11.0);
-        chips.push(Chip::new(Some(index + 1), &step.state.to_string(), x));
+        chips.push(StateChip::new(Some(index + 1), &step.state.to_string(), x));
     }
     let mut y = top;
-    if chips.iter().map(|chip| chip.width + APART).sum::<f64>() <= layout.end - layout.left {
+    if chips.iter().map(|chip| chip.width + SPACING).sum::<f64>() <= layout.end - layout.left {
         spread(&mut chips, layout);
         for pair in chips.windows(2) {
             arrow(canvas, pair[0].x + pair[0].width, pair[1].x, y);
@@ -53,10 +53,10 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
                 y += ROW;
             }
             if x > layout.left {
-                arrow(canvas, x - APART, x, y);
+                arrow(canvas, x - SPACING, x, y);
             }
             chip.draw(canvas, [x, y]);
-            x += chip.width + APART;
+            x += chip.width + SPACING;
         }
     }
     y + ROW + 4.0
@@ -67,7 +67,7 @@ fn arrow(canvas: &mut Canvas, from: f64, to: f64, y: f64) {
 }
 
 /// The state of the object, as drawn.
-struct Chip {
+struct StateChip {
     step: Option<usize>,
     text: String,
     title: String,
@@ -75,7 +75,7 @@ struct Chip {
     width: f64,
 }
 
-impl Chip {
+impl StateChip {
     fn new(step: Option<usize>, state: &str, x: f64) -> Self {
         let text = match state {
             "" => "\"\"".to_owned(),
@@ -112,16 +112,16 @@ impl Chip {
 
 /// Moves chips apart, in their order: first to the right, then back to the left if they are beyond the edge. There must
 /// be room for all of them.
-fn spread(chips: &mut [Chip], layout: Layout) {
+fn spread(chips: &mut [StateChip], layout: Layout) {
     let mut free_from = layout.left;
     for chip in chips.iter_mut() {
         chip.x = chip.x.max(free_from);
-        free_from = chip.x + chip.width + APART;
+        free_from = chip.x + chip.width + SPACING;
     }
     let mut free_to = layout.end;
     for chip in chips.iter_mut().rev() {
         chip.x = chip.x.min(free_to - chip.width);
-        free_to = chip.x - APART;
+        free_to = chip.x - SPACING;
     }
 }
 
@@ -132,14 +132,14 @@ mod tests {
 
     #[test]
     fn states_are_moved_apart_and_stay_within() {
-        let mut chips: Vec<Chip> = [LEFT, 1_100.0, 1_100.0, 1_150.0]
+        let mut chips: Vec<StateChip> = [LEFT, 1_100.0, 1_100.0, 1_150.0]
             .into_iter()
-            .map(|x| Chip::new(Some(1), "17", x))
+            .map(|x| StateChip::new(Some(1), "17", x))
             .collect();
         spread(&mut chips, Layout::new(WIDE));
         assert!(chips[0].x >= LEFT);
         for pair in chips.windows(2) {
-            assert!(pair[0].x + pair[0].width + APART <= pair[1].x + 0.001);
+            assert!(pair[0].x + pair[0].width + SPACING <= pair[1].x + 0.001);
         }
         assert!(chips[3].x + chips[3].width <= OPEN_END + 0.001);
     }

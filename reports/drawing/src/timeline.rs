@@ -1,7 +1,7 @@
 //! The drawing of a counterexample.
 //!
 //! There is a lane for each client, with its node, and a bar for each operation, to scale, with gaps where nothing
-//! happens ([`Broken`]). Numbers show the longest legal order, with the state of the object after each step below; ✗
+//! happens ([`BrokenAxis`]). Numbers show the longest legal order, with the state of the object after each step below; ✗
 //! marks an operation that cannot follow it, with the reason. Indeterminate operations are dashed and open at their
 //! end, failed ones are gray.
 //!
@@ -14,7 +14,7 @@ use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Ending, Finding, NodeId, ProcessId};
 
 use super::rows::Rows;
-use super::scale::{Broken, nice_step};
+use super::scale::{BrokenAxis, nice_step};
 use super::{Canvas, states, text_width};
 use crate::words;
 
@@ -102,7 +102,7 @@ struct Lane<'a> {
 }
 
 /// A text next to a bar.
-struct Note {
+struct BarLabel {
     index: usize,
     x: f64,
     width: f64,
@@ -113,7 +113,7 @@ struct Note {
 
 /// Arranges the texts of a lane in rows, from the bar outwards. A text starts where its bar starts, or further left if
 /// it would not fit into the drawing.
-fn in_rows(mut notes: Vec<Note>, end: f64) -> Vec<Note> {
+fn in_rows(mut notes: Vec<BarLabel>, end: f64) -> Vec<BarLabel> {
     for note in &mut notes {
         note.x = note.x.min(end - note.width).max(8.0);
     }
@@ -142,7 +142,7 @@ fn draw(
             )
         })
         .collect();
-    let axis = Broken::new(&intervals, layout.left + 12.0, layout.end - 38.0);
+    let axis = BrokenAxis::new(&intervals, layout.left + 12.0, layout.end - 38.0);
     let mut drawing = Drawing {
         canvas: Canvas::new(name, width),
         layout,
@@ -152,14 +152,14 @@ fn draw(
         centers: vec![None; finding.operations.len()],
     };
     let lanes = lanes(shown);
-    let texts: Vec<Texts> = lanes.iter().map(|lane| drawing.texts(lane)).collect();
+    let texts: Vec<LaneLabels> = lanes.iter().map(|lane| drawing.texts(lane)).collect();
     let bands = drawing.bands(faults);
     let band_rows = bands.iter().map(|band| band.row + 1).max().unwrap_or(0);
     let changes = drawing.changes(leaders);
     let change_rows = changes.iter().map(|change| change.row + 1).max().unwrap_or(0);
     let faults_bottom = 6.0 + ROW * band_rows as f64;
     let top = faults_bottom + ROW * change_rows as f64;
-    let bottom = top + texts.iter().map(Texts::height).sum::<f64>();
+    let bottom = top + texts.iter().map(LaneLabels::height).sum::<f64>();
     drawing.draw_bands(&bands, bottom);
     drawing.draw_changes(&changes, faults_bottom, bottom);
     let mut y = top;
@@ -200,14 +200,14 @@ fn lanes(operations: &[DrawnOperation]) -> Vec<Lane<'_>> {
 }
 
 /// The texts of a lane, arranged in rows.
-struct Texts {
+struct LaneLabels {
     name_row: f64,
-    labels: Vec<Note>,
-    reasons: Vec<Note>,
+    labels: Vec<BarLabel>,
+    reasons: Vec<BarLabel>,
 }
 
-impl Texts {
-    fn rows(notes: &[Note]) -> f64 {
+impl LaneLabels {
+    fn rows(notes: &[BarLabel]) -> f64 {
         notes.iter().map(|note| note.row + 1).max().unwrap_or(0) as f64
     }
 
@@ -222,7 +222,7 @@ impl Texts {
 }
 
 /// A fault, drawn behind the bars.
-struct Band<'a> {
+struct FaultBand<'a> {
     fault: &'a FaultSummary,
     left: f64,
     right: f64,
@@ -232,7 +232,7 @@ struct Band<'a> {
 }
 
 /// A leader that was first seen during the operations.
-struct Change {
+struct LeaderChange {
     x: f64,
     text_x: f64,
     row: usize,
@@ -245,7 +245,7 @@ struct Drawing<'a> {
     finding: &'a Finding,
     /// The indexes of the operations that are at fault.
     culprits: Vec<usize>,
-    axis: Broken,
+    axis: BrokenAxis,
     /// The position of each operation's number.
     centers: Vec<Option<[f64; 2]>>,
 }
@@ -280,11 +280,11 @@ impl<'a> Drawing<'a> {
     }
 
     /// Arranges the labels and reasons of a lane.
-    fn texts(&self, lane: &Lane<'a>) -> Texts {
+    fn texts(&self, lane: &Lane<'a>) -> LaneLabels {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
-            let note = |text, width, then| Note {
+            let note = |text, width, then| BarLabel {
                 index: *index,
                 x: self.axis.x(operation.invoked_ns),
                 width,
@@ -306,14 +306,14 @@ impl<'a> Drawing<'a> {
                 reasons.extend(lines.into_iter().map(|line| note(line, width, String::new())));
             }
         }
-        Texts {
+        LaneLabels {
             name_row: self.layout.name_row,
             labels: in_rows(labels, self.layout.end),
             reasons: in_rows(reasons, self.layout.end),
         }
     }
 
-    fn bands<'f>(&self, faults: &'f [FaultSummary]) -> Vec<Band<'f>> {
+    fn bands<'f>(&self, faults: &'f [FaultSummary]) -> Vec<FaultBand<'f>> {
         let (from, to) = (self.axis.first_ns(), self.axis.last_ns());
         // Operations without times cannot be related to a fault with a time.
         let active = faults.iter().filter(|fault| {
@@ -338,7 +338,7 @@ impl<'a> Drawing<'a> {
             let text = words::clip(&format!("{name} {when}{unconfirmed}"), self.layout.chars(12.0, false));
             let width = text_width(&text, 12.0, false);
             let text_x = left.min(self.layout.end - width).max(0.0);
-            bands.push(Band {
+            bands.push(FaultBand {
                 fault,
                 left,
                 right: right.max(left + 1.0),
@@ -350,7 +350,7 @@ impl<'a> Drawing<'a> {
         bands
     }
 
-    fn draw_bands(&mut self, bands: &[Band<'_>], bottom: f64) {
+    fn draw_bands(&mut self, bands: &[FaultBand<'_>], bottom: f64) {
         for band in bands {
             let y = 4.0 + ROW * band.row as f64;
             let class = format!("band {}", band.fault.kind.group());
@@ -370,7 +370,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Returns the leader at the start, and all later ones.
-    fn changes(&self, leaders: &[LeaderSpan]) -> Vec<Change> {
+    fn changes(&self, leaders: &[LeaderSpan]) -> Vec<LeaderChange> {
         let (from, to) = (self.axis.first_ns(), self.axis.last_ns());
         let mut rows = Rows::default();
         let mut changes = Vec::new();
@@ -383,7 +383,7 @@ impl<'a> Drawing<'a> {
             let width = text_width(&text, 12.0, false);
             let x = self.start(span.start_ns);
             let text_x = (x + 4.0).min(self.layout.end - width);
-            changes.push(Change {
+            changes.push(LeaderChange {
                 x,
                 text_x,
                 row: rows.take(text_x, width),
@@ -393,7 +393,7 @@ impl<'a> Drawing<'a> {
         changes
     }
 
-    fn draw_changes(&mut self, changes: &[Change], top: f64, bottom: f64) {
+    fn draw_changes(&mut self, changes: &[LeaderChange], top: f64, bottom: f64) {
         for change in changes {
             let y = top + ROW * change.row as f64;
             self.canvas.line("leader", [change.x, y], [change.x, bottom]);
@@ -402,7 +402,7 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts) {
+    fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
         let top = y + texts.bar_top();
         let middle = top + BAR / 2.0;
         let mut nodes: Vec<_> = lane.operations.iter().map(|(_, operation)| operation.node).collect();
@@ -533,7 +533,7 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &Texts) {
+    fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
         let bar_top = y + texts.bar_top();
         for note in &texts.labels {
             let y = bar_top - 5.0 - ROW * note.row as f64;

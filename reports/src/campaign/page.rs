@@ -1,6 +1,6 @@
 //! The page of a campaign (`index.html`): its failures, with links to the reports of their runs. It has no script.
 
-use minijinja::{Value as Page, context};
+use minijinja::{Value as TemplateValue, context};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus};
 use tribunal_history::report::RunOutcome;
 
@@ -16,11 +16,11 @@ const FAILURES_MAX: usize = 200;
 
 /// Returns the page of a campaign.
 pub fn page(summary: &CampaignSummary) -> String {
-    let style = Page::from_safe_string(STYLE.to_owned());
+    let style = TemplateValue::from_safe_string(STYLE.to_owned());
     render(PAGE, context! { style, page => view(summary) })
 }
 
-fn view(summary: &CampaignSummary) -> Page {
+fn view(summary: &CampaignSummary) -> TemplateValue {
     let groups = STATUSES.into_iter().filter_map(|status| group(status, summary));
     let mut chips = vec![
         format!("campaign {}", summary.name),
@@ -43,31 +43,31 @@ fn view(summary: &CampaignSummary) -> Page {
         outcome => words::run_outcome(summary.outcome),
         headline => words::visible(&summary.headline),
         chips,
-        problems => Page::from_iter(summary.problems.iter().map(|problem| words::visible(problem))),
-        groups => Page::from_iter(groups),
-        cases => Page::from_iter(summary.cases.iter().map(case)),
+        problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| words::visible(problem))),
+        groups => TemplateValue::from_iter(groups),
+        cases => TemplateValue::from_iter(summary.cases.iter().map(case)),
     }
 }
 
 /// Returns the failures with a status, if there are any.
-fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<Page> {
+fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateValue> {
     let failures = Some(of_status(summary, status)).filter(|failures| !failures.is_empty())?;
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
         context! {
             id => words::visible(&failure.id),
             sentence => words::visible(&failure.sentence),
             circumstances => words::visible(&circumstances(failure, summary)),
-            examples => Page::from_iter(failure.examples.iter().map(example)),
+            examples => TemplateValue::from_iter(failure.examples.iter().map(example)),
         }
     });
     Some(context! {
         heading => heading(status),
         more => words::left_out(failures.len(), FAILURES_MAX),
-        failures => Page::from_iter(shown),
+        failures => TemplateValue::from_iter(shown),
     })
 }
 
-fn case(case: &CaseSummary) -> Page {
+fn case(case: &CaseSummary) -> TemplateValue {
     context! {
         name => words::visible(&case.name),
         system => words::visible(&case.system),
@@ -79,14 +79,14 @@ fn case(case: &CaseSummary) -> Page {
     }
 }
 
-fn example(run: &FailingRun) -> Page {
+fn example(run: &FailingRun) -> TemplateValue {
     context! {
         case => words::visible(&run.case),
         seed => run.seed,
         sentence => words::visible(&run.sentence),
         command => words::visible(&run.command),
         // An encoded path has no characters with a meaning in HTML.
-        link => run.dir.as_ref().map(|dir| Page::from_safe_string(format!("./{}/report.html", address(dir)))),
+        link => run.dir.as_ref().map(|dir| TemplateValue::from_safe_string(format!("./{}/report.html", address(dir)))),
     }
 }
 

@@ -7,7 +7,7 @@ use tribunal_history::time::is_time;
 use tribunal_history::{Event, Report};
 
 use crate::svg::rows::Rows;
-use crate::svg::scale::{Linear, nice_step};
+use crate::svg::scale::{LinearAxis, nice_step};
 use crate::svg::{Canvas, number, text_width};
 use crate::words;
 
@@ -24,7 +24,7 @@ const FAULTS_MAX: usize = 12;
 /// A picture over time.
 pub(super) struct Chart {
     pub canvas: Canvas,
-    scale: Linear,
+    scale: LinearAxis,
     range_ns: (u64, u64),
     right: f64,
     /// Top and bottom of the named rows.
@@ -36,7 +36,7 @@ impl Chart {
     /// Draws the frame for rows with these names.
     pub fn new(name: &str, width: f64, (from, to): (u64, u64), report: &Report, names: &[String]) -> Self {
         let (to, right) = (to.max(from.saturating_add(1)), width - 8.0);
-        let scale = Linear::new(from, to, LEFT, right);
+        let scale = LinearAxis::new(from, to, LEFT, right);
         let x = |ns: u64| scale.x(ns.clamp(from, to));
         let mut canvas = Canvas::new(name, width);
 

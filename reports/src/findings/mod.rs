@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use minijinja::{Value as Page, context};
+use minijinja::{Value as TemplateValue, context};
 use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
 use crate::svg::{messages, sequence, timeline};
@@ -43,7 +43,7 @@ const TEXT_CHARS_MAX: usize = 4_000;
 
 /// Files of the run that add to a finding.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Extras<'a> {
+pub(crate) struct FindingSources<'a> {
     /// The steps of the model that led to the finding.
     pub trace: Option<&'a Sequence>,
     /// The run directory, which has the messages of a Maelstrom test.
@@ -51,7 +51,7 @@ pub(crate) struct Extras<'a> {
 }
 
 /// A finding, ready for the page.
-pub(crate) struct Presented {
+pub(crate) struct RenderedFinding {
     /// One short line of plain text, for a folded finding.
     pub summary: String,
     /// The explanation as HTML, with all text escaped.
@@ -65,7 +65,7 @@ pub(crate) struct Presented {
 }
 
 /// Explains the finding of `report` with this index.
-pub(crate) fn present(report: &Report, events: &[Event], index: usize, extras: Extras<'_>) -> Presented {
+pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: FindingSources<'_>) -> RenderedFinding {
     let finding = &report.findings[index];
     let name = format!("drawing-{}", index + 1);
     let edges = cycle::edges(finding);
@@ -91,24 +91,24 @@ pub(crate) fn present(report: &Report, events: &[Event], index: usize, extras: E
         sentence => clean(prose::lead(finding)),
         context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
         figure => figure.flatten().map(|figure| context! {
-            html => Page::from_safe_string(figure.html),
+            html => TemplateValue::from_safe_string(figure.html),
             caption => clean(&figure.caption),
         }),
-        edges => Page::from_iter(edges.iter().take(cycle::EDGES_MAX).map(|(_, edge)| context! {
+        edges => TemplateValue::from_iter(edges.iter().take(cycle::EDGES_MAX).map(|(_, edge)| context! {
             from => edge.from,
             to => edge.to,
             kind => clean(&cycle::label(edge)),
             evidence => clean(&edge.evidence),
         })),
-        operations => operations.map(Page::from_safe_string),
+        operations => operations.map(TemplateValue::from_safe_string),
         legend => prose::legend(finding),
         table => finding.picture.as_ref().map(table),
-        messages => messages.map(Page::from_safe_string),
+        messages => messages.map(TemplateValue::from_safe_string),
         footnote => extras.trace.is_none().then(|| clean(&prose::footnote(finding))),
     };
     let culprits = finding.culprits().into_iter().map(|index| &finding.operations[index]);
     let keys = edges.iter().filter_map(|(_, edge)| edge.key.clone());
-    Presented {
+    RenderedFinding {
         summary: clean(&prose::summary(finding)),
         body: crate::html::render(TEMPLATE, data),
         range_ns: range_ns(finding),
@@ -140,7 +140,7 @@ fn range_ns(finding: &Finding) -> (u64, u64) {
     (or_violation(times.first()), or_violation(times.last()))
 }
 
-fn table(state: &Picture) -> Page {
+fn table(state: &Picture) -> TemplateValue {
     let rows = state.members.iter().take(picture::MEMBERS_MAX).map(|member| {
         context! {
             cells => picture::row(member).map(|cell| clean(&cell)),
@@ -151,7 +151,7 @@ fn table(state: &Picture) -> Page {
         caption => clean(&picture::caption(state)),
         heads => picture::HEADS.to_vec(),
         has_entry => state.entry.is_some(),
-        rows => Page::from_iter(rows),
+        rows => TemplateValue::from_iter(rows),
     }
 }
 

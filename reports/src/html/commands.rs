@@ -1,13 +1,13 @@
 //! The commands on the page. Those that need the run directory call it `.`, since it may have been moved.
 
-use minijinja::{Value as Page, context};
+use minijinja::{Value as TemplateValue, context};
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 
 use super::view::clean;
 
 /// Returns the commands, grouped by the directory in which they work.
-pub fn groups(report: &Report) -> Vec<Page> {
+pub fn groups(report: &Report) -> Vec<TemplateValue> {
     let Some(first) = report.commands.first() else {
         return Vec::new();
     };
@@ -34,7 +34,7 @@ pub fn groups(report: &Report) -> Vec<Page> {
 
     let step = |what: &str, command: &str| context! { what, command => clean(command) };
     let steps = steps.into_iter();
-    let steps: Vec<Page> = steps
+    let steps: Vec<TemplateValue> = steps
         .map(|(what, words)| step(what, &format!("{} {words}", program(first))))
         .collect();
     let mut groups = vec![context! {

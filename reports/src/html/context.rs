@@ -10,7 +10,7 @@ use tribunal_history::{DrawnOperation, Event, Finding, Operation, Report, Sequen
 
 use super::logs::Logs;
 use super::{ORIGIN_FILE, lanes, operations};
-use crate::findings::{self, Extras, Presented};
+use crate::findings::{self, FindingSources, RenderedFinding};
 
 /// Maximum number of findings on the page.
 const FINDINGS_MAX: usize = 200;
@@ -31,7 +31,7 @@ const RECORDING_DELAY_NS: u64 = 250_000_000;
 const MARGIN_NS: u64 = 50_000_000;
 
 /// Everything that the page shows.
-pub struct Run<'a> {
+pub struct RunData<'a> {
     pub report: &'a Report,
     pub events: &'a [Event],
     pub operations: Vec<Operation>,
@@ -40,15 +40,15 @@ pub struct Run<'a> {
     /// The lane of each operation.
     pub lanes: Vec<usize>,
     pub lane_count: usize,
-    pub findings: Vec<Context>,
+    pub findings: Vec<FindingContext>,
     pub logs: Logs,
     /// The wall-clock time at which the run's clock started, if it was recorded.
     pub origin: Option<String>,
 }
 
 /// A finding in its run.
-pub struct Context {
-    pub presented: Presented,
+pub struct FindingContext {
+    pub rendered: RenderedFinding,
     pub time_ns: u64,
     /// The range of time that the timeline shows for it.
     pub range_ns: (u64, u64),
@@ -64,7 +64,7 @@ pub struct Context {
     moments_ns: Vec<u64>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> RunData<'a> {
     pub fn new(report: &'a Report, events: &'a [Event], traces: &[Option<Sequence>], dir: Option<&Path>) -> Self {
         let (operations, inconsistency) = match pair(events) {
             Ok(operations) => (operations, None),
@@ -84,8 +84,8 @@ impl<'a> Run<'a> {
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);
-            let presented = findings::present(report, events, index, Extras { trace, dir });
-            run.findings.push(run.context(finding, presented));
+            let rendered = findings::render(report, events, index, FindingSources { trace, dir });
+            run.findings.push(run.context(finding, rendered));
         }
         if let Some(dir) = dir {
             run.read_logs(dir);
@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
             .filter(|index| self.operations[*index].invoked_ns == drawn.invoked_ns)
     }
 
-    /// Like [`Run::find`], but for a transaction that was reduced and repeated on another cluster, returns the
+    /// Like [`RunData::find`], but for a transaction that was reduced and repeated on another cluster, returns the
     /// original: the last one before the violation that has its writes, whose values are unique, or else all its steps.
     fn find_original(&self, drawn: &DrawnOperation, before_ns: u64) -> Option<usize> {
         self.find(drawn).or_else(|| {
@@ -120,17 +120,17 @@ impl<'a> Run<'a> {
         })
     }
 
-    fn context(&self, finding: &Finding, presented: Presented) -> Context {
+    fn context(&self, finding: &Finding, rendered: RenderedFinding) -> FindingContext {
         let found = finding.operations.iter().filter_map(|drawn| {
             let index = self.find_original(drawn, finding.time_ns)?;
             // Only the request at fault is repeated on another cluster.
             let is_repeated = self.find(drawn).is_none();
-            Some((index, is_repeated || presented.guilty.contains(&drawn.invoked)))
+            Some((index, is_repeated || rendered.guilty.contains(&drawn.invoked)))
         });
         let found: Vec<(usize, bool)> = found.collect();
         let operations = found.iter().map(|(index, _)| &self.operations[*index]);
         let times = operations.flat_map(|one| [one.invoked_ns, one.completed_ns.unwrap_or(one.invoked_ns)]);
-        let times = times.chain([finding.time_ns, presented.range_ns.0, presented.range_ns.1]);
+        let times = times.chain([finding.time_ns, rendered.range_ns.0, rendered.range_ns.1]);
         let mut moments_ns: Vec<u64> = times.filter(|ns| is_time(*ns) == is_time(finding.time_ns)).collect();
         // Leadership usually changes between the last correct operation and the violation, or else shortly before.
         let correct = found.iter().filter(|(_, is_guilty)| !is_guilty);
@@ -142,8 +142,8 @@ impl<'a> Run<'a> {
         moments_ns.extend(changes.min_by_key(|ns| (*ns < pivot_ns, ns.abs_diff(pivot_ns))));
         let labels = finding.operations.iter();
         let labels = labels.filter_map(|drawn| Some((self.find(drawn)?, drawn.label.clone())));
-        Context {
-            presented,
+        FindingContext {
+            rendered,
             time_ns: finding.time_ns,
             range_ns: around(moments_ns.iter().copied()),
             operations: found.iter().map(|(index, _)| *index).collect(),

@@ -14,14 +14,14 @@ pub enum Level {
 }
 
 /// A log line without its timestamp and colors. A line in JSON starts with its message.
-pub struct Readable {
+pub struct ShortLine {
     pub level: Level,
     pub text: String,
     /// Length of the message at the start of `text`.
     message_bytes: usize,
 }
 
-impl Readable {
+impl ShortLine {
     pub fn of(line: &str) -> Self {
         let fields = line.starts_with('{').then(|| serde_json::from_str(line).ok());
         fields.flatten().and_then(Self::of_json).unwrap_or_else(|| {
@@ -145,7 +145,7 @@ mod tests {
             ),
             (r#"{"src":"n1"}"#, Level::Other, r#"{"src":"n1"}"#),
         ] {
-            let readable = Readable::of(line);
+            let readable = ShortLine::of(line);
             assert_eq!((readable.level, readable.text.as_str()), (level, text));
         }
     }

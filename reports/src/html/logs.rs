@@ -12,7 +12,7 @@ use std::path::Path;
 use tribunal_history::log::{self, LINE_BYTES_MAX, LogLine, STAMPED_SUFFIX};
 use tribunal_history::{NodeId, Report, file};
 
-use super::log_text::{Level, Readable};
+use super::log_text::{Level, ShortLine};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -86,8 +86,8 @@ impl Logs {
         };
         let faults = report.faults.iter();
         let faults_ns = faults.flat_map(|fault| [fault.start_ns, fault.stop_ns.unwrap_or(fault.start_ns)]);
-        let faults_ns = Moments::new(faults_ns.chain([0]));
-        let findings_ns = Moments::new(findings_ns.iter().copied());
+        let faults_ns = SortedTimes::new(faults_ns.chain([0]));
+        let findings_ns = SortedTimes::new(findings_ns.iter().copied());
         let mut kinds = BTreeMap::new();
         let (mut kept, mut bytes) = (BinaryHeap::new(), 0);
         let names: BTreeSet<&String> = report.files.iter().collect();
@@ -145,7 +145,7 @@ impl Logs {
     /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
     /// notable first.
     pub fn notable(&self, moments_ns: &[u64], period_ns: &RangeInclusive<u64>) -> Vec<usize> {
-        let moments = Moments::new(moments_ns.iter().copied());
+        let moments = SortedTimes::new(moments_ns.iter().copied());
         let mut best: BTreeMap<usize, (f64, usize)> = BTreeMap::new();
         for (index, line) in self.lines.iter().enumerate() {
             let (Some(kind), distance) = (line.kind, moments.distance(line.time_ns)) else {
@@ -174,7 +174,7 @@ impl Logs {
 
 /// Returns how much a line counts, whatever its rarity: errors and changes of leader count more.
 fn weight(line: &str) -> f64 {
-    let readable = Readable::of(line);
+    let readable = ShortLine::of(line);
     let message = readable.message().to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     match readable.level {
@@ -208,9 +208,9 @@ fn lines(node: NodeId, mut reader: BufReader<File>) -> impl Iterator<Item = LogL
 }
 
 /// Points in time, sorted.
-struct Moments(Vec<u64>);
+struct SortedTimes(Vec<u64>);
 
-impl Moments {
+impl SortedTimes {
     fn new(times_ns: impl Iterator<Item = u64>) -> Self {
         let mut times_ns: Vec<u64> = times_ns.collect();
         times_ns.sort_unstable();

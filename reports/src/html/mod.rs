@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use minijinja::{Environment, UndefinedBehavior, Value as Page, context};
+use minijinja::{Environment, UndefinedBehavior, Value as TemplateValue, context};
 use sha2::{Digest as _, Sha256};
 use tribunal_history::{Event, Report, Sequence};
 
@@ -67,7 +67,7 @@ pub(crate) fn page(
     dir: Option<&Path>,
     annotate: Annotate,
 ) -> String {
-    let run = context::Run::new(report, events, traces, dir);
+    let run = context::RunData::new(report, events, traces, dir);
     let styles = [
         STYLE,
         include_str!("timeline.css"),
@@ -76,9 +76,9 @@ pub(crate) fn page(
     ];
     let script = script();
     let data = context! {
-        style => Page::from_safe_string(styles.concat()),
-        script_sha256 => Page::from_safe_string(BASE64_STANDARD.encode(Sha256::digest(&script))),
-        script => Page::from_safe_string(script),
+        style => TemplateValue::from_safe_string(styles.concat()),
+        script_sha256 => TemplateValue::from_safe_string(BASE64_STANDARD.encode(Sha256::digest(&script))),
+        script => TemplateValue::from_safe_string(script),
         page => view::view(&run, timeline::encode(&run, annotate)),
     };
     render(PAGE, data)
@@ -93,7 +93,7 @@ fn script() -> String {
 }
 
 /// Fills a template of ours. Texts are escaped unless they are marked as safe.
-pub(crate) fn render(template: &str, data: Page) -> String {
+pub(crate) fn render(template: &str, data: TemplateValue) -> String {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     // The extension turns escaping on.

@@ -15,8 +15,8 @@ use serde_json::{Value as Json, json};
 use tribunal_history::time::{UNTIMED_NS, is_time};
 use tribunal_history::{Ending, Event, Finding, NodeId, NodeState, Operation, Phase, Report};
 
-use super::context::{Context, Run};
-use super::log_text::Readable;
+use super::context::{FindingContext, RunData};
+use super::log_text::ShortLine;
 use super::operations::{self, Annotation, brief};
 use crate::words;
 
@@ -41,7 +41,7 @@ const VALUE_BYTES: [usize; 2] = [300, 100_000];
 pub type Annotate = fn(&Report, &[Operation]) -> Vec<Annotation>;
 
 /// The timeline's data, as compressed JSON in base64.
-pub struct Encoded {
+pub struct EncodedTimeline {
     pub data: String,
     pub details: String,
     /// Number of operations in it.
@@ -83,7 +83,7 @@ struct Details {
 }
 
 /// Returns the timeline of a run; `None` if nothing happened over time.
-pub fn encode(run: &Run<'_>, annotate: Annotate) -> Option<Encoded> {
+pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> {
     let report = run.report;
     if run.events.is_empty() && report.faults.is_empty() && run.logs.lines.is_empty() {
         return None;
@@ -101,7 +101,7 @@ pub fn encode(run: &Run<'_>, annotate: Annotate) -> Option<Encoded> {
         .flatten()
         .filter(|(_, end)| end.is_none())
         .map(|(key, _)| key.as_str());
-    let of_findings = run.findings.iter().flat_map(|finding| &finding.presented.keys);
+    let of_findings = run.findings.iter().flat_map(|finding| &finding.rendered.keys);
     let keys: BTreeSet<&str> = keys.chain(of_findings.map(String::as_str)).collect();
     let keys: Vec<&str> = keys.into_iter().collect();
 
@@ -152,7 +152,7 @@ pub fn encode(run: &Run<'_>, annotate: Annotate) -> Option<Encoded> {
         operations: details(run, &shown, &annotations),
         lines: raw_lines,
     };
-    Some(Encoded {
+    Some(EncodedTimeline {
         data: compress(&data),
         details: compress(&details),
         operations: shown.len(),
@@ -166,7 +166,7 @@ struct Clock {
 }
 
 impl Clock {
-    fn of(run: &Run<'_>) -> Self {
+    fn of(run: &RunData<'_>) -> Self {
         let is_timed = run.events.first().is_none_or(|event| is_time(event.time_ns()));
         let (report, events) = (run.report, run.events.iter().map(Event::time_ns));
         let times = events.chain(run.logs.lines.last().map(|line| line.time_ns));
@@ -188,7 +188,7 @@ impl Clock {
 }
 
 /// Returns the indexes of the operations on the page, in order.
-fn shown(run: &Run<'_>) -> Vec<usize> {
+fn shown(run: &RunData<'_>) -> Vec<usize> {
     let all = run.operations.len();
     let middle = run.findings.first().and_then(|finding| finding.operations.first());
     let first = middle
@@ -204,10 +204,10 @@ fn shown(run: &Run<'_>) -> Vec<usize> {
 }
 
 /// Returns an annotation for each operation. Those of findings agree with the finding's picture.
-fn annotations(run: &Run<'_>, annotate: Annotate) -> Vec<Annotation> {
+fn annotations(run: &RunData<'_>, annotate: Annotate) -> Vec<Annotation> {
     let mut annotations = annotate(run.report, &run.operations);
     annotations.resize_with(run.operations.len(), Annotation::default);
-    // The first finding has the last word.
+    // In reverse, so that the states of the first finding overwrite those of the others.
     for finding in run.report.findings.iter().take(run.findings.len()).rev() {
         let mut state = brief(&finding.state_before);
         for step in &finding.longest_legal {
@@ -240,7 +240,7 @@ fn key_range(keys: &[&str], (first, end): &operations::Access) -> [usize; 2] {
     }
 }
 
-fn finding(context: &Context, shown: &[usize], keys: &[&str], clock: &Clock) -> Json {
+fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clock) -> Json {
     let on_page = |indexes: &[usize]| -> Vec<usize> {
         let found = indexes.iter().filter_map(|index| shown.binary_search(index).ok());
         found.collect()
@@ -248,9 +248,9 @@ fn finding(context: &Context, shown: &[usize], keys: &[&str], clock: &Clock) -> 
     let labels = context.labels.iter();
     let labels =
         labels.filter_map(|(index, label)| Some((shown.binary_search(index).ok()?, clean(label, LABEL_CHARS_MAX))));
-    let own_keys = context.presented.keys.iter();
+    let own_keys = context.rendered.keys.iter();
     json!({
-        "summary": clean(&context.presented.summary, LABEL_CHARS_MAX),
+        "summary": clean(&context.rendered.summary, LABEL_CHARS_MAX),
         "at": clock.micros(context.time_ns),
         "from": clock.micros(context.range_ns.0),
         "to": clock.micros(context.range_ns.1),
@@ -263,7 +263,7 @@ fn finding(context: &Context, shown: &[usize], keys: &[&str], clock: &Clock) -> 
 }
 
 /// Returns everything but operations, log lines and findings.
-fn lanes(run: &Run<'_>, clock: &Clock) -> Json {
+fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
     let report = run.report;
     let faults = report.faults.iter().take(SPANS_MAX).map(|fault| {
         json!({
@@ -328,10 +328,10 @@ fn lanes(run: &Run<'_>, clock: &Clock) -> Json {
     })
 }
 
-fn lines(run: &Run<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>) {
+fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>) {
     let mut expected: BTreeMap<NodeId, u64> = BTreeMap::new();
     let lines = run.logs.lines.iter().map(|line| {
-        let readable = Readable::of(&line.text);
+        let readable = ShortLine::of(&line.text);
         let omitted = line
             .number
             .saturating_sub(expected.insert(line.node, line.number + 1).unwrap_or(0));
@@ -351,7 +351,7 @@ fn lines(run: &Run<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>) {
     lines.unzip()
 }
 
-fn details(run: &Run<'_>, shown: &[usize], annotations: &[Annotation]) -> Vec<Vec<(&'static str, String)>> {
+fn details(run: &RunData<'_>, shown: &[usize], annotations: &[Annotation]) -> Vec<Vec<(&'static str, String)>> {
     let [shortest, longest] = VALUE_BYTES;
     let of_findings: BTreeSet<&usize> = run.findings.iter().flat_map(|finding| &finding.operations).collect();
     // Each value may use a few times the average of what is left, since most values are short.

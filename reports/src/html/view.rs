@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use minijinja::{Value as Page, context};
+use minijinja::{Value as TemplateValue, context};
 use tribunal_history::log::{STAMPED_SUFFIX, node_of};
 use tribunal_history::report::{FaultSummary, FunctionCounts, RunOutcome};
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
-use super::context::{Context, Run};
-use super::log_text::Readable;
-use super::timeline::Encoded;
+use super::context::{FindingContext, RunData};
+use super::log_text::ShortLine;
+use super::timeline::EncodedTimeline;
 use crate::terminal::REPRODUCE;
 use crate::words;
 
@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_000;
 const MEASUREMENTS: [&str; 2] = ["sensitivity", "network"];
 
 /// Returns the data of the template.
-pub fn view(run: &Run<'_>, timeline: Option<Encoded>) -> Page {
+pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {
     let report = run.report;
     let outcome = words::verdict(report);
     let findings = run.findings.iter().enumerate();
@@ -52,20 +52,20 @@ pub fn view(run: &Run<'_>, timeline: Option<Encoded>) -> Page {
             RunOutcome::Violation => "What went wrong",
             _ => "Why this run did not pass",
         },
-        doubts => Page::from_iter(doubts.map(property)),
-        findings => Page::from_iter(findings.map(|(index, one)| finding(run, index + 1, one))),
+        doubts => TemplateValue::from_iter(doubts.map(property)),
+        findings => TemplateValue::from_iter(findings.map(|(index, one)| finding(run, index + 1, one))),
         findings_more => more(report.findings.len(), run.findings.len(), "finding"),
         timeline => timeline.map(|encoded| context! {
             notes => notes(run, encoded.operations),
             has_logs => !run.logs.lines.is_empty(),
-            data => Page::from_safe_string(encoded.data),
-            details => Page::from_safe_string(encoded.details),
+            data => TemplateValue::from_safe_string(encoded.data),
+            details => TemplateValue::from_safe_string(encoded.details),
         }),
         checks => checks(report),
-        operations => Page::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
-        faults => Page::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
+        operations => TemplateValue::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
+        faults => TemplateValue::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
         faults_more => more(report.faults.len(), ROWS_MAX, "fault"),
-        not_tried => Page::from_iter(report.not_tried.iter().map(|kind| kind.name())),
+        not_tried => TemplateValue::from_iter(report.not_tried.iter().map(|kind| kind.name())),
         commands => super::commands::groups(report),
         files => files(report),
         started => run.origin.as_deref().or(report.run.started.as_deref()).map(clean),
@@ -80,7 +80,7 @@ fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
     Some(format!("report.json has {count}."))
 }
 
-fn chips(run: &Run<'_>) -> Vec<Page> {
+fn chips(run: &RunData<'_>) -> Vec<TemplateValue> {
     let (report, summary) = (run.report, &run.report.run);
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let joined = |parts: &[Option<String>]| Some(parts.iter().flatten().cloned().collect::<Vec<_>>().join(" · "));
@@ -168,7 +168,7 @@ fn faults(report: &Report) -> String {
     }
 }
 
-fn finding(run: &Run<'_>, number: usize, finding: &Context) -> Page {
+fn finding(run: &RunData<'_>, number: usize, finding: &FindingContext) -> TemplateValue {
     let mut listed: Vec<usize> = finding.lines.iter().copied().take(LINES_LISTED_MAX).collect();
     listed.sort_unstable();
     let lines = listed.into_iter().map(|index| {
@@ -177,7 +177,7 @@ fn finding(run: &Run<'_>, number: usize, finding: &Context) -> Page {
             index,
             time => words::moment(line.time_ns),
             node => line.node.to_string(),
-            text => clean(&words::clip(&Readable::of(&line.text).text, 300)),
+            text => clean(&words::clip(&ShortLine::of(&line.text).text, 300)),
         }
     });
     let has_operations = !run.report.findings[number - 1].operations.is_empty();
@@ -196,15 +196,15 @@ fn finding(run: &Run<'_>, number: usize, finding: &Context) -> Page {
     let links = links.filter(|(file, _)| run.report.files.contains(file));
     context! {
         number,
-        summary => clean(&finding.presented.summary),
-        body => Page::from_safe_string(finding.presented.body.clone()),
-        lines => Page::from_iter(lines),
-        links => Page::from_iter(links.map(|(file, text)| context! { text, address => address(&file) })),
+        summary => clean(&finding.rendered.summary),
+        body => TemplateValue::from_safe_string(finding.rendered.body.clone()),
+        lines => TemplateValue::from_iter(lines),
+        links => TemplateValue::from_iter(links.map(|(file, text)| context! { text, address => address(&file) })),
     }
 }
 
 /// Returns sentences about what the timeline lacks.
-fn notes(run: &Run<'_>, shown: usize) -> Vec<String> {
+fn notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
     let (report, logs) = (run.report, &run.logs);
     let all = operation_count(report);
     let operations = match &run.inconsistency {
@@ -258,7 +258,7 @@ fn group(property: &Property) -> Group {
 }
 
 /// Returns the properties in groups, without empty ones.
-fn checks(report: &Report) -> Vec<Page> {
+fn checks(report: &Report) -> Vec<TemplateValue> {
     let groups = [
         (Group::Correctness, "Correctness", "Did the system keep its guarantees?"),
         (Group::Coverage, "Coverage", "Did the run test enough?"),
@@ -266,13 +266,13 @@ fn checks(report: &Report) -> Vec<Page> {
     ];
     let groups = groups.into_iter().filter_map(|(wanted, name, about)| {
         let properties = report.properties.iter().filter(|one| group(one) == wanted);
-        let rows: Vec<Page> = properties.take(ROWS_MAX).map(property).collect();
+        let rows: Vec<TemplateValue> = properties.take(ROWS_MAX).map(property).collect();
         (!rows.is_empty()).then(|| context! { name, about, rows })
     });
     groups.collect()
 }
 
-fn property(property: &Property) -> Page {
+fn property(property: &Property) -> TemplateValue {
     // Further lines quote a log.
     let mut lines = property.detail.lines().map(clean);
     context! {
@@ -294,7 +294,7 @@ fn property(property: &Property) -> Page {
     }
 }
 
-fn function(counts: &FunctionCounts) -> Page {
+fn function(counts: &FunctionCounts) -> TemplateValue {
     let latency = counts
         .latency_us
         .map(|all| all.map(|us| words::duration(us.saturating_mul(1_000))));
@@ -305,7 +305,7 @@ fn function(counts: &FunctionCounts) -> Page {
     }
 }
 
-fn fault(fault: &FaultSummary, report: &Report) -> Page {
+fn fault(fault: &FaultSummary, report: &Report) -> TemplateValue {
     let [from, to] = [fault.start_ns, fault.stop_ns.unwrap_or(report.run.duration_ns)].map(|ns| ns as f64 / 1e9);
     context! {
         name => words::fault(fault),
@@ -319,7 +319,7 @@ fn fault(fault: &FaultSummary, report: &Report) -> Page {
 }
 
 /// Returns the files by directory.
-fn files(report: &Report) -> Vec<Page> {
+fn files(report: &Report) -> Vec<TemplateValue> {
     let mut directories: BTreeMap<(bool, usize, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for file in report.files.iter().filter(|file| *file != "report.html").take(ROWS_MAX) {
         let (directory, name) = file.split_at(file.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
@@ -331,13 +331,13 @@ fn files(report: &Report) -> Vec<Page> {
         let files = files
             .into_iter()
             .map(|(name, file)| context! { text => clean(name), address => address(file) });
-        context! { directory => clean(directory), files => Page::from_iter(files) }
+        context! { directory => clean(directory), files => TemplateValue::from_iter(files) }
     });
     directories.collect()
 }
 
 /// Returns the relative address of a file in the run directory; `None` if the name leads out of it.
-fn address(file: &str) -> Option<Page> {
+fn address(file: &str) -> Option<TemplateValue> {
     let mut address = "./".to_owned();
     for byte in file.bytes() {
         let _ = match byte {
@@ -347,7 +347,7 @@ fn address(file: &str) -> Option<Page> {
         };
     }
     let is_inside = file.split('/').all(|part| part != "..");
-    is_inside.then(|| Page::from_safe_string(address))
+    is_inside.then(|| TemplateValue::from_safe_string(address))
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.

@@ -1,6 +1,6 @@
 //! The list of all runs and campaigns in a runs directory, and its page (`index.html`).
 //!
-//! The directories are the truth: each update scans them, so runs that were deleted disappear and runs that were copied
+//! Each update scans the directories, so runs that were deleted disappear and runs that were copied
 //! in appear. A cache keeps the summary of each report, so an update costs one `stat` for each run that it has seen
 //! before. Updates take a lock on the directory and replace the page atomically, so concurrent runs lose no rows.
 
@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use minijinja::{Value as Page, context};
+use minijinja::{Value as TemplateValue, context};
 use serde::{Deserialize, Serialize};
 use tribunal_history::file::{replace, within};
 use tribunal_history::report::RunOutcome;
@@ -185,7 +185,7 @@ fn page(entries: &[Entry]) -> String {
         context! {
             tone => tone(entry),
             // Percent-encoded, so it needs no escaping.
-            link => Page::from_safe_string(format!("./{}/{}", url_path(entry.path.as_bytes()), entry.page())),
+            link => TemplateValue::from_safe_string(format!("./{}/{}", url_path(entry.path.as_bytes()), entry.page())),
             path => visible(&entry.path),
             started => entry.started(),
             verdict => entry.verdict.as_str(),
@@ -195,12 +195,12 @@ fn page(entries: &[Entry]) -> String {
         }
     };
     let data = context! {
-        marker => Page::from_safe_string(MARKER.to_owned()),
+        marker => TemplateValue::from_safe_string(MARKER.to_owned()),
         all => words::grouped(entries.len() as u64),
         passed => count("pass"),
         failed => count("fail"),
         other => count("other"),
-        rows => Page::from_iter(entries.iter().map(row)),
+        rows => TemplateValue::from_iter(entries.iter().map(row)),
     };
     crate::html::render(include_str!("page.html"), data)
 }

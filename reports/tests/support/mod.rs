@@ -26,7 +26,7 @@ const END_NS: u64 = 36_400 * MS;
 pub fn failing() -> (Report, Vec<Event>) {
     let events = Run::new(11, 1).events(true);
     let finding = stale_read(&events);
-    let mut report = judged(&events, "2026-11-22T06-20-01Z-11", 11);
+    let mut report = checked(&events, "2026-11-22T06-20-01Z-11", 11);
     report.verdict = RunVerdict {
         outcome: RunOutcome::Violation,
         exit_code: 1,
@@ -45,13 +45,13 @@ pub fn failing() -> (Report, Vec<Event>) {
 /// Returns a run in which everything holds.
 pub fn passing() -> (Report, Vec<Event>) {
     let events = Run::new(12, 1).events(false);
-    (judged(&events, "2026-11-22T06-25-44Z-12", 12), events)
+    (checked(&events, "2026-11-22T06-25-44Z-12", 12), events)
 }
 
 /// Returns a passing run with `times` times the operations.
 pub fn busy(times: u64) -> (Report, Vec<Event>) {
     let events = Run::new(13, times).events(false);
-    (judged(&events, "2026-11-22T06-31-08Z-13", 13), events)
+    (checked(&events, "2026-11-22T06-31-08Z-13", 13), events)
 }
 
 /// Returns a run that never started.
@@ -302,7 +302,7 @@ pub fn hostile() -> (Report, Vec<Event>) {
     (report, events)
 }
 
-fn judged(events: &[Event], name: &str, seed: u64) -> Report {
+fn checked(events: &[Event], name: &str, seed: u64) -> Report {
     let operations = pair(events).expect("the sample is a good history");
     let counts = function_counts(&operations);
     let total: u64 = counts.iter().map(tribunal_history::report::FunctionCounts::total).sum();

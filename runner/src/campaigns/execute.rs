@@ -123,11 +123,11 @@ struct Execution<'a> {
     on_run: &'a (dyn Fn(&CampaignRun, RunCounts) + Sync),
     interrupted: &'a Arc<AtomicBool>,
     began: Instant,
-    state: Mutex<State>,
+    state: Mutex<Progress>,
 }
 
 #[derive(Default)]
-struct State {
+struct Progress {
     counts: RunCounts,
     simulated_dirs: usize,
     /// Longest time that a run on processes took besides its phase under faults.
@@ -143,7 +143,7 @@ impl Execution<'_> {
             let began = Instant::now();
             let run = match self.campaign.cases[case].settings.with_seed(seed).test(&registry) {
                 // A shorter run of another case may still fit.
-                Ok(test) if !self.fits(&test) => {
+                Ok(test) if !self.fits_budget(&test) => {
                     lock(&self.state).counts.skipped += 1;
                     continue;
                 }
@@ -170,7 +170,7 @@ impl Execution<'_> {
     }
 
     /// Returns true if a run would end within the budget.
-    fn fits(&self, test: &Test) -> bool {
+    fn fits_budget(&self, test: &Test) -> bool {
         let takes = match test.has_virtual_time() {
             true => Duration::ZERO,
             false => test.time_limit() + lock(&self.state).overhead.unwrap_or(OVERHEAD),
@@ -194,7 +194,7 @@ impl Execution<'_> {
         };
         let outcome = report.verdict.outcome;
         let dir = dir.and_then(|dir| self.keep(outcome, dir));
-        Ok((outcome != RunOutcome::Interrupted).then(|| recorded(&test, report, dir)))
+        Ok((outcome != RunOutcome::Interrupted).then(|| run_record(&test, report, dir)))
     }
 
     /// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
@@ -234,7 +234,7 @@ impl Execution<'_> {
     }
 }
 
-fn recorded(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
+fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
     let nemesis = test.spec.record.flags.get("nemesis").map_or("", String::as_str);
     CampaignRun {
         case: 0,

@@ -52,10 +52,15 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
             .iter()
             .find(|property| property.id == finding.property);
         let class = class.map_or(PropertyClass::Safety, |property| property.class);
-        let parts = [&finding.property, finding.class.name(), shape(finding), &faults];
+        let parts = [
+            &finding.property,
+            finding.class.name(),
+            revealing_operation(finding),
+            &faults,
+        ];
         add(&parts, &finding.property, class, &finding.sentence, true);
     }
-    for property in report.properties.iter().filter(|property| went_wrong(property)) {
+    for property in report.properties.iter().filter(|property| is_failure(property)) {
         if report.findings.iter().any(|finding| finding.property == property.id) {
             continue;
         }
@@ -80,13 +85,13 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
 
 /// Returns true if a failure is named by an invariant of the protocol.
 /// Two such failures are two defects, even if clients see the same.
-pub(super) fn is_of_invariant(id: &str) -> bool {
+pub(super) fn names_invariant(id: &str) -> bool {
     id.split('/').nth(1) == Some(AnomalyClass::BrokenPromise.name())
 }
 
 /// Returns true if a verdict is an error or a failure. Too little coverage is no
 /// failure of the system, and other runs may make up for it.
-fn went_wrong(property: &Property) -> bool {
+fn is_failure(property: &Property) -> bool {
     match property.verdict {
         Outcome::Error => true,
         Outcome::Fail => property.class != PropertyClass::Coverage,
@@ -96,7 +101,7 @@ fn went_wrong(property: &Property) -> bool {
 
 /// Returns the kind of operation that shows a finding: a read, or an
 /// update that took effect on lost state. Empty if no operation shows it.
-fn shape(finding: &Finding) -> &'static str {
+fn revealing_operation(finding: &Finding) -> &'static str {
     let blocked = finding
         .blocked
         .first()

@@ -1,4 +1,4 @@
-//! The folder of a campaign: the plan (`campaign.json`), a line for each
+//! The directory of a campaign: the plan (`campaign.json`), a line for each
 //! completed run (`runs.jsonl`), and the run directories that are kept (`runs/`).
 //!
 //! A line is written when its run has ended, so an interruption loses only the runs that were under way. A torn last
@@ -20,7 +20,7 @@ const PLAN_FILE: &str = "campaign.json";
 /// Name of the file with the completed runs.
 const LOG_FILE: &str = "runs.jsonl";
 
-/// Name of the folder with the run directories that are kept.
+/// Name of the directory with the run directories that are kept.
 pub const RUNS_DIR: &str = "runs";
 
 /// Largest number of shards of a campaign.
@@ -38,61 +38,61 @@ const COUNT_MAX: u64 = 1 << 40;
 /// Largest number of problems that are listed one by one; more would bury the rest.
 const PROBLEMS_MAX: usize = 20;
 
-/// The error that a campaign's folder cannot be used.
+/// The reason why a campaign's directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// The plan has values that no campaign can have.
     #[error("{path} is damaged: {what}", path = path.display())]
     Damaged {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// What is wrong with the plan.
         what: String,
     },
-    /// The folder does not belong to a campaign.
+    /// The directory does not belong to a campaign.
     #[error("{path} is not a campaign directory: {source}", path = path.display())]
     Foreign {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The error of reading the plan.
         source: RecordError,
     },
-    /// The folder contains something else.
+    /// The directory contains something else.
     #[error("{path} is not empty; pass a new directory, or that of a campaign to resume", path = path.display())]
     Taken {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The folder contains another campaign.
+    /// The directory contains another campaign.
     #[error("{path} holds a different campaign ({what}); pass a new directory to --out", path = path.display())]
     Other {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The difference between the campaigns.
         what: String,
     },
-    /// Another process writes to the folder.
+    /// Another process writes to the directory.
     #[error("another process is running the campaign in {path}; wait for it, or pass a new directory to --out", path = path.display())]
     Busy {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The system reported an error.
+    /// A file operation failed.
     #[error("{path}: {source}", path = path.display())]
     System {
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-fn system(path: &Path) -> impl FnOnce(io::Error) -> FolderError {
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> FolderError {
     let path = path.to_owned();
     move |source| FolderError::System { path, source }
 }
 
-/// The folder of a campaign, open for writing.
+/// The directory of a campaign, open for writing.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -100,46 +100,47 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder at `path` for a campaign. If the same campaign was started
+    /// Opens the directory at `path` for a campaign. If the same campaign was started
     /// there before, it continues, with the failures that the new plan accepts.
     ///
     /// # Errors
-    /// If the folder contains something else or cannot be written.
+    /// If the directory contains something else or cannot be written.
     pub fn open(path: &Path, plan: &mut CampaignPlan) -> Result<Self, FolderError> {
-        fs::create_dir_all(path).map_err(system(path))?;
+        fs::create_dir_all(path).map_err(io_error(path))?;
         let name = path.join(PLAN_FILE);
         if name.exists() {
-            let begun = load_plan(path)?;
-            if let Some(what) = difference(&begun, plan).or_else(|| (begun.shard != plan.shard).then(|| shard(&begun)))
+            let existing = load_plan(path)?;
+            if let Some(what) =
+                difference(&existing, plan).or_else(|| (existing.shard != plan.shard).then(|| shard(&existing)))
             {
                 return Err(FolderError::Other {
                     path: path.to_owned(),
                     what,
                 });
             }
-            plan.started = begun.started;
-        } else if fs::read_dir(path).map_err(system(path))?.next().is_some() {
+            plan.started = existing.started;
+        } else if fs::read_dir(path).map_err(io_error(path))?.next().is_some() {
             return Err(FolderError::Taken { path: path.to_owned() });
         }
         for case in &plan.cases {
             let dir = Path::new(RUNS_DIR).join(&case.name);
             if file::is_linked(path, &dir) {
-                return Err(linked(&path.join(dir)));
+                return Err(symlink_error(&path.join(dir)));
             }
         }
         let name = path.join(LOG_FILE);
-        let mut log = file::append(path, LOG_FILE).map_err(system(&name))?;
-        log.try_lock().map_err(|error| not_locked(error, path, &name))?;
-        cut_torn_line(&mut log).map_err(system(&name))?;
+        let mut log = file::append(path, LOG_FILE).map_err(io_error(&name))?;
+        log.try_lock().map_err(|error| lock_error(error, path, &name))?;
+        truncate_torn_line(&mut log).map_err(io_error(&name))?;
         let name = path.join(PLAN_FILE);
-        plan.save(&name).map_err(system(&name))?;
+        plan.save(&name).map_err(io_error(&name))?;
         Ok(Self {
             path: path.to_owned(),
             log,
         })
     }
 
-    /// Returns the path of the folder.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -151,21 +152,21 @@ impl Folder {
     pub fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
         let line = format!("{}\n", run.to_json_line());
         let written = self.log.write_all(line.as_bytes());
-        written.map_err(system(&self.path.join(LOG_FILE)))
+        written.map_err(io_error(&self.path.join(LOG_FILE)))
     }
 }
 
-/// Converts the error of locking the log `name` in the folder
+/// Converts the error of locking the log `name` in the directory
 /// at `path`. Some network volumes do not support locks at all.
-fn not_locked(error: TryLockError, path: &Path, name: &Path) -> FolderError {
+fn lock_error(error: TryLockError, path: &Path, name: &Path) -> FolderError {
     match error {
         TryLockError::WouldBlock => FolderError::Busy { path: path.to_owned() },
-        TryLockError::Error(source) => system(name)(source),
+        TryLockError::Error(source) => io_error(name)(source),
     }
 }
 
-/// Removes a last line without its end.
-fn cut_torn_line(log: &mut File) -> io::Result<()> {
+/// Removes the last line if it has no newline, which means that its write was interrupted.
+fn truncate_torn_line(log: &mut File) -> io::Result<()> {
     let length = log.metadata()?.len();
     let mut kept = length;
     let mut block = [0; 4096];
@@ -183,7 +184,7 @@ fn cut_torn_line(log: &mut File) -> io::Result<()> {
     if kept < length { log.set_len(kept) } else { Ok(()) }
 }
 
-/// Reads the plan of the campaign in the folder at `path`.
+/// Reads the plan of the campaign in the directory at `path`.
 ///
 /// # Errors
 /// If there is no plan, or it cannot be read.
@@ -192,7 +193,7 @@ pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
         path: path.to_owned(),
         source,
     })?;
-    match impossible(&plan) {
+    match invalid_value(&plan) {
         None => Ok(plan),
         Some(what) => Err(FolderError::Damaged {
             path: path.to_owned(),
@@ -201,8 +202,8 @@ pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
     }
 }
 
-/// Describes values that no campaign of ours has: names that are not those of folders, and numbers beyond the limits.
-fn impossible(plan: &CampaignPlan) -> Option<String> {
+/// Describes values that no campaign of ours has: names that are not those of directories, and numbers beyond the limits.
+fn invalid_value(plan: &CampaignPlan) -> Option<String> {
     let Shard { number, of } = plan.shard;
     let runs = plan
         .cases
@@ -249,7 +250,7 @@ fn shard(plan: &CampaignPlan) -> String {
     format!("it is shard {}/{}", plan.shard.number, plan.shard.of)
 }
 
-/// Calls `each` with every run that is recorded in the folder
+/// Calls `each` with every run that is recorded in the directory
 /// at `path`, and returns what is wrong with the other lines.
 ///
 /// # Errors
@@ -257,13 +258,13 @@ fn shard(plan: &CampaignPlan) -> String {
 pub fn visit(path: &Path, plan: &CampaignPlan, mut each: impl FnMut(CampaignRun)) -> Result<Vec<String>, FolderError> {
     let name = path.join(LOG_FILE);
     let log = file::within(path, LOG_FILE).and_then(|_| File::open(&name));
-    let mut reader = BufReader::new(log.map_err(system(&name))?);
+    let mut reader = BufReader::new(log.map_err(io_error(&name))?);
     let mut problems = Vec::new();
     let mut line = Vec::new();
     for number in 1_u64.. {
         line.clear();
         let length = (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-        if length.map_err(system(&name))? == 0 {
+        if length.map_err(io_error(&name))? == 0 {
             break;
         }
         let read = match line.strip_suffix(b"\n") {
@@ -288,14 +289,28 @@ pub fn visit(path: &Path, plan: &CampaignPlan, mut each: impl FnMut(CampaignRun)
     Ok(problems)
 }
 
-fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
-    let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
-    let run = CampaignRun::from_json(text).map_err(|error| error.to_string())?;
+/// The reason why a line of the log is not a valid result.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRun {
+    #[error(transparent)]
+    Encoding(#[from] std::str::Utf8Error),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("this run does not belong to the campaign")]
+    NotPlanned,
+    #[error("its operation count or duration is impossibly large")]
+    TooLarge,
+    #[error("its run directory is outside the campaign directory")]
+    OutsideDirectory,
+}
+
+fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun> {
+    let run = CampaignRun::from_json(std::str::from_utf8(line)?)?;
     if !contains(plan, (run.case, run.seed)) {
-        return Err("this run does not belong to the campaign".to_owned());
+        return Err(InvalidRun::NotPlanned);
     }
     if run.ok.max(run.took_ms) > COUNT_MAX {
-        return Err("its operation count or duration is impossibly large".to_owned());
+        return Err(InvalidRun::TooLarge);
     }
     let stays_inside = |dir: &String| {
         Path::new(dir)
@@ -303,12 +318,12 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
             .all(|part| matches!(part, Component::Normal(_)))
     };
     if !run.dir.iter().all(stays_inside) {
-        return Err("its run directory is outside the campaign directory".to_owned());
+        return Err(InvalidRun::OutsideDirectory);
     }
     Ok(run)
 }
 
-/// Copies the run directory `dir` from one campaign's folder into another's. Files are hard-linked where possible,
+/// Copies the run directory `dir` from one campaign's directory into another's. Files are hard-linked where possible,
 /// since they do not change any more; symbolic links are left out.
 ///
 /// # Errors
@@ -316,12 +331,12 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, String> {
 pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     for folder in [from, to] {
         if file::is_linked(folder, Path::new(dir)) {
-            return Err(linked(&folder.join(dir)));
+            return Err(symlink_error(&folder.join(dir)));
         }
     }
     let to = to.join(dir);
     let above = to.parent().unwrap_or(&to);
-    fs::create_dir_all(above).map_err(system(above))?;
+    fs::create_dir_all(above).map_err(io_error(above))?;
     copy(&from.join(dir), &to)
 }
 
@@ -331,32 +346,32 @@ pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
 /// If the directory does not exist or cannot be written.
 #[deprecated(note = "use `copy_run`, which stays inside of the campaigns' folders")]
 pub fn bring(from: &Path, to: &Path) -> Result<(), FolderError> {
-    fs::create_dir_all(to).map_err(system(to))?;
-    copy(from, &fs::canonicalize(to).map_err(system(to))?)
+    fs::create_dir_all(to).map_err(io_error(to))?;
+    copy(from, &fs::canonicalize(to).map_err(io_error(to))?)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
     match file::create_dir(to) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(system(to)(error)),
-        Err(_) if to.is_symlink() => return Err(linked(to)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(io_error(to)(error)),
+        Err(_) if to.is_symlink() => return Err(symlink_error(to)),
         _ => {}
     }
-    for entry in fs::read_dir(from).map_err(system(from))? {
-        let entry = entry.map_err(system(from))?;
+    for entry in fs::read_dir(from).map_err(io_error(from))? {
+        let entry = entry.map_err(io_error(from))?;
         let (source, target) = (entry.path(), to.join(entry.file_name()));
-        let kind = entry.file_type().map_err(system(&source))?;
+        let kind = entry.file_type().map_err(io_error(&source))?;
         if kind.is_dir() {
             copy(&source, &target)?;
         } else if kind.is_file() && fs::hard_link(&source, &target).is_err() {
             let copied = File::open(&source).and_then(|mut from| io::copy(&mut from, &mut file::create(&target)?));
-            copied.map_err(system(&target))?;
+            copied.map_err(io_error(&target))?;
         }
     }
     Ok(())
 }
 
-fn linked(path: &Path) -> FolderError {
-    system(path)(io::Error::other(
+fn symlink_error(path: &Path) -> FolderError {
+    io_error(path)(io::Error::other(
         "its path contains a symbolic link, which could leave the campaign directory; replace the link with a copy",
     ))
 }
@@ -432,7 +447,7 @@ mod tests {
     #[test]
     fn a_volume_without_locks_is_not_taken_for_another_process() {
         let paths = [Path::new("out"), Path::new("out/runs.jsonl")];
-        let why = |error| not_locked(error, paths[0], paths[1]);
+        let why = |error| lock_error(error, paths[0], paths[1]);
         assert!(matches!(why(TryLockError::WouldBlock), FolderError::Busy { .. }));
         let error = why(TryLockError::Error(io::ErrorKind::Unsupported.into())).to_string();
         assert!(error.starts_with("out/runs.jsonl: unsupported"), "{error}");

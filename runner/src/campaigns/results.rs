@@ -8,7 +8,7 @@ use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, Sha
 
 use super::cases::{Planned, runs};
 use super::folder::{self, Folder, FolderError, difference, load_plan};
-use super::summary::{Against, Tally};
+use super::summary::{Comparison, Tally};
 
 /// The directory with the results of a campaign. No other process can write to it while this exists.
 #[derive(Debug)]
@@ -97,11 +97,11 @@ impl Results {
     ///
     /// # Errors
     /// Returns an error if the results cannot be read or the reports cannot be written.
-    pub fn summarize(&self, against: &Against<'_>, interrupted: bool) -> anyhow::Result<CampaignSummary> {
+    pub fn summarize(&self, comparison: &Comparison<'_>, interrupted: bool) -> anyhow::Result<CampaignSummary> {
         let path = self.path();
         let mut tally = Tally::new(&self.plan);
         let damaged = folder::visit(path, &self.plan, |run| tally.add(&run))?;
-        let summary = tally.finish(against, [self.problems.clone(), damaged].concat(), interrupted);
+        let summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
         tribunal_reports::campaign::write(path, &summary)
             .with_context(|| format!("cannot write the report in {}", path.display()))?;
         Ok(summary)

@@ -1,7 +1,7 @@
 //! The summary of a campaign: its results, and which of its failures are new.
 //!
 //! Runs are added one by one and not kept. A failure counts unless it is accepted or, if only new ones are asked for,
-//! was in an earlier campaign. Coverage is judged over all runs of a case, since one run may reach what another did
+//! was in an earlier campaign. Coverage is evaluated over all runs of a case, since one run may reach what another did
 //! not. A shard leaves that to the merged campaign.
 
 use std::cmp::Reverse;
@@ -14,7 +14,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::failure;
 
-use super::failure::is_of_invariant;
+use super::failure::names_invariant;
 use crate::outcome::{ExitPolicy, outcome};
 use crate::verdict::{counted, grouped, property};
 
@@ -26,12 +26,12 @@ const EXAMPLES_MAX: usize = 3;
 pub struct Tally<'p> {
     plan: &'p CampaignPlan,
     cases: Vec<CaseSummary>,
-    failures: BTreeMap<Key, Seen>,
+    failures: BTreeMap<FailureKey, TrackedFailure>,
 }
 
 /// A failure, and the runs that it was seen in.
 #[derive(Clone, Debug)]
-struct Seen {
+struct TrackedFailure {
     failure: SeenFailure,
     /// The class of the property that it violates.
     class: PropertyClass,
@@ -44,9 +44,9 @@ struct Seen {
 }
 
 /// The system in which a failure occurred, and the failure's id.
-type Key = (String, String);
+type FailureKey = (String, String);
 
-impl Seen {
+impl TrackedFailure {
     fn new(class: PropertyClass, failure: SeenFailure) -> Self {
         Self {
             failure,
@@ -58,9 +58,9 @@ impl Seen {
     }
 }
 
-/// The baseline of a campaign, and the rules by which it is judged.
+/// The baseline of a campaign, and the rules that decide which failures count.
 #[derive(Clone, Debug)]
-pub struct Against<'a> {
+pub struct Comparison<'a> {
     /// The summary of an earlier campaign.
     pub baseline: Option<&'a CampaignSummary>,
     /// True if failures in the baseline do not count.
@@ -70,6 +70,9 @@ pub struct Against<'a> {
     /// The policy for the exit code.
     pub policy: &'a ExitPolicy,
 }
+
+#[doc(hidden)]
+pub use Comparison as Against;
 
 impl<'p> Tally<'p> {
     /// Creates a tally without runs.
@@ -129,7 +132,7 @@ impl<'p> Tally<'p> {
         let case = &self.cases[run.case].name;
         let seen = self.failures.entry((system.to_owned(), failure.id.clone()));
         let seen = seen.or_insert_with(|| {
-            Seen::new(
+            TrackedFailure::new(
                 failure.class,
                 SeenFailure {
                     id: failure.id.clone(),
@@ -161,16 +164,16 @@ impl<'p> Tally<'p> {
         }
     }
 
-    /// Judges the campaign. `problems` describes the results that are missing or could not be read.
-    pub fn finish(mut self, against: &Against<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
+    /// Returns the summary of the campaign. `problems` describes the results that are missing or could not be read.
+    pub fn finish(mut self, comparison: &Comparison<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
-        let failures = self.compare(against, runs < planned);
+        let failures = self.compare(comparison, runs < planned);
         let counting = failures.iter().filter(|seen| seen.failure.counts);
-        let mut judged: Vec<Property> = counting.map(|seen| verdict(seen.class, Outcome::Fail)).collect();
-        let counting = judged.len();
+        let mut verdicts: Vec<Property> = counting.map(|seen| verdict(seen.class, Outcome::Fail)).collect();
+        let counting = verdicts.len();
         let failures: Vec<SeenFailure> = failures.into_iter().map(|seen| seen.failure).collect();
-        judged.extend(problems.iter().map(|_| verdict(PropertyClass::Harness, Outcome::Error)));
+        verdicts.extend(problems.iter().map(|_| verdict(PropertyClass::Harness, Outcome::Error)));
         let is_whole = self.plan.shard.of == 1;
         let rest = self.cases.iter().flat_map(|case| &case.properties);
         let rest = rest.filter(|property| match property.verdict {
@@ -178,15 +181,15 @@ impl<'p> Tally<'p> {
             Outcome::Fail => is_whole && property.class == PropertyClass::Coverage,
             Outcome::Pass | Outcome::Vacuous | Outcome::Error => false,
         });
-        judged.extend(rest.cloned());
+        verdicts.extend(rest.cloned());
         for case in &mut self.cases {
             case.properties.sort_by(|one, other| one.id.cmp(&other.id));
         }
         if runs == 0 && planned > 0 {
-            judged.push(verdict(PropertyClass::Coverage, Outcome::Fail));
+            verdicts.push(verdict(PropertyClass::Coverage, Outcome::Fail));
         }
-        let outcome = outcome(&judged, interrupted);
-        let mut headline = self.headline(outcome, &failures, &judged, (runs, planned));
+        let outcome = outcome(&verdicts, interrupted);
+        let mut headline = self.headline(outcome, &failures, &verdicts, (runs, planned));
         if counting == 0 && !problems.is_empty() {
             headline = format!("{}; {headline}", problems[0]);
         }
@@ -197,12 +200,12 @@ impl<'p> Tally<'p> {
             started: self.plan.started.clone(),
             outcome,
             exit_code: if interrupted {
-                against.policy.code_interrupted(outcome)
+                comparison.policy.code_interrupted(outcome)
             } else {
-                against.policy.code(outcome)
+                comparison.policy.code(outcome)
             },
             headline,
-            baseline: against.baseline.map(|baseline| baseline.started.clone()),
+            baseline: comparison.baseline.map(|baseline| baseline.started.clone()),
             failures,
             cases: self.cases,
             problems,
@@ -211,9 +214,9 @@ impl<'p> Tally<'p> {
 
     /// Returns the failures of this campaign and of the baseline: new, known, accepted, and gone ones, in this order.
     /// No failure is gone while runs are missing.
-    fn compare(&mut self, against: &Against<'_>, is_unfinished: bool) -> Vec<Seen> {
+    fn compare(&mut self, comparison: &Comparison<'_>, is_unfinished: bool) -> Vec<TrackedFailure> {
         let mut failures = std::mem::take(&mut self.failures);
-        for before in against.baseline.iter().flat_map(|baseline| &baseline.failures) {
+        for before in comparison.baseline.iter().flat_map(|baseline| &baseline.failures) {
             let key = (before.system.clone(), before.id.clone());
             let seen = failures.entry(key).or_insert_with(|| {
                 let is_gone = before.status == FailureStatus::Gone || !is_unfinished;
@@ -229,7 +232,7 @@ impl<'p> Tally<'p> {
                     accepted: None,
                     ..before.clone()
                 };
-                Seen::new(PropertyClass::Safety, failure)
+                TrackedFailure::new(PropertyClass::Safety, failure)
             });
             seen.was_symptom = before.status == FailureStatus::Follows;
             if seen.failure.runs > 0 {
@@ -237,18 +240,21 @@ impl<'p> Tally<'p> {
                 seen.failure.first_seen.clone_from(&before.first_seen);
             }
         }
-        for Seen { failure, .. } in failures.values_mut().filter(|seen| seen.failure.runs > 0) {
-            let fitting = self.plan.accepted.iter().filter(|accepted| fits(accepted, failure));
+        for TrackedFailure { failure, .. } in failures.values_mut().filter(|seen| seen.failure.runs > 0) {
+            let matching = self.plan.accepted.iter().filter(|accepted| accepts(accepted, failure));
             // If several match, the one that lasts longest; days in ISO 8601 sort as text.
-            let accepted = fitting.max_by(|one, other| one.until.cmp(&other.until)).cloned();
-            if accepted.iter().any(|accepted| accepted.until.as_str() >= against.today) {
+            let accepted = matching.max_by(|one, other| one.until.cmp(&other.until)).cloned();
+            if accepted
+                .iter()
+                .any(|accepted| accepted.until.as_str() >= comparison.today)
+            {
                 failure.status = FailureStatus::Accepted;
             }
             failure.accepted = accepted;
         }
         // An accepted failure does not hide those that follow it.
-        let is_accepted = |(_, seen): &(&Key, &Seen)| seen.failure.status == FailureStatus::Accepted;
-        let accepted: BTreeSet<Key> = failures
+        let is_accepted = |(_, seen): &(&FailureKey, &TrackedFailure)| seen.failure.status == FailureStatus::Accepted;
+        let accepted: BTreeSet<FailureKey> = failures
             .iter()
             .filter(is_accepted)
             .map(|(key, _)| key.clone())
@@ -268,11 +274,11 @@ impl<'p> Tally<'p> {
             }
             seen.failure.counts = match seen.failure.status {
                 FailureStatus::New => true,
-                FailureStatus::Known => !against.only_new,
+                FailureStatus::Known => !comparison.only_new,
                 FailureStatus::Follows | FailureStatus::Accepted | FailureStatus::Gone => false,
             };
         }
-        let mut failures: Vec<Seen> = failures.into_values().collect();
+        let mut failures: Vec<TrackedFailure> = failures.into_values().collect();
         failures.sort_by_key(|seen| (seen.failure.status, Reverse(seen.failure.runs)));
         failures
     }
@@ -281,7 +287,7 @@ impl<'p> Tally<'p> {
         &self,
         outcome: RunOutcome,
         failures: &[SeenFailure],
-        judged: &[Property],
+        verdicts: &[Property],
         (runs, planned): (u64, u64),
     ) -> String {
         let of = if runs == planned {
@@ -314,7 +320,7 @@ impl<'p> Tally<'p> {
                 RunOutcome::InsufficientCoverage => property.verdict == Outcome::Fail && !property.title.is_empty(),
                 _ => false,
             };
-            parts.push(match judged.iter().find(wanted) {
+            parts.push(match verdicts.iter().find(wanted) {
                 Some(property) => failure(property),
                 None if runs == 0 => "nothing was run".to_owned(),
                 None => {
@@ -329,17 +335,17 @@ impl<'p> Tally<'p> {
 
 /// Returns the failures that are symptoms of a clearer one although they occurred alone in some run: failures linked by
 /// runs with several of them are taken for one failure. A new failure is never taken for a symptom of a known one.
-fn symptoms(failures: &BTreeMap<Key, Seen>) -> BTreeSet<Key> {
+fn symptoms(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<FailureKey> {
     let mut symptoms = BTreeSet::new();
     for status in [FailureStatus::New, FailureStatus::Known] {
-        let is_open = |key: &Key| {
+        let is_open = |key: &FailureKey| {
             let seen = failures.get(key).map(|seen| &seen.failure);
             seen.is_some_and(|failure| failure.status == status && failure.runs > 0)
         };
-        let mut groups: Vec<BTreeSet<Key>> = Vec::new();
+        let mut groups: Vec<BTreeSet<FailureKey>> = Vec::new();
         for (key, seen) in failures.iter().filter(|(key, _)| is_open(key)) {
             let clearer = seen.clearer.iter().map(|id| (key.0.clone(), id.clone()));
-            let mut group: BTreeSet<Key> = clearer.filter(is_open).chain([key.clone()]).collect();
+            let mut group: BTreeSet<FailureKey> = clearer.filter(is_open).chain([key.clone()]).collect();
             let linked = groups.extract_if(.., |other| !other.is_disjoint(&group));
             for linked in linked.collect::<Vec<_>>() {
                 group.extend(linked);
@@ -351,7 +357,7 @@ fn symptoms(failures: &BTreeMap<Key, Seen>) -> BTreeSet<Key> {
                 let seen = &failures[*key];
                 (!seen.clearer.is_empty(), Reverse(seen.failure.runs))
             });
-            let is_own = |key: &Key| is_of_invariant(&key.1) && failures[key].is_clearest;
+            let is_own = |key: &FailureKey| names_invariant(&key.1) && failures[key].is_clearest;
             let others = group.iter().filter(|key| Some(*key) != clearest && !is_own(key));
             symptoms.extend(others.cloned());
         }
@@ -366,7 +372,7 @@ pub fn system_of(flags: &[String]) -> &str {
 }
 
 /// Returns true if an acceptance matches a failure: by its whole id, or by a prefix up to a slash.
-fn fits(accepted: &Accepted, failure: &SeenFailure) -> bool {
+fn accepts(accepted: &Accepted, failure: &SeenFailure) -> bool {
     let rest = failure.id.strip_prefix(accepted.failure.as_str());
     let is_named = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     is_named && accepted.system.as_ref().is_none_or(|system| *system == failure.system)
@@ -466,13 +472,13 @@ mod tests {
     fn summary(plan: &CampaignPlan, runs: &[CampaignRun], baseline: Option<&CampaignSummary>) -> CampaignSummary {
         let mut tally = Tally::new(plan);
         runs.iter().for_each(|run| tally.add(run));
-        let against = Against {
+        let comparison = Comparison {
             baseline,
             only_new: false,
             today: "2026-12-21",
             policy: &ExitPolicy::default(),
         };
-        tally.finish(&against, Vec::new(), false)
+        tally.finish(&comparison, Vec::new(), false)
     }
 
     fn reported(summary: &CampaignSummary) -> Vec<(&str, FailureStatus, u64)> {
@@ -483,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn new_is_distinguished_from_known_and_what_is_gone_is_remembered() {
+    fn failures_are_new_known_or_gone() {
         use FailureStatus::{Gone, Known, New};
         let plan = plan(&[]);
         let first = summary(
@@ -544,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_run_yet_is_not_gone() {
+    fn no_failure_is_gone_while_runs_are_missing() {
         let plan = plan(&[]);
         let first = summary(&plan, &[run(1, &["a"], Outcome::Pass)], None);
         let unfinished = summary(&plan, &[run(2, &[], Outcome::Pass)], Some(&first));
@@ -562,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_follows_is_no_news_of_its_own() {
+    fn a_symptom_is_not_a_new_failure() {
         let second = |seed| {
             let mut run = run(seed, &["a", "b"], Outcome::Pass);
             run.failures[1].after = Some("a".to_owned());
@@ -592,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_accepted_counts_again_when_its_day_is_over() {
+    fn an_accepted_failure_counts_again_after_its_date() {
         let runs = [run(1, &["linearizable/stale-read/x"], Outcome::Pass)];
         let until = |day| summary(&plan(&[("linearizable/stale-read", day)]), &runs, None);
         let accepted = until("2026-12-21");
@@ -604,7 +610,7 @@ mod tests {
         assert_eq!((over.exit_code, over.failures[0].status), (1, FailureStatus::New));
         assert!(over.failures[0].accepted.is_some(), "the report says that it was");
         let other = summary(&plan(&[("linearizable/stale", "2027-01-01")]), &runs, None);
-        assert_eq!(other.exit_code, 1, "half a word names nothing");
+        assert_eq!(other.exit_code, 1, "a prefix must end at a slash");
     }
 
     /// A Kubernetes pod that exits with 0 has completed its index, and is not started again.
@@ -612,7 +618,7 @@ mod tests {
     fn an_interrupted_shard_never_looks_complete() {
         let mut plan = plan(&[]);
         plan.shard = Shard { number: 1, of: 4 };
-        let against = Against {
+        let comparison = Comparison {
             baseline: None,
             only_new: false,
             today: "2026-12-21",
@@ -624,13 +630,13 @@ mod tests {
         let code = |is_interrupted| {
             let mut tally = Tally::new(&plan);
             tally.add(&run(1, &["a"], Outcome::Pass));
-            tally.finish(&against, Vec::new(), is_interrupted).exit_code
+            tally.finish(&comparison, Vec::new(), is_interrupted).exit_code
         };
         assert_eq!([false, true].map(code), [0, 130]);
     }
 
     #[test]
-    fn what_one_run_did_not_reach_another_may_have() {
+    fn coverage_is_met_if_any_run_of_a_case_meets_it() {
         let plan = plan(&[]);
         let [poor, good] = [Outcome::Fail, Outcome::Pass].map(|coverage| run(1, &[], coverage));
         assert_eq!(summary(&plan, &[poor.clone(), good], None).outcome, RunOutcome::Pass);
@@ -646,7 +652,7 @@ mod tests {
         assert_eq!(
             summary(&part, &[poor], None).outcome,
             RunOutcome::Pass,
-            "the whole will tell"
+            "the merged campaign evaluates coverage"
         );
         assert_eq!(summary(&plan, &[], None).outcome, RunOutcome::InsufficientCoverage);
     }

@@ -13,7 +13,7 @@ use crate::cli::exit::{Exit, Fatal, usage};
 use crate::cli::{output, terminal};
 use tribunal_runner::campaigns::Results;
 use tribunal_runner::campaigns::folder::FolderError;
-use tribunal_runner::campaigns::summary::Against;
+use tribunal_runner::campaigns::summary::Comparison;
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::run_dir::RunDir;
 
@@ -85,7 +85,7 @@ impl FinishArgs {
 
     /// Writes the reports beside the results, prints the summary, and returns the exit code.
     pub fn finish(&self, results: &Results, baseline: Option<&CampaignSummary>, is_interrupted: bool) -> Exit {
-        let against = Against {
+        let comparison = Comparison {
             baseline,
             only_new: self.only_new,
             today: &jiff::Timestamp::now().strftime("%Y-%m-%d").to_string(),
@@ -94,7 +94,7 @@ impl FinishArgs {
                 expect_fail: false,
             },
         };
-        let summary = results.summarize(&against, is_interrupted)?;
+        let summary = results.summarize(&comparison, is_interrupted)?;
         // Shards leave the annotations to the merge, so that they appear once.
         if results.plan().shard.of == 1 {
             on_github(&summary);
