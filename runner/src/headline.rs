@@ -1,18 +1,36 @@
 //! Orders the findings of a run, and says in one line what the first one shows.
 
-use tribunal_checker::{Consistency, ConsistencyModel};
+use tribunal_checker::{Consistency, ConsistencyModel, durability};
 use tribunal_history::{AnomalyClass, Finding};
 
 /// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
-/// that clients saw. Findings with operations follow in the checker's order, which is the simplest first.
+/// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
+/// except for lost writes and updates that follow from another finding.
 pub(crate) fn cause_first(findings: &mut [Finding]) {
     let seen_by_clients = findings.iter().filter(|finding| !finding.operations.is_empty());
     let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
+    let is_of_transactions = |finding: &&Finding| {
+        Consistency::OF_TRANSACTIONS
+            .iter()
+            .any(|model| ConsistencyModel::named(&finding.property) == Some((*model).into()))
+    };
+    let first_anomaly_ns = findings
+        .iter()
+        .filter(is_of_transactions)
+        .map(|finding| finding.time_ns)
+        .min();
+    // An update under a lock is lost because two clients held it, and the final reads only confirm an earlier anomaly.
+    let is_symptom = |finding: &Finding| match finding.property.as_str() {
+        "lock" => finding.class == AnomalyClass::LostUpdate,
+        durability::ID => first_anomaly_ns.is_some_and(|ns| ns < finding.time_ns),
+        _ => false,
+    };
     findings.sort_by_key(|finding| match (finding.operations.is_empty(), finding.class) {
         (true, AnomalyClass::BrokenPromise) if first_seen_ns.is_none_or(|ns| finding.time_ns <= ns) => 0,
+        (false, _) if is_symptom(finding) => 2,
         (false, _) => 1,
-        (true, AnomalyClass::BrokenPromise) => 2,
-        (true, _) => 3,
+        (true, AnomalyClass::BrokenPromise) => 3,
+        (true, _) => 4,
     });
 }
 
@@ -65,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invariant_leads_only_if_it_was_violated_before_clients_noticed() {
+    fn a_cause_leads_only_if_it_precedes_its_symptom() {
         let invocation = Event::Invoke(Invocation {
             seq: Seq(0),
             time_ns: 0,
@@ -81,11 +99,25 @@ mod tests {
             finding("symptom", AnomalyClass::LostWrite, 37),
             finding("cause", AnomalyClass::BrokenPromise, 7),
         ];
-        findings[2].operations.push(read);
+        findings[2].operations.push(read.clone());
         cause_first(&mut findings);
         assert_eq!(
             findings.map(|one| one.property),
             ["cause", "symptom", "late", "diverged"]
         );
+
+        use AnomalyClass::{G0, LostUpdate, LostWrite, WrongAnswer};
+        for (one, other, expected) in [
+            (("lock", LostUpdate, 1), ("lock", WrongAnswer, 2), WrongAnswer),
+            (("durability", LostWrite, 9), ("serializable", G0, 2), G0),
+            (("durability", LostWrite, 1), ("serializable", G0, 2), LostWrite),
+        ] {
+            let mut findings = [one, other].map(|(property, class, time_ns)| Finding {
+                operations: vec![read.clone()],
+                ..finding(property, class, time_ns)
+            });
+            cause_first(&mut findings);
+            assert_eq!(findings[0].class, expected);
+        }
     }
 }

@@ -61,7 +61,7 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             match fate {
                 Fate::Lost => {
                     let lineage = match branch.as_slice() {
-                        [old] => format!(" The value {old} is older than {new}."),
+                        [old] => format!(" The value {old} was written before {new}."),
                         _ => lineage,
                     };
                     format!(
