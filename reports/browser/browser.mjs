@@ -37,13 +37,56 @@ export async function settle(page) {
 }
 
 /**
+ * Returns what is wrong with the timeline's layout: marked operations and panes that are not entirely visible, and
+ * labels that overlap the bar of another operation or another label.
+ */
+export function layoutProblems(page) {
+  return page.evaluate(() => {
+    const box = (selector) => document.querySelector(selector).getBoundingClientRect();
+    const all = (selector) =>
+      Array.from(document.querySelectorAll(selector), (element) => {
+        const { left, top, right, bottom } = element.getBoundingClientRect();
+        return { left, top, right, bottom, seq: element.dataset.seq, name: element.textContent || element.id };
+      });
+    const problems = [];
+    const expectWithin = (one, top, bottom) => {
+      if (one.top >= top && one.bottom <= bottom && one.left >= 0 && one.right <= innerWidth) return;
+      problems.push(`not visible: ${one.name.slice(0, 40) || `operation ${one.seq}`}`);
+    };
+    for (const one of all("#chart, #list, #details:not([hidden])")) expectWithin(one, box("nav").bottom, innerHeight);
+    for (const one of all("#clients .marked")) expectWithin(one, box("#cluster").bottom, box("#chart").bottom);
+
+    const bars = all("#clients rect.bar");
+    const origin = box("#clients");
+    for (const path of document.querySelectorAll("#clients path.bar")) {
+      for (const match of path.getAttribute("d").matchAll(/M([\d.]+) ([\d.]+)h([\d.]+)v([\d.]+)/g)) {
+        const [x, y, width, height] = match.slice(1).map(Number);
+        const [left, top] = [origin.left + x, origin.top + y];
+        bars.push({ left, top, right: left + width, bottom: top + height });
+      }
+    }
+    const labels = all("#clients .label");
+    for (const label of labels) {
+      // The box of a text has about a pixel of space above and below its letters.
+      const overlaps = (one) =>
+        one.left < label.right && label.left < one.right && one.top < label.bottom - 1 && label.top + 1 < one.bottom;
+      const isCovering = [...bars, ...labels].some((one) => one.seq !== label.seq && overlaps(one));
+      if (isCovering) problems.push(`overlaps another operation: ${label.name}`);
+    }
+    return problems;
+  });
+}
+
+/**
  * Returns the texts whose contrast is below 4.5:1, and the number of texts that were measured. The background of a text
  * is taken from a screenshot of the page without texts, so it includes shapes and transparency.
  */
 export async function lowContrast(page) {
   const texts = await page.evaluate(() => {
+    // A scrolled page would have the sticky header over some of its text.
+    scrollTo(0, 0);
     const found = [];
-    const walker = document.createTreeWalker(document.querySelector("main"), NodeFilter.SHOW_TEXT);
+    const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
     while (walker.nextNode()) {
       const [node, element] = [walker.currentNode, walker.currentNode.parentElement];
       const range = document.createRange();

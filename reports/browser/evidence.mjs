@@ -1,38 +1,61 @@
 // The commands of `.ci/evidence/report-page`.
 
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { loadavg, tmpdir } from "node:os";
-import { basename, join, resolve } from "node:path";
+import { basename, dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { launch, lowContrast, open, settle } from "./browser.mjs";
-import { history, logs, makeRun } from "./runs.mjs";
+import { launch, layoutProblems, lowContrast, open, settle } from "./browser.mjs";
+import { cycle, history, logs, makeRun } from "./runs.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const kilobytes = (file) => `${Math.round(statSync(file).size / 1000)} kB`;
 const median = (values) => values.toSorted((one, other) => one - other)[Math.floor(values.length / 2)];
 
+/** Returns the page in a directory. That of a run is regenerated if the directory has its history. */
 function regenerate(dir) {
-  execFileSync(process.env.TRIBUNAL, ["report", dir]);
+  if (!existsSync(join(dir, "report.json"))) return resolve(dir, "index.html");
+  const hasHistory = ["history.jsonl", "history.jsonl.gz"].some((name) => existsSync(join(dir, name)));
+  if (hasHistory) execFileSync(process.env.TRIBUNAL, ["report", dir]);
   return resolve(dir, "report.html");
 }
 
-/** Saves the part of a page from the top of one element to the bottom of another. */
-async function save(page, path, first, last = first) {
-  await page.evaluate(() => scrollTo(0, 0));
-  const [top, bottom] = await Promise.all([first, last].map((one) => page.locator(one).first().boundingBox()));
-  const clip = { x: top.x, y: top.y, width: top.width, height: bottom.y + bottom.height - top.y };
-  await page.screenshot({ path: join(root, path), clip, fullPage: true });
-  console.log(path, kilobytes(join(root, path)));
+async function showInContext(page) {
+  await page.getByText("Show in context").first().click();
+  await settle(page);
+  await page.mouse.move(0, 0);
+  await page.evaluate(() => document.activeElement.blur());
 }
 
-async function images(browser, [dir]) {
-  const page = await open(browser, regenerate(dir), { width: 1100 });
-  await page.addStyleTag({ content: "#finding-1 > details, .hint { display: none }" });
-  await save(page, "docs/report.png", ".banner", "#timeline");
-  await save(page, "docs/images/finding.png", ".banner", "#finding-1");
-  await save(page, "docs/images/timeline.png", "#timeline");
-  await page.close();
+/** Saves the window, or the page from the top of the element `first` to the bottom of `last`. */
+async function save(page, path, first, last = first) {
+  const options = { path: join(root, path) };
+  if (first) {
+    await page.evaluate(() => scrollTo(0, 0));
+    const [top, bottom] = await Promise.all([first, last].map((one) => page.locator(one).first().boundingBox()));
+    const clip = { x: 0, y: top.y, width: page.viewportSize().width, height: bottom.y + bottom.height + 8 - top.y };
+    Object.assign(options, { clip, fullPage: true });
+  }
+  await page.screenshot(options);
+  console.log(path, kilobytes(options.path));
+}
+
+async function images(browser, [demo, passing, campaign]) {
+  const size = { width: 1100, height: 720 };
+  let page = await open(browser, regenerate(demo), size);
+  await save(page, "docs/report.png", ".banner", "#finding-1 .actions");
+  await showInContext(page);
+  await save(page, "docs/images/timeline.png");
+
+  page = await open(browser, regenerate(passing), size);
+  await save(page, "docs/images/pass.png", ".banner", "#chart");
+  page = await open(browser, regenerate(campaign), size);
+  await save(page, "docs/images/campaign.png", ".banner", "#cases");
+
+  const scratch = mkdtempSync(join(tmpdir(), "report-page-"));
+  page = await open(browser, makeRun(scratch, cycle(3), {}, "list-append"), size);
+  await save(page, "docs/reference/cycle.png", "#finding-1 .sentence", ".f-cycle");
+  rmSync(scratch, { recursive: true });
 }
 
 async function look(browser, dirs) {
@@ -41,22 +64,24 @@ async function look(browser, dirs) {
   for (const dir of dirs) {
     const file = regenerate(dir);
     console.log(`${dir}: ${kilobytes(file)}`);
+    const name = basename(basename(dir) === "latest" ? dirname(dir) : dir);
     for (const width of [1280, 420]) {
       const page = await open(browser, file, { width });
-      const path = (part) => join(out, `${basename(dir)}-${width}-${part}.png`);
       const overflow = (await page.evaluate(() => document.documentElement.scrollWidth)) - width;
       const problems = overflow > 0 ? [`${overflow} pixels too wide`] : [];
-      await page.screenshot({ path: path("page"), fullPage: true });
-      for (const colorScheme of ["dark", "light"]) {
-        await page.emulateMedia({ colorScheme });
-        problems.push(...(await lowContrast(page)).low.map((text) => `${colorScheme} contrast ${text}`));
-      }
-      const rare = width === 1280 ? await page.locator("#finding-1 > .rare .entry").allTextContents() : [];
-      for (const line of rare) console.log(`  listed: ${line.slice(0, 110)}`);
-      for (const button of (await page.getByText("Show in context").all()).slice(0, 1)) {
-        await button.click();
-        await settle(page);
-        await page.screenshot({ path: path("context") });
+      const shoot = async (part, options) => {
+        for (const colorScheme of ["dark", "light"]) {
+          await page.emulateMedia({ colorScheme });
+          await page.screenshot({ path: join(out, `${name}-${width}-${colorScheme}-${part}.png`), ...options });
+          if (part !== "page") continue;
+          problems.push(...(await lowContrast(page)).low.map((text) => `${colorScheme} contrast ${text}`));
+        }
+      };
+      await shoot("page", { fullPage: true });
+      if ((await page.getByText("Show in context").count()) > 0) {
+        await showInContext(page);
+        await shoot("context");
+        if (width === 1280) problems.push(...(await layoutProblems(page)));
       }
       for (const problem of [...problems, ...page.problems]) console.log(`  PROBLEM at ${width}: ${problem}`);
       await page.close();
@@ -96,6 +121,6 @@ async function speed(browser) {
 
 const [name, ...dirs] = process.argv.slice(2);
 const command = { images, look, speed }[name];
-if (!command) throw new Error("usage: report-page images DIR | look DIR... | speed");
+if (!command) throw new Error("usage: report-page images DEMO PASS CAMPAIGN | look DIR... | speed");
 const browser = await launch();
 await command(browser, dirs).finally(() => browser.close());

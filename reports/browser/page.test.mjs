@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { after, afterEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { launch, lowContrast, open, settle } from "./browser.mjs";
-import { history, logs, makeRun, reportOf } from "./runs.mjs";
+import { launch, layoutProblems, lowContrast, open, settle } from "./browser.mjs";
+import { cycle, history, logs, makeRun, reportOf } from "./runs.mjs";
 
 const scratch = mkdtempSync(join(tmpdir(), "report-page-"));
 const browser = await launch();
@@ -48,6 +48,9 @@ async function range(page) {
 async function point(page, seconds, row, svg = "#chart") {
   const [from, to] = svg === "#chart" ? await range(page) : [0, 10];
   const area = await page.locator("#overview .stripe").boundingBox();
+  if (svg === "#chart")
+    area.width +=
+      (await page.locator("#clients").boundingBox()).width - (await page.locator("#overview").boundingBox()).width;
   const name = await page.locator(`${svg} .name`).getByText(row, { exact: true }).boundingBox();
   return [area.x + (area.width * (seconds - from)) / (to - from), name.y + name.height / 2];
 }
@@ -93,10 +96,34 @@ test("dragging selects a range, and the back button undoes it", async () => {
   assertClose(await range(page), [3, 7]);
 });
 
-test("the wheel zooms at the pointer, and keys zoom at the finding", async () => {
-  const page = await visit(failing, { fragment: "#from=0&to=10", height: 3000 });
+test("in context, a finding fits the window, and no label covers another operation", async () => {
+  const cycles = [6, 24].map((size) => [makeRun(scratch, cycle(size), logs(), "list-append"), size]);
+  for (const [file, count] of [[failing, 3], ...cycles]) {
+    const page = await visit(file, { width: 1280, height: 800 });
+    await page.getByText("Show in context").first().click();
+    await settle(page);
+    assert.equal(await page.locator("#clients .marked").count(), count);
+    assert.ok(await page.locator("#details").isVisible());
+    assert.deepEqual(await layoutProblems(page), []);
+    if (count > 6) continue;
+    assert.equal(await page.locator("#clients .label.strong").count(), count);
+    await page.addStyleTag({ content: "#clients .label.above { translate: 0 12px } #clients { margin-top: 500px }" });
+    const problems = (await layoutProblems(page)).join();
+    assert.match(problems, /not visible: operation/);
+    if (file !== failing) assert.match(problems, /overlaps another operation/);
+  }
+});
+
+test("the wheel scrolls the page, with Ctrl it zooms at the pointer, and keys zoom at the finding", async () => {
+  const page = await visit(failing, { fragment: "#from=0&to=10" });
   await page.mouse.move(...(await point(page, 2, "client 2")));
+  const scrolled = await page.evaluate(() => scrollY);
+  await page.mouse.wheel(0, -10);
+  await page.waitForFunction((before) => scrollY < before, scrolled);
+  assertClose(await range(page), [0, 10]);
+  await page.keyboard.down("Control");
   await page.mouse.wheel(0, -200);
+  await page.keyboard.up("Control");
   await page.locator("#range", { hasNotText: "(10 s)" }).waitFor();
   const [from, to] = await range(page);
   assertClose([from + (to - from) / 5], [2]);
@@ -126,14 +153,17 @@ test("a click shows an operation with the model's state, and the URL keeps the v
   assert.ok((await rows(copy)).every((row) => /n3.*k2/.test(row)));
 });
 
-test("a client keeps its lane when it gets a new number", async () => {
+test("only clients with operations in the range have a row, under their number in the history", async () => {
   const page = await visit(passing, { fragment: "#from=5&to=6" });
   const names = await page.locator("#chart .name", { hasText: "client" }).allTextContents();
   assert.deepEqual(
     names,
-    [6, 1, 2, 3, 4, 5].map((number) => `client ${number}`),
+    [1, 2, 3, 4, 5, 6].map((number) => `client ${number}`),
   );
-  assert.match(await page.textContent(".chips"), /6 clients/);
+  await page.mouse.click(...(await point(page, 5.043, "client 6")));
+  await settle(page);
+  assert.equal(await page.textContent("#details h3"), "Operation of client 6");
+  assert.match(await page.textContent(".facts"), /6 clients/);
   // The responses of this system have no terms.
   assert.doesNotMatch(await page.textContent("#chart"), /term/);
   assert.match(await page.textContent("#timeline .note"), /did not record the times/);
@@ -156,6 +186,41 @@ test("searches find log lines and operations, also outside the range", async () 
   assert.equal(await page.locator("#list .guilty").count(), 1);
 });
 
+test("a log search matches all words, and can be limited to a level", async () => {
+  const page = await visit(failing);
+  await page.keyboard.press("/");
+  await page.keyboard.type("term n2 LEADER");
+  assert.deepEqual(await rows(page), ["4.790 sn28e9e05c52164694d became leader at term 2"]);
+  await page.fill("[name=search]", '"term leader"');
+  assert.deepEqual(await rows(page), []);
+  await page.fill("[name=search]", "");
+  await page.locator(".controls").getByText("Whole run").click();
+  await page.selectOption("[name=level]", "warning");
+  assert.deepEqual(await rows(page), ["0.900 sn1WARN slow disk", "9.000 sn3ERROR compaction failed"]);
+});
+
+test("a pass opens on its latency and throughput", async () => {
+  const page = await visit(passing);
+  assert.match(await page.textContent("#clients"), /median 6 ms · p99 6 ms/);
+  await page.mouse.move(...(await point(page, 8.05, "Throughput")).map((at, axis) => at + 30 * axis));
+  assert.match(await page.textContent("#tooltip"), /^10 succeeded, 0 failed, 0 indeterminate\sin the 100 ms/);
+});
+
+test("the list of runs can be searched and filtered, and its rows lead to the reports", async () => {
+  const page = await visit(join(dirname(failing), "../../index.html"));
+  const row = page.locator("a.row");
+  for (const [search, isListed] of [
+    ["register nothing", false],
+    ["register FAIL", true],
+  ]) {
+    await page.getByLabel("Search runs").fill(search);
+    assert.equal(await row.isVisible(), isListed);
+  }
+  await page.getByText("Passed").click();
+  assert.ok(await row.isHidden());
+  assert.equal(fileURLToPath(await row.evaluate((link) => link.href)), failing);
+});
+
 test("a link opens a finding, and one click shows it in context", async () => {
   const page = await visit(failing, { fragment: "#finding-2" });
   await page.locator("#finding-2").getByText("Show in context").click();
@@ -165,7 +230,7 @@ test("a link opens a finding, and one click shows it in context", async () => {
   const shown = await details(page);
   assert.deepEqual([shown.Summary, shown["State before"]], ["read k2 → 794", "802"]);
   assert.match(shown["State after"], /^not possible/);
-  assert.ok(Math.abs((await page.locator("#timeline").boundingBox()).y) < 2);
+  assert.ok(await page.getByText("All runs").isVisible());
   for (const address of await page.locator('a[href^="./"]').evaluateAll((links) => links.map((link) => link.href))) {
     assert.ok(existsSync(fileURLToPath(address)), address);
   }
@@ -221,7 +286,7 @@ test("every label has enough contrast, and nothing is wider than a phone", async
     [failing, "#finding=1"],
     [failing, "#from=0&to=10&search=o&line=30"],
     [passing, "#from=2.9&to=3.1"],
-    ...others.map((file) => [file, ""]),
+    ...[passing, join(dirname(failing), "../../index.html"), ...others].map((file) => [file, ""]),
   ];
   const problems = [];
   for (const [file, fragment] of views) {

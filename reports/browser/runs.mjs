@@ -71,12 +71,39 @@ export function history({ fails = true, operations = 1000 } = {}) {
     }
   }
   add(10, "phase", { phase: "end" });
+  return jsonLines(events);
+}
+
+function jsonLines(events) {
   events.sort((one, other) => one.time_ns - other.time_ns);
   const rows = [
     { format: "tribunal-history", version: 4 },
     ...events.map(({ type, ...rest }, seq) => ({ type, seq, ...rest })),
   ];
   return `${rows.map((row) => JSON.stringify(row)).join("\n")}\n`;
+}
+
+/**
+ * Returns a history of list appends whose finding is a cycle of `size` transactions: each reads one key as empty and
+ * appends to the next. Right after that, their clients and 20 others append to the same keys.
+ */
+export function cycle(size) {
+  const events = [];
+  const transaction = (process, from, to, steps) => {
+    const time = (seconds) => Math.round(seconds * 1e9) + process;
+    events.push({ type: "invoke", time_ns: time(from), process, node: "n1", function: "txn", input: steps });
+    events.push({ type: "ok", time_ns: time(to), process, output: steps });
+  };
+  for (let client = 0; client < size + 20; client++) {
+    const key = (offset) => `k${(client + offset) % size}`;
+    const steps = [
+      ["r", key(0), []],
+      ["append", key(1), client],
+    ];
+    if (client >= 20) transaction(client, 1, 1.002, steps);
+    transaction(client, 1.003, 1.04, [["append", key(0), 100 + client]]);
+  }
+  return jsonLines(events);
 }
 
 /** Returns stamped logs for that history: `heartbeats` common lines for each node, and a few rare ones. */
@@ -104,10 +131,10 @@ export function logs(heartbeats = 100) {
 }
 
 /** Checks a history, adds files to its run directory, and returns the path of the page. */
-export function makeRun(scratch, text, files = {}) {
+export function makeRun(scratch, text, files = {}, spec = "register") {
   const source = join(mkdtempSync(join(scratch, "history-")), "history.jsonl");
   writeFileSync(source, text);
-  const page = reportOf(scratch, "check", ["check", "--spec", "register", source]);
+  const page = reportOf(scratch, "check", ["check", "--spec", spec, source]);
   const dir = dirname(page);
   const report = JSON.parse(readFileSync(join(dir, "report.json"), "utf8"));
   for (const [name, content] of Object.entries({ ...files, "history.jsonl": text })) {

@@ -5,7 +5,7 @@
 //! directory at any time, byte for byte.
 //!
 //! The page answers three questions in this order: what failed, when, and under which fault. Every violation is drawn:
-//! the operations that cannot be linearized together, to scale, with the longest legal order and the reason why no
+//! the operations that cannot be linearized together, with the longest legal order and the reason why no
 //! other operation fits after it. A passing run gets the same page, with the number of operations and faults, which
 //! shows how much was tested.
 //!

@@ -109,7 +109,7 @@ fn text_stays_text_in_every_form() {
 }
 
 #[test]
-fn the_news_come_first_and_what_is_accepted_is_skipped() {
+fn new_failures_come_first_and_accepted_ones_are_skipped() {
     use FailureStatus::{Accepted, Gone, Known, New};
     let campaign = summary(vec![
         failure("linearizable/a", New, "new one"),
@@ -159,6 +159,28 @@ fn names_of_tests_are_free_of_seeds_and_reasons_are_content() {
         content.contains("seed 4711: a stale read\nreport: runs/etcd.register/"),
         "{content}"
     );
+}
+
+#[test]
+fn each_case_has_a_verdict_and_links_to_its_failing_run() {
+    let mut campaign = summary(vec![failure("linearizable/a", FailureStatus::New, "a stale read")]);
+    for (name, flag) in [("healthy", "--nodes=5"), ("lying", "--lie=stale-read")] {
+        campaign.cases.push(CaseSummary {
+            name: name.to_owned(),
+            flags: vec![flag.to_owned()],
+            failing: 0,
+            properties: Vec::new(),
+            ..campaign.cases[0].clone()
+        });
+    }
+    let page = page(&campaign);
+    let (_, cases) = page.split_once("id=\"cases\"").expect("the cases");
+    let rows: Vec<&str> = cases.split("<a ").skip(1).collect();
+    for (row, verdict) in rows.iter().zip(["FAIL", "NOT CAUGHT", "PASS"]) {
+        assert!(row.contains(&format!("<b>{verdict}</b>")), "{row}");
+        assert_eq!(row.contains("/report.html"), verdict == "FAIL", "{row}");
+    }
+    assert_eq!(rows.len(), 3);
 }
 
 /// If two cases have the same failure, each shows its own run.

@@ -1,8 +1,9 @@
 //! Drawings are to scale, within their bounds, and well formed.
 
 use crate::support;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::report::FaultSummary;
 use tribunal_history::{Ending, Finding};
 use tribunal_reports::{html, timeline_svg};
 
@@ -105,7 +106,7 @@ fn check(text: &str) -> Vec<Element> {
 }
 
 #[test]
-fn bars_are_to_scale_and_the_gap_between_them_is_said() {
+fn bars_are_to_scale_and_gaps_are_labeled() {
     let (report, _) = support::failing();
     let text = timeline_svg(&report.findings[0], &report.faults);
     let elements = check(&text);
@@ -116,13 +117,51 @@ fn bars_are_to_scale_and_the_gap_between_them_is_said() {
     assert!((ratio - 4.0 / 3.4).abs() < 0.01, "{ratio}");
     assert_eq!(of_class(&elements, "bar blocked").len(), 1);
     assert_eq!(of_class(&elements, "gap").len(), 2);
-    assert_eq!(
-        of_class(&elements, "bracket").len(),
-        3,
-        "two gaps and the length of a stretch of paper"
-    );
+    assert_eq!(of_class(&elements, "bracket").len(), 2);
     assert!(text.contains("⋯ 2.4 s ⋯") && text.contains("⋯ 213 ms ⋯"), "{text}");
-    assert!(text.contains("scale: 1 ms"));
+    assert!(of_class(&elements, "tick middle").len() >= 5, "{text}");
+    assert!(!text.contains("not to scale"));
+}
+
+#[test]
+fn faults_within_one_gap_share_a_band() {
+    let (report, _) = support::failing();
+    let finding = &report.findings[0];
+    let idle_ns = finding.operations[0].completed_ns.expect("it completed");
+    let faults = [1, 2, 3].map(|number| FaultSummary {
+        start_ns: idle_ns + number * 100 * MS,
+        stop_ns: Some(idle_ns + number * 100 * MS + 50 * MS),
+        ..report.faults[0].clone()
+    });
+    assert!(timeline_svg(finding, &faults).contains(">3 faults<"));
+    assert!(!timeline_svg(finding, &faults[..1]).contains(">1 fault<"));
+}
+
+#[test]
+fn several_possible_states_are_listed_in_words() {
+    let mut finding = support::lost_write();
+    finding.state_before = serde_json::from_str(r#"{"one of": [25, 70]}"#).expect("a value");
+    assert!(timeline_svg(&finding, &[]).contains(">25 or 70<"));
+}
+
+#[test]
+fn labels_that_would_pile_up_get_an_evenly_spaced_axis() {
+    let short = |n: u64| {
+        support::drawn(
+            1,
+            1,
+            "read k2 → 1",
+            2 * n + 1,
+            (n + 1) * MS,
+            Some((n + 1) * MS + MS / 2),
+        )
+    };
+    let long = |n: u64| support::drawn(2, 1, "read k2 → 1", 2 * n + 20, n * 15 * MS, Some((n + 1) * 15 * MS));
+    let text = timeline_svg(&with((0..4).map(short).chain((0..3).map(long)).collect()), &[]);
+    let elements = check(&text);
+    let rows: BTreeSet<_> = of_class(&elements, "label").iter().map(|label| &label.1["y"]).collect();
+    assert_eq!(rows.len(), 2, "one row of labels for each client");
+    assert!(text.contains("not to scale"));
 }
 
 #[test]
@@ -203,9 +242,10 @@ fn labels_do_not_overlap() {
         .map(|label| (number(label, "x"), number(label, "y")))
         .collect();
     assert_eq!(places.len(), 6);
+    let width = tribunal_drawing::text_width("write k2 = 123456789", 13.0, true);
     for (place, (x, y)) in places.iter().enumerate() {
         for (other_x, other_y) in &places[..place] {
-            assert!(y != other_y || (x - other_x).abs() > 200.0, "{places:?}");
+            assert!(y != other_y || (x - other_x).abs() > width, "{places:?}");
         }
     }
 }

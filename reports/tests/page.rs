@@ -106,9 +106,9 @@ fn of_many_faults_the_head_names_those_that_came_before_the_violation() {
     let head = banner.expect("a banner");
     let named = [7, 6, 5].map(|fault: usize| head.find(report.faults[fault].kind.name()).expect("named"));
     assert!(named.is_sorted(), "those that were active first: {named:?}");
-    assert!(head.contains("14 faults, the last before 17.503 s: "), "{head}");
+    assert!(head.contains("14 faults; last before the violation: "), "{head}");
     report.findings[0].time_ns = 1;
-    assert!(html(&report, &events).contains("14 faults, none before 0.000 s"));
+    assert!(html(&report, &events).contains("14 faults, none before the violation"));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn an_empty_run_has_a_page() {
     let (report, events) = support::empty();
     let page = html(&report, &events);
     assert!(page.contains("n1 did not become ready within 20 s"));
-    for empty in ["<svg", "<table", "0 operations", "no faults"] {
+    for empty in ["<svg", "<table", "<dt>Operations", "no faults"] {
         assert!(!page.contains(empty), "{empty}");
     }
 }
@@ -185,7 +185,8 @@ fn a_lie_is_no_defect_and_a_measurement_has_no_verdict() {
     report.properties.truncate(1);
     report.properties[0].id = "sensitivity".to_owned();
     let page = html(&report, &events);
-    assert!(page.contains("falsified on purpose: --lie lost-write") && !page.contains("planted defect"));
+    assert!(page.contains("(--lie)</dt><dd>lost-write") && !page.contains("Planted defect"));
+    assert!(page.contains("<dt>Sensitivity</dt>"), "it is next to the verdict");
     assert!(page.contains("<b>Notes</b>") && !page.contains(">holds<"));
 }
 

@@ -87,13 +87,7 @@ impl BrokenAxis {
     /// Creates an axis from `left` to `right` that shows all these intervals; the end of an interval may be unknown.
     pub fn new(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
         assert!(right > left, "an axis from {left} to {right}");
-        let mut points: Vec<u64> = intervals
-            .iter()
-            .flat_map(|(from, to)| [Some(*from), *to])
-            .flatten()
-            .collect();
-        points.sort_unstable();
-        points.dedup();
+        let mut points = sorted_times(intervals);
         let from = points.first().copied().unwrap_or(0);
         if points.len() < 2 {
             // With a single moment, or none, the axis shows a millisecond around it.
@@ -153,6 +147,29 @@ impl BrokenAxis {
         Self { segments, units_per_ns }
     }
 
+    /// Creates an axis that only keeps the order: the starts and ends of the intervals are evenly spaced, as in
+    /// Porcupine's visualizer. Returns `None` if there are fewer than two.
+    pub(crate) fn evenly_spaced(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Option<Self> {
+        let points = sorted_times(intervals);
+        let step = (right - left) / points.len().checked_sub(1).filter(|steps| *steps > 0)? as f64;
+        let segments = points.windows(2).enumerate().map(|(index, pair)| Segment {
+            from_ns: pair[0],
+            to_ns: pair[1],
+            left: left + step * index as f64,
+            right: left + step * (index + 1) as f64,
+            gap: false,
+        });
+        Some(Self {
+            segments: segments.collect(),
+            units_per_ns: f64::NAN,
+        })
+    }
+
+    /// Returns false for an axis that only keeps the order.
+    pub(crate) fn is_to_scale(&self) -> bool {
+        !self.units_per_ns.is_nan()
+    }
+
     /// Returns the position of a moment; one outside the axis is at its edge.
     pub fn x(&self, ns: u64) -> f64 {
         let at = self.segments.partition_point(|segment| segment.to_ns < ns);
@@ -182,6 +199,18 @@ impl BrokenAxis {
     pub fn units_per_ns(&self) -> f64 {
         self.units_per_ns
     }
+}
+
+/// Returns the distinct starts and ends of the intervals, in order.
+fn sorted_times(intervals: &[(u64, Option<u64>)]) -> Vec<u64> {
+    let mut times: Vec<u64> = intervals
+        .iter()
+        .flat_map(|(from, to)| [Some(*from), *to])
+        .flatten()
+        .collect();
+    times.sort_unstable();
+    times.dedup();
+    times
 }
 
 /// Returns the length of a short operation, the lower quartile of those that ended: it must remain visible.

@@ -1,6 +1,6 @@
 //! The states under a counterexample: before its first operation, and after each step of the legal order.
 
-use tribunal_history::Finding;
+use tribunal_history::{Finding, Value};
 
 use super::timeline::Layout;
 use super::{Canvas, text_width};
@@ -30,11 +30,11 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
     let name = words::clip(&words::visible(&format!("state{of}")), 16);
     canvas.text("name", [8.0, top + 16.0], &name);
     let top = top + layout.name_row * 1.2;
-    let mut chips = vec![StateChip::new(None, &finding.state_before.to_string(), layout.left)];
+    let mut chips = vec![StateChip::new(None, &finding.state_before, layout.left)];
     for (index, step) in finding.longest_legal.iter().enumerate().take(STEPS_MAX) {
         let under = centers.get(step.operation).copied().flatten();
         let x = under.map_or(layout.left, |[x, _]| x - 11.0);
-        chips.push(StateChip::new(Some(index + 1), &step.state.to_string(), x));
+        chips.push(StateChip::new(Some(index + 1), &step.state, x));
     }
     let mut y = top;
     if chips.iter().map(|chip| chip.width + SPACING).sum::<f64>() <= layout.end - layout.left {
@@ -76,7 +76,8 @@ struct StateChip {
 }
 
 impl StateChip {
-    fn new(step: Option<usize>, state: &str, x: f64) -> Self {
+    fn new(step: Option<usize>, state: &Value, x: f64) -> Self {
+        let state = &*words::alternatives(state).unwrap_or_else(|| state.to_string());
         let text = match state {
             "" => "\"\"".to_owned(),
             state => words::ends(&words::visible(state), STATE_CHARS_MAX),
@@ -134,7 +135,7 @@ mod tests {
     fn states_are_moved_apart_and_stay_within() {
         let mut chips: Vec<StateChip> = [LEFT, 1_100.0, 1_100.0, 1_150.0]
             .into_iter()
-            .map(|x| StateChip::new(Some(1), "17", x))
+            .map(|x| StateChip::new(Some(1), &Value::Int(17), x))
             .collect();
         spread(&mut chips, Layout::new(WIDE));
         assert!(chips[0].x >= LEFT);

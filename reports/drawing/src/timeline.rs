@@ -6,7 +6,8 @@
 //! end, failed ones are gray.
 //!
 //! Labels are above the bars and never inside them, since a bar is as long as its operation, however short. Labels that
-//! would overlap are put in different rows.
+//! would overlap are put in different rows. If that takes them far from their bars, the axis gives up its scale and
+//! spaces the events evenly.
 
 use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::report::{FaultSummary, LeaderSpan};
@@ -14,7 +15,7 @@ use tribunal_history::time::is_time;
 use tribunal_history::{DrawnOperation, Ending, Finding, NodeId, ProcessId};
 
 use super::rows::Rows;
-use super::scale::{BrokenAxis, nice_step};
+use super::scale::{BrokenAxis, Segment, nice_step};
 use super::{Canvas, states, text_width};
 use crate::words;
 
@@ -60,8 +61,20 @@ impl Layout {
 /// Minimum width of a visible bar.
 const BAR_WIDTH_MIN: f64 = 4.0;
 
+const NOT_TO_SCALE: &str = "not to scale";
+
 const BAR: f64 = 22.0;
 const ROW: f64 = 16.0;
+
+/// Number of rows of labels in a lane beyond which the axis is evenly spaced.
+const LABEL_ROWS_MAX: f64 = 2.0;
+
+/// Maximum number of steps that a line connects. A longer line crosses too many labels, and the numbers suffice.
+const CONNECTED_STEPS_MAX: usize = 4;
+
+/// Minimum distance between two regular ticks of the axis.
+const TICK_SPACING: f64 = 70.0;
+
 const LABEL_CHARS_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 160;
 
@@ -152,7 +165,16 @@ fn draw(
         centers: vec![None; finding.operations.len()],
     };
     let lanes = lanes(shown);
-    let texts: Vec<LaneLabels> = lanes.iter().map(|lane| drawing.texts(lane)).collect();
+    let arrange = |drawing: &Drawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.texts(lane)));
+    let mut texts = arrange(&drawing);
+    if texts
+        .iter()
+        .any(|texts| LaneLabels::rows(&texts.labels) > LABEL_ROWS_MAX)
+        && let Some(axis) = BrokenAxis::evenly_spaced(&intervals, layout.left + 12.0, layout.end - 38.0)
+    {
+        drawing.axis = axis;
+        texts = arrange(&drawing);
+    }
     let bands = drawing.bands(faults);
     let band_rows = bands.iter().map(|band| band.row + 1).max().unwrap_or(0);
     let changes = drawing.changes(leaders);
@@ -229,6 +251,7 @@ struct FaultBand<'a> {
     row: usize,
     text: String,
     text_x: f64,
+    tooltip: String,
 }
 
 /// A leader that was first seen during the operations.
@@ -280,7 +303,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Arranges the labels and reasons of a lane.
-    fn texts(&self, lane: &Lane<'a>) -> LaneLabels {
+    fn texts(&self, lane: &Lane<'_>) -> LaneLabels {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
@@ -296,7 +319,7 @@ impl<'a> Drawing<'a> {
             let width = text_width(&text, 13.0, true);
             let then = meta(operation);
             match width + 8.0 + text_width(&then, 11.0, false) {
-                both if both < self.layout.end => labels.push(note(text, both, then)),
+                both if both < self.layout.end && self.axis.is_to_scale() => labels.push(note(text, both, then)),
                 _ => labels.push(note(text, width, String::new())),
             }
             if let Some(reason) = self.reason(*index) {
@@ -321,11 +344,19 @@ impl<'a> Drawing<'a> {
                 && fault.start_ns <= to
                 && fault.stop_ns.is_none_or(|stop| stop >= from)
         });
+        // Faults that begin and end within one gap of the axis would pile up there, so they share a band.
+        let gap_of = |fault: &FaultSummary| {
+            let mut segments = self.axis.segments().iter();
+            let stop_ns = fault.stop_ns?;
+            segments.position(|one| one.gap && one.from_ns <= fault.start_ns && stop_ns <= one.to_ns)
+        };
+        let active: Vec<&FaultSummary> = active.collect();
         let mut rows = Rows::default();
         let mut bands = Vec::new();
-        for fault in active {
+        for group in active.chunk_by(|one, next| gap_of(one).is_some() && gap_of(one) == gap_of(next)) {
+            let fault = group[0];
             let left = self.start(fault.start_ns);
-            let right = match fault.stop_ns {
+            let right = match group.iter().map(|fault| fault.stop_ns).max().flatten() {
                 Some(stop) if stop <= to => self.axis.x(stop),
                 _ => self.layout.end,
             };
@@ -335,7 +366,14 @@ impl<'a> Drawing<'a> {
                 None => format!("since {start}"),
             };
             let unconfirmed = if fault.effective { "" } else { " (effect not confirmed)" };
-            let text = words::clip(&format!("{name} {when}{unconfirmed}"), self.layout.chars(12.0, false));
+            let (text, tooltip) = match group {
+                [_] => (format!("{name} {when}{unconfirmed}"), fault.detail.clone()),
+                _ => (
+                    words::plural(group.len() as u64, "fault"),
+                    Vec::from_iter(group.iter().copied().map(words::fault)).join(", "),
+                ),
+            };
+            let text = words::clip(&text, self.layout.chars(12.0, false));
             let width = text_width(&text, 12.0, false);
             let text_x = left.min(self.layout.end - width).max(0.0);
             bands.push(FaultBand {
@@ -345,6 +383,7 @@ impl<'a> Drawing<'a> {
                 row: rows.take(text_x, width),
                 text,
                 text_x,
+                tooltip,
             });
         }
         bands
@@ -358,7 +397,7 @@ impl<'a> Drawing<'a> {
                 [band.left, y + ROW - 3.0],
                 [band.right - band.left, bottom - y - ROW + 3.0],
             );
-            self.canvas.titled(&band.fault.detail, |canvas| {
+            self.canvas.titled(&band.tooltip, |canvas| {
                 canvas.rect(&class, at, size, 0.0);
                 if !band.fault.effective {
                     canvas.hatched(at, size);
@@ -405,17 +444,6 @@ impl<'a> Drawing<'a> {
     fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
         let top = y + texts.bar_top();
         let middle = top + BAR / 2.0;
-        let mut nodes: Vec<_> = lane.operations.iter().map(|(_, operation)| operation.node).collect();
-        nodes.dedup();
-        nodes.retain(|node| *node != NodeId::UNKNOWN);
-        let client = format!("client {}", lane.process);
-        let at = [8.0, if texts.name_row > 0.0 { y + ROW } else { middle + 4.0 }];
-        if nodes.is_empty() {
-            self.canvas.text("name", at, &client);
-        } else {
-            let nodes = format!("on {}", words::clip(&words::nodes(&nodes), 8));
-            self.canvas.text_with("name", at, &client, "quiet", &nodes);
-        }
         self.canvas
             .line("lane", [self.layout.left, middle], [self.layout.end, middle]);
         for (index, operation) in &lane.operations {
@@ -451,12 +479,16 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    /// Draws the axis: gaps with their lengths, the start of each segment, and the scale.
+    /// Draws the axis: gaps with their lengths, and ticks between them.
     fn draw_axis(&mut self, top: f64, bottom: f64) {
         self.canvas
             .line("axis", [self.layout.left, bottom], [self.layout.end, bottom]);
         let segments = self.axis.segments().to_vec();
         let mut free_from = 0.0;
+        let text_end = match self.axis.is_to_scale() {
+            true => self.layout.end,
+            false => self.layout.end - text_width(NOT_TO_SCALE, 11.0, false) - 8.0,
+        };
         for segment in segments {
             if segment.gap {
                 // With many gaps, each is narrow.
@@ -479,32 +511,40 @@ impl<'a> Drawing<'a> {
                     }
                 });
                 if named {
-                    free_from = (middle + half).max(right) + 4.0;
+                    free_from = middle + half + 4.0;
                 }
             } else {
-                self.canvas
-                    .line("axis", [segment.left, bottom], [segment.left, bottom + 5.0]);
-                let text = words::moment(segment.from_ns);
-                let width = text_width(&text, 11.0, false);
-                // The text is centered at its tick.
-                let x = segment.left.max(free_from + width / 2.0);
-                if x + width / 2.0 < segment.right.max(segment.left + width) {
-                    self.canvas.text("tick middle", [x, bottom + 22.0], &text);
-                    free_from = x + width / 2.0 + 8.0;
+                // The label of a tick must leave room for that of the next gap.
+                let is_last = segment.to_ns == self.axis.last_ns() || !self.axis.is_to_scale();
+                let free_to = if is_last { text_end } else { segment.right + 4.0 };
+                for ns in self.ticks(&segment) {
+                    let (x, text) = (self.axis.x(ns), words::moment(ns));
+                    self.canvas.line("axis", [x, bottom], [x, bottom + 5.0]);
+                    let half = text_width(&text, 11.0, false) / 2.0;
+                    let middle = x.max(half);
+                    if middle - half >= free_from && middle + half <= free_to {
+                        self.canvas.text("tick middle", [middle, bottom + 22.0], &text);
+                        free_from = middle + half + 8.0;
+                    }
                 }
             }
         }
-        let length_ns = nice_step((60.0 / self.axis.units_per_ns()) as u64);
-        let length = length_ns as f64 * self.axis.units_per_ns();
-        let [l, r, y, up] = [self.layout.end - length, self.layout.end, bottom + 9.0, bottom + 5.0].map(super::number);
-        let text = format!(
-            "scale: {}",
-            words::length(self.axis.first_ns(), self.axis.first_ns() + length_ns)
-        );
-        let width = text_width(&text, 11.0, false).max(length);
-        if is_time(self.axis.first_ns()) && length < 400.0 && self.layout.end - width > free_from {
-            self.canvas.path("bracket", &format!("M{l} {up}V{y}H{r}V{up}"));
-            self.canvas.text("tick end", [self.layout.end, bottom + 22.0], &text);
+        if !self.axis.is_to_scale() {
+            self.canvas
+                .text("tick end", [self.layout.end, bottom + 22.0], NOT_TO_SCALE);
+        }
+    }
+
+    /// Returns the times of the ticks in a segment: round times, or its start if it has none.
+    fn ticks(&self, segment: &Segment) -> Vec<u64> {
+        if !self.axis.is_to_scale() || !is_time(segment.from_ns) {
+            return vec![segment.from_ns];
+        }
+        // Labels show milliseconds, so closer ticks would repeat them.
+        let step = nice_step((TICK_SPACING / self.axis.units_per_ns()) as u64).max(1_000_000);
+        match segment.from_ns.div_ceil(step)..=segment.to_ns / step {
+            ticks if ticks.is_empty() => vec![segment.from_ns],
+            ticks => ticks.map(|tick| tick * step).collect(),
         }
     }
 
@@ -516,7 +556,7 @@ impl<'a> Drawing<'a> {
             .iter()
             .filter_map(|step| self.centers.get(step.operation).copied().flatten())
             .collect();
-        if order.len() > 1 {
+        if (2..=CONNECTED_STEPS_MAX).contains(&order.len()) {
             self.canvas.polyline("order", order);
         }
         for (index, step) in finding.longest_legal.iter().enumerate() {
@@ -535,6 +575,29 @@ impl<'a> Drawing<'a> {
 
     fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
         let bar_top = y + texts.bar_top();
+        let mut nodes: Vec<_> = lane.operations.iter().map(|(_, operation)| operation.node).collect();
+        nodes.dedup();
+        nodes.retain(|node| *node != NodeId::UNKNOWN);
+        let client = format!("client {}", lane.process);
+        let at = [
+            8.0,
+            if texts.name_row > 0.0 {
+                y + ROW
+            } else {
+                bar_top + BAR / 2.0 + 4.0
+            },
+        ];
+        if nodes.is_empty() {
+            self.canvas.text("name", at, &client);
+        } else {
+            let nodes = format!("on {}", words::clip(&words::nodes(&nodes), 8));
+            self.canvas.text_with("name", at, &client, "quiet", &nodes);
+        }
+        for note in texts.labels.iter().filter(|note| note.row > 0) {
+            let x = self.axis.x(self.finding.operations[note.index].invoked_ns);
+            let top = bar_top - 2.0 - ROW * note.row as f64;
+            self.canvas.line("stem", [x, top], [x, bar_top]);
+        }
         for note in &texts.labels {
             let y = bar_top - 5.0 - ROW * note.row as f64;
             let class = if self.culprits.contains(&note.index) {

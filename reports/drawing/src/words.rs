@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::time::events_between;
-use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, Report, Select};
+use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, Report, Select, Value};
 
 pub use tribunal_history::time::moment;
 
@@ -47,8 +47,9 @@ pub fn duration(ns: u64) -> String {
         0..1_000 => format!("{ns} ns"),
         1_000..1_000_000 => format!("{} µs", ns / 1_000),
         1_000_000..10_000_000 => tenths(ns, 1e6, "ms"),
-        10_000_000..1_000_000_000 => format!("{} ms", ns / 1_000_000),
-        1_000_000_000..100_000_000_000 => tenths(ns, 1e9, "s"),
+        // Rounded like the durations in the sentence of a finding, so that the two agree.
+        10_000_000..999_500_000 => format!("{} ms", (ns + 500_000) / 1_000_000),
+        999_500_000..100_000_000_000 => tenths(ns, 1e9, "s"),
         _ if seconds < 3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         _ => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
     }
@@ -74,6 +75,12 @@ pub fn plural(number: u64, thing: &str) -> String {
 pub fn left_out(all: usize, shown: usize) -> Option<String> {
     let more = all.saturating_sub(shown);
     (more > 0).then(|| format!("and {} more", grouped(more as u64)))
+}
+
+/// Formats the state `{"one of": [25, 70]}`, which the checker records if several are possible, as `25 or 70`.
+pub fn alternatives(state: &Value) -> Option<String> {
+    let values = state.get("one of")?.as_elements()?.iter().map(Value::to_string);
+    Some(values.collect::<Vec<_>>().join(" or "))
 }
 
 /// Formats nodes: `n1 n2`.
@@ -218,7 +225,7 @@ mod tests {
             350_000,
             2_400_000,
             3_000_000,
-            213_999_999,
+            212_999_999,
             2_400_000_000,
             60_000_000_000,
             303_000_000_000,

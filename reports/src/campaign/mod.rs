@@ -30,7 +30,15 @@ pub const SUMMARY_FILE: &str = "summary.json";
 ///
 /// Returns an error if a file cannot be written, or the JUnit writer fails.
 pub fn write(dir: &Path, summary: &CampaignSummary) -> io::Result<()> {
-    replace(&dir.join("index.html"), page(summary).as_bytes())?;
+    write_with_warnings(dir, summary, &[])
+}
+
+/// Like [`write()`], with warnings about the campaign's file, which the page shows below the verdict.
+pub fn write_with_warnings(dir: &Path, summary: &CampaignSummary, warnings: &[String]) -> io::Result<()> {
+    replace(
+        &dir.join("index.html"),
+        page::with_warnings(summary, warnings).as_bytes(),
+    )?;
     replace(&dir.join("summary.md"), markdown(summary).as_bytes())?;
     replace(
         &dir.join("junit.xml"),

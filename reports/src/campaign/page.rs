@@ -1,13 +1,16 @@
-//! The page of a campaign (`index.html`): its failures, with links to the reports of their runs. It has no script.
+//! The page of a campaign (`index.html`): its failures and its cases, linked to the reports of their runs. It has no
+//! script.
 
 use minijinja::{Value as TemplateValue, context};
-use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus};
+use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus, SeenFailure};
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{Outcome, PropertyClass};
 
-use super::markdown::{not_holding, runs};
+use super::markdown::runs;
 use super::{STATUSES, circumstances, extent, heading, of_status};
-use crate::html::{STYLE, render};
-use crate::words;
+use crate::html::{STYLE, render, tone};
+use crate::index::url_path;
+use crate::words::{self, visible};
 
 const PAGE: &str = include_str!("page.html");
 
@@ -16,37 +19,32 @@ const FAILURES_MAX: usize = 200;
 
 /// Returns the page of a campaign.
 pub fn page(summary: &CampaignSummary) -> String {
-    let style = TemplateValue::from_safe_string(STYLE.to_owned());
-    render(PAGE, context! { style, page => view(summary) })
+    with_warnings(summary, &[])
 }
 
-fn view(summary: &CampaignSummary) -> TemplateValue {
+pub(super) fn with_warnings(summary: &CampaignSummary, warnings: &[String]) -> String {
     let groups = STATUSES.into_iter().filter_map(|status| group(status, summary));
-    let mut chips = vec![
-        format!("campaign {}", summary.name),
-        extent(summary),
-        format!("began {}", summary.started),
+    let facts = [
+        ("Campaign", Some(format!("{} · {}", summary.name, extent(summary)))),
+        ("Started", Some(summary.started.clone())),
+        ("Baseline", summary.baseline.clone()),
     ];
-    chips.extend(
-        summary
-            .baseline
-            .iter()
-            .map(|baseline| format!("compared with {baseline}")),
-    );
-    context! {
-        title => format!("{}: {}", summary.name, words::run_outcome(summary.outcome)),
-        tone => match summary.outcome {
-            RunOutcome::Pass => "pass",
-            RunOutcome::Violation => "violation",
-            _ => "doubt",
-        },
+    let facts = facts.map(|(name, text)| Some(context! { name, text => visible(&text?) }));
+    let mut cases: Vec<&CaseSummary> = summary.cases.iter().collect();
+    cases.sort_by_key(|case| (case.failing == 0, verdict(case, summary).1 == "pass"));
+    let page = context! {
+        name => visible(&summary.name),
+        tone => tone(summary.outcome),
         outcome => words::run_outcome(summary.outcome),
-        headline => words::visible(&summary.headline),
-        chips,
-        problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| words::visible(problem))),
+        headline => visible(&summary.headline),
+        facts => TemplateValue::from_iter(facts.into_iter().flatten()),
+        problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| visible(problem))),
+        warnings => TemplateValue::from_iter(warnings.iter().map(|warning| visible(warning))),
         groups => TemplateValue::from_iter(groups),
-        cases => TemplateValue::from_iter(summary.cases.iter().map(case)),
-    }
+        cases => TemplateValue::from_iter(cases.into_iter().map(|one| case(one, summary))),
+    };
+    let style = TemplateValue::from_safe_string(STYLE.to_owned());
+    render(PAGE, context! { style, page })
 }
 
 /// Returns the failures with a status, if there are any.
@@ -54,51 +52,99 @@ fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateVal
     let failures = Some(of_status(summary, status)).filter(|failures| !failures.is_empty())?;
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
         context! {
-            id => words::visible(&failure.id),
-            sentence => words::visible(&failure.sentence),
-            circumstances => words::visible(&circumstances(failure, summary)),
-            examples => TemplateValue::from_iter(failure.examples.iter().map(example)),
+            id => visible(&failure.id),
+            tone => if failure.counts { "violation" } else { "neutral" },
+            sentence => visible(&failure.sentence),
+            circumstances => visible(&circumstances(failure, summary)),
+            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| example(run, summary))),
+            command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });
     Some(context! {
         heading => heading(status),
+        count => failures.len(),
         more => words::left_out(failures.len(), FAILURES_MAX),
         failures => TemplateValue::from_iter(shown),
     })
 }
 
-fn case(case: &CaseSummary) -> TemplateValue {
+fn example(run: &FailingRun, summary: &CampaignSummary) -> TemplateValue {
+    let case = summary.cases.iter().find(|case| case.name == run.case);
     context! {
-        name => words::visible(&case.name),
-        system => words::visible(&case.system),
+        title => visible(&case.map_or_else(|| run.case.clone(), title)),
+        settings => case.map(settings),
+        seed => run.seed,
+        sentence => visible(&run.sentence),
+        command => visible(&run.command),
+        link => link(run),
+    }
+}
+
+fn case(case: &CaseSummary, summary: &CampaignSummary) -> TemplateValue {
+    let (verdict, tone) = verdict(case, summary);
+    let mut examples = failures_of(case, summary).flat_map(|failure| &failure.examples);
+    context! {
+        verdict,
+        tone,
+        name => visible(&case.name),
+        title => visible(&title(case)),
+        settings => settings(case),
         runs => runs(case),
         failing => words::grouped(case.failing),
         ok => words::grouped(case.ok),
         took => words::duration(case.took_ms.saturating_mul(1_000_000)),
-        not_holding => words::visible(&not_holding(&case.properties)),
+        not_holding => visible(&super::markdown::not_holding(&case.properties)),
+        link => examples.find_map(|run| link(run).filter(|_| run.case == case.name)),
     }
 }
 
-fn example(run: &FailingRun) -> TemplateValue {
-    context! {
-        case => words::visible(&run.case),
-        seed => run.seed,
-        sentence => words::visible(&run.sentence),
-        command => words::visible(&run.command),
-        // An encoded path has no characters with a meaning in HTML.
-        link => run.dir.as_ref().map(|dir| TemplateValue::from_safe_string(format!("./{}/report.html", address(dir)))),
-    }
+fn failures_of<'a>(case: &'a CaseSummary, summary: &'a CampaignSummary) -> impl Iterator<Item = &'a SeenFailure> {
+    let is_here = |failure: &&SeenFailure| failure.examples.iter().any(|run| run.case == case.name);
+    summary.failures.iter().filter(is_here)
 }
 
-/// Encodes a path as a part of a URL.
-fn address(path: &str) -> String {
-    let mut text = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_./".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
+/// Returns the verdict of a case, and its CSS class.
+fn verdict(case: &CaseSummary, summary: &CampaignSummary) -> (&'static str, &'static str) {
+    let has = |wanted: Outcome, classes: &[PropertyClass]| {
+        let mut properties = case.properties.iter();
+        properties.any(|property| property.verdict == wanted && classes.contains(&property.class))
+    };
+    let guarantees = [PropertyClass::Safety, PropertyClass::Liveness];
+    let has_status = |wanted: &[FailureStatus]| failures_of(case, summary).any(|one| wanted.contains(&one.status));
+    let outcome = match case.failing {
+        _ if case.runs == 0 => return ("NOT RUN", "neutral"),
+        1.. if has_status(&[FailureStatus::Accepted]) && !has_status(&[FailureStatus::New, FailureStatus::Known]) => {
+            return ("ACCEPTED", "neutral");
         }
-    }
-    text
+        1.. if has(Outcome::Fail, &guarantees) => RunOutcome::Violation,
+        1.. => RunOutcome::HarnessError,
+        0 if case.properties.iter().any(|one| one.verdict == Outcome::Unknown) => RunOutcome::Inconclusive,
+        0 if has(Outcome::Fail, &[PropertyClass::Coverage]) => RunOutcome::InsufficientCoverage,
+        0 if flag(case, "--defect=").or(flag(case, "--lie=")).is_some() => return ("NOT CAUGHT", "doubt"),
+        0 => RunOutcome::Pass,
+    };
+    (words::run_outcome(outcome), tone(outcome))
+}
+
+fn flag<'a>(case: &'a CaseSummary, prefix: &str) -> Option<&'a str> {
+    case.flags.iter().find_map(|flag| flag.strip_prefix(prefix))
+}
+
+/// Returns the system and the workload of a case, such as `etcd 3.5.21 · append`.
+fn title(case: &CaseSummary) -> String {
+    let system = Some(&case.system).filter(|system| !system.is_empty());
+    let system = system.unwrap_or(&case.name);
+    flag(case, "--workload=").map_or_else(|| system.clone(), |workload| format!("{system} · {workload}"))
+}
+
+/// Returns the flags of a case, except the workload, which is in its title.
+fn settings(case: &CaseSummary) -> Vec<String> {
+    let flags = case.flags.iter().filter(|flag| !flag.starts_with("--workload="));
+    flags.map(|flag| visible(flag.trim_start_matches('-'))).collect()
+}
+
+/// Returns the address of a run's report, if its directory was kept. It is percent-encoded, so it needs no escaping.
+fn link(run: &FailingRun) -> Option<TemplateValue> {
+    let dir = url_path(run.dir.as_ref()?.as_bytes());
+    Some(TemplateValue::from_safe_string(format!("./{dir}/report.html")))
 }

@@ -81,7 +81,15 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
             let [requested, granted, end] = [hold.requested_ns, hold.granted_ns, end_ns(hold)].map(|ns| chart.x(ns));
             let y = chart.y(row);
             chart.canvas.line("axis", [requested, y], [granted, y]);
-            let class = if hold.is_involved { "bar blocked" } else { "bar ok" };
+            let overlaps = |other: &Hold| {
+                other.process != hold.process && other.granted_ns < end_ns(hold) && hold.granted_ns < end_ns(other)
+            };
+            // An overlap that the checker did not report may be legal, since a lease can expire before its unlock.
+            let class = match hold.is_involved {
+                true => "bar blocked",
+                false if holds.iter().any(overlaps) => "bar overlapping",
+                false => "bar ok",
+            };
             let class = format!("{class}{}", if hold.released_ns.is_none() { " open" } else { "" });
             chart
                 .canvas
@@ -102,7 +110,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
         caption: format!(
             "Each bar is a client holding {lock}, from the grant to the unlock request; it is dashed if no unlock \
              succeeded. The line before a bar is the wait for the lock. A tick is a write under the lock, gray if it \
-             was rejected. The holders in this finding are red."
+             was rejected. The holders in this finding are red, and others that overlap are outlined in red."
         ),
     })
 }

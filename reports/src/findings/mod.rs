@@ -52,6 +52,8 @@ pub(crate) struct FindingSources<'a> {
 
 /// A finding, ready for the page.
 pub(crate) struct RenderedFinding {
+    /// A few words of plain text, for its marker in the timeline.
+    pub title: String,
     /// One short line of plain text, for a folded finding.
     pub summary: String,
     /// The explanation as HTML, with all text escaped.
@@ -88,7 +90,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let messages = extras.dir.filter(|_| index == 0).and_then(messages::load);
     let messages = messages.map(|sent| at_both_widths("messages", |name, width| messages::inline(name, &sent, width)));
     let data = context! {
-        sentence => clean(prose::lead(finding)),
+        sentence => TemplateValue::from_iter(prose::lead_parts(finding).into_iter().map(clean)),
         context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
         figure => figure.flatten().map(|figure| context! {
             html => TemplateValue::from_safe_string(figure.html),
@@ -109,6 +111,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let culprits = finding.culprits().into_iter().map(|index| &finding.operations[index]);
     let keys = edges.iter().filter_map(|(_, edge)| edge.key.clone());
     RenderedFinding {
+        title: clean(&prose::title(finding)),
         summary: clean(&prose::summary(finding)),
         body: crate::html::render(TEMPLATE, data),
         range_ns: range_ns(finding),

@@ -1,6 +1,7 @@
 //! The sentences around the picture of a finding.
 
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::is_time;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Finding, NodeId, Report};
 
 use super::cycle;
@@ -23,19 +24,44 @@ pub(super) fn lead(finding: &Finding) -> &str {
     &finding.sentence[..edges.unwrap_or(finding.sentence.len())]
 }
 
-/// Returns the line of a folded finding: `lost update on k3 at 2.104 s (2 operations)`.
-pub(super) fn summary(finding: &Finding) -> String {
-    let mut line = match (finding.class, &finding.key) {
-        // The names of these classes do not say what happened.
-        (AnomalyClass::BrokenPromise | AnomalyClass::WrongAnswer, _) => {
+/// Splits the sentence at the backticks around the labels of operations. Every second part is a label.
+pub(super) fn lead_parts(finding: &Finding) -> Vec<&str> {
+    let lead = lead(finding);
+    let is_quoted = |one: &DrawnOperation| !one.label.contains('`') && lead.contains(&format!("`{}`", one.label));
+    // Other backticks belong to keys or values, and must stay visible.
+    match lead.matches('`').count() == 2 && finding.operations.iter().any(is_quoted) {
+        true => lead.split('`').collect(),
+        false => vec![lead],
+    }
+}
+
+/// Classes whose names do not say what happened, so that the first sentence is their title.
+const UNNAMED: [AnomalyClass; 2] = [AnomalyClass::BrokenPromise, AnomalyClass::WrongAnswer];
+
+/// Returns a few words for a finding: `lost update on key k3`.
+pub(super) fn title(finding: &Finding) -> String {
+    match (finding.class, &finding.key) {
+        (class, _) if UNNAMED.contains(&class) => {
             let first = finding.sentence.split(". ").next().unwrap_or_default();
-            return words::clip(first.trim_end_matches('.'), SUMMARY_CHARS_MAX);
+            words::clip(first.trim_end_matches('.'), SUMMARY_CHARS_MAX)
         }
         (class, Some(key)) => format!("{} on key {}", class.title(), words::clip(key, 40)),
         (class, None) => class.title().to_owned(),
-    };
+    }
+}
+
+/// Returns the line of a folded finding: `lost update on key k3 at 2.104 s, 2 operations`.
+pub(super) fn summary(finding: &Finding) -> String {
+    let mut line = title(finding);
+    if UNNAMED.contains(&finding.class) {
+        return line;
+    }
+    // The sentence and the picture give an operation the time of its request, so this line does too.
+    let culprits = finding.culprits().into_iter();
+    let requested_ns = culprits.map(|index| finding.operations[index].invoked_ns).max();
     if finding.time_ns > 0 {
-        line += &format!(" at {}", words::moment(finding.time_ns));
+        let time_ns = requested_ns.filter(|ns| is_time(*ns)).unwrap_or(finding.time_ns);
+        line += &format!(" at {}", words::moment(time_ns));
     }
     if !finding.operations.is_empty() {
         line += &format!(", {}", plural(finding.operations.len(), "operation"));

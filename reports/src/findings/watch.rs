@@ -62,12 +62,15 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
         let (canvas, height) = axis(name, width, (start, violation.revision), &rows, finding.class);
         canvas.inline(height, &words::clip(&finding.sentence, 1_000))
     };
+    let mut caption =
+        "The rows show what the watch received, in order of arrival. Each dot is an event, labeled with its key."
+            .to_owned();
+    if rows.iter().any(|row| matches!(row, Row::Progress(_))) {
+        caption += " A progress notification promises that all events up to the end of its bar have arrived.";
+    }
     Some(Figure {
         html: at_both_widths(name, picture),
-        caption: "The rows show what the watch received, in order of arrival. Each dot is an event, labeled with \
-                  its key. A bar is a progress notification, which promises that all events up to its revision have \
-                  arrived."
-            .to_owned(),
+        caption,
     })
 }
 

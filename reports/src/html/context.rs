@@ -44,6 +44,8 @@ pub struct RunData<'a> {
     pub logs: Logs,
     /// The wall-clock time at which the run's clock started, if it was recorded.
     pub origin: Option<String>,
+    /// True if the run directory is inside a campaign's, at `runs/CASE/RUN`.
+    pub is_in_campaign: bool,
 }
 
 /// A finding in its run.
@@ -81,6 +83,7 @@ impl<'a> RunData<'a> {
             findings: Vec::new(),
             logs: Logs::default(),
             origin: dir.and_then(origin),
+            is_in_campaign: dir.is_some_and(|dir| dir.join("../../../campaign.json").is_file()),
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);
@@ -167,12 +170,15 @@ impl<'a> RunData<'a> {
             .iter()
             .map(|one| one.completed_ns.unwrap_or(one.invoked_ns));
         let (start_ns, end_ns) = (self.operations.first().map_or(0, |one| one.invoked_ns), ends.max());
-        for finding in findings {
+        for (finding, recorded) in findings.iter_mut().zip(&self.report.findings) {
             // Every line of a node's first start and of its shutdown is rare, and lines after a violation are no cause.
             let end_ns = finding
                 .time_ns
                 .saturating_add(RECORDING_DELAY_NS)
                 .min(end_ns.unwrap_or(u64::MAX));
+            // A watch can ask for writes from long ago, but only the time since it was opened can explain its error.
+            let watch = recorded.operations.iter().find(|one| one.function == "watch");
+            let start_ns = watch.map_or(start_ns, |watch| watch.invoked_ns.max(start_ns));
             finding.lines = self.logs.notable(&finding.moments_ns, &(start_ns..=end_ns));
             finding.lines.truncate(LINES_MARKED_MAX);
             let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);

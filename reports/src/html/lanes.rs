@@ -1,4 +1,4 @@
-//! Assigns the processes of a history to lanes, one for each client.
+//! Assigns the processes of a history to lanes. The timeline uses them when it has no room for a row for each process.
 //!
 //! After an indeterminate operation a client continues as a new process, and the history does not record which. So a
 //! new process takes over the lane of the process that was retired first, preferably one on the same node.

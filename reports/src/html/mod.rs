@@ -24,6 +24,7 @@ mod view;
 
 pub use operations::{Annotation, brief};
 pub use timeline::Annotate;
+pub(crate) use view::{fault_kinds, tone};
 
 /// The file in a run directory with the wall-clock time at which the run's clock started, in RFC 3339 format.
 pub const ORIGIN_FILE: &str = "started.txt";
@@ -34,13 +35,14 @@ const PAGE: &str = include_str!("page.html");
 pub(crate) const STYLE: &str = include_str!("style.css");
 
 /// The modules of the script, each after those that it imports.
-const MODULES: [&str; 9] = [
+const MODULES: [&str; 10] = [
     include_str!("script/dom.js"),
     include_str!("script/data.js"),
     include_str!("script/view.js"),
     include_str!("script/plot.js"),
     include_str!("script/cluster.js"),
     include_str!("script/clients.js"),
+    include_str!("script/performance.js"),
     include_str!("script/chart.js"),
     include_str!("script/panes.js"),
     include_str!("script/main.js"),
@@ -77,7 +79,7 @@ pub(crate) fn page(
     let script = script();
     let data = context! {
         style => TemplateValue::from_safe_string(styles.concat()),
-        script_sha256 => TemplateValue::from_safe_string(BASE64_STANDARD.encode(Sha256::digest(&script))),
+        script_sha256 => script_hash(&script),
         script => TemplateValue::from_safe_string(script),
         page => view::view(&run, timeline::encode(&run, annotate)),
     };
@@ -92,7 +94,12 @@ fn script() -> String {
         .collect()
 }
 
-/// Fills a template of ours. Texts are escaped unless they are marked as safe.
+/// Returns the hash by which a page's content security policy allows its script.
+pub(crate) fn script_hash(script: &str) -> TemplateValue {
+    TemplateValue::from_safe_string(BASE64_STANDARD.encode(Sha256::digest(script)))
+}
+
+/// Renders one of this crate's templates. Texts are escaped unless they are marked as safe.
 pub(crate) fn render(template: &str, data: TemplateValue) -> String {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);

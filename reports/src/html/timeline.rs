@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tribunal_history::time::{UNTIMED_NS, is_time};
-use tribunal_history::{Ending, Event, Finding, NodeId, NodeState, Operation, Phase, Report};
+use tribunal_history::{Ending, Event, Finding, NodeId, NodeState, Operation, Phase, Report, Value};
 
 use super::context::{FindingContext, RunData};
 use super::log_text::ShortLine;
@@ -209,9 +209,9 @@ fn annotations(run: &RunData<'_>, annotate: Annotate) -> Vec<Annotation> {
     annotations.resize_with(run.operations.len(), Annotation::default);
     // In reverse, so that the states of the first finding overwrite those of the others.
     for finding in run.report.findings.iter().take(run.findings.len()).rev() {
-        let mut state = brief(&finding.state_before);
+        let mut state = brief_state(&finding.state_before);
         for step in &finding.longest_legal {
-            let after = brief(&step.state);
+            let after = brief_state(&step.state);
             if let Some(index) = finding.operations.get(step.operation).and_then(|one| run.find(one)) {
                 annotations[index].states = Some([state, after.clone()]);
             }
@@ -224,6 +224,10 @@ fn annotations(run: &RunData<'_>, annotate: Annotate) -> Vec<Annotation> {
         }
     }
     annotations
+}
+
+fn brief_state(state: &Value) -> String {
+    words::alternatives(state).unwrap_or_else(|| brief(state))
 }
 
 fn has_states(finding: &Finding) -> bool {
@@ -250,7 +254,7 @@ fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clo
         labels.filter_map(|(index, label)| Some((shown.binary_search(index).ok()?, clean(label, LABEL_CHARS_MAX))));
     let own_keys = context.rendered.keys.iter();
     json!({
-        "summary": clean(&context.rendered.summary, LABEL_CHARS_MAX),
+        "summary": clean(&context.rendered.title, LABEL_CHARS_MAX),
         "at": clock.micros(context.time_ns),
         "from": clock.micros(context.range_ns.0),
         "to": clock.micros(context.range_ns.1),

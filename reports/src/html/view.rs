@@ -40,13 +40,14 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
     context! {
         title => format!("{outcome} · {} · {}", clean(&report.run.name), clean(&report.run.system)),
         tone => match report.verdict.outcome {
-            RunOutcome::Pass if report.run.defect.is_none() => "pass",
-            RunOutcome::Violation => "violation",
-            _ => "doubt",
+            RunOutcome::Pass if report.run.defect.is_some() => "doubt",
+            outcome => tone(outcome),
         },
         outcome,
         headline => words::clip(&clean(&report.verdict.headline), 160),
-        chips => chips(run),
+        facts => facts(run),
+        sensitivity => sensitivity(report),
+        is_in_campaign => run.is_in_campaign,
         doubts_heading => match report.verdict.outcome {
             RunOutcome::Pass => "Warnings",
             RunOutcome::Violation => "What went wrong",
@@ -73,6 +74,21 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
     }
 }
 
+/// Returns the CSS class of a verdict.
+pub fn tone(outcome: RunOutcome) -> &'static str {
+    match outcome {
+        RunOutcome::Pass => "pass",
+        RunOutcome::Violation => "violation",
+        _ => "doubt",
+    }
+}
+
+/// Returns how many injected errors the checker detected. A pass means little without that, so it is in the banner.
+fn sensitivity(report: &Report) -> Option<String> {
+    let property = report.properties.iter().find(|property| property.id == "sensitivity")?;
+    (report.verdict.outcome == RunOutcome::Pass).then(|| clean(&property.detail))
+}
+
 /// Returns a sentence about the items that are not on the page, if there are any.
 fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
     let more = all.checked_sub(shown).filter(|more| *more > 0)?;
@@ -80,7 +96,8 @@ fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
     Some(format!("report.json has {count}."))
 }
 
-fn chips(run: &RunData<'_>) -> Vec<TemplateValue> {
+/// Returns the facts in the banner.
+fn facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     let (report, summary) = (run.report, &run.report.run);
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let joined = |parts: &[Option<String>]| Some(parts.iter().flatten().cloned().collect::<Vec<_>>().join(" · "));
@@ -90,42 +107,45 @@ fn chips(run: &RunData<'_>) -> Vec<TemplateValue> {
         lanes => lanes.min(summary.clients),
     };
     let operations = operation_count(report);
-    let defect = summary.defect.as_ref().map(|defect| {
-        let is_lie = report.commands.iter().any(|command| command.contains(" --lie"));
-        match is_lie {
-            true => format!("responses falsified on purpose: --lie {defect}"),
-            false => format!("planted defect: {defect}"),
-        }
-    });
+    let count = |of: fn(&FunctionCounts) -> u64| report.operations.iter().map(of).sum::<u64>();
+    let outcomes = [
+        (count(|counts| counts.ok), "succeeded"),
+        (count(|counts| counts.fail), "failed"),
+        (count(|counts| counts.info), "indeterminate"),
+    ];
+    let outcomes = outcomes.map(|(count, outcome)| (count > 0).then(|| format!("{} {outcome}", words::grouped(count))));
+    let defect = match report.commands.iter().any(|command| command.contains(" --lie")) {
+        true => "Falsified responses (--lie)",
+        false => "Planted defect",
+    };
     let workload = [
         Some(summary.workload.clone()),
         some(clients, "client"),
-        some(operations as usize, "operation"),
         (summary.duration_ns > 0 && operations > 0).then(|| words::duration(summary.duration_ns)),
     ];
     // Such as "volatile: unsynced writes are lost with the process".
     let disk = summary.disk.as_deref().and_then(|disk| disk.split_once(':'));
-    let disk_detail = clean(disk.map_or("", |(_, detail)| detail));
-    let chips = [
-        (
-            "System under test",
-            joined(&[Some(summary.system.clone()), some(summary.nodes, "node")]),
-        ),
+    let system = [
+        Some(summary.system.clone()),
+        some(summary.nodes, "node"),
+        disk.map(|(name, _)| format!("{name} disk")),
+    ];
+    let facts = [
+        ("System", joined(&system)),
+        (defect, summary.defect.clone()),
         ("Workload", joined(&workload)),
+        ("Seed", summary.seed.map(|seed| seed.to_string())),
+        ("Operations", joined(&outcomes)),
         (
             "Faults",
             (operations > 0 || !report.faults.is_empty()).then(|| faults(report)),
         ),
-        (
-            "Seed of all random choices",
-            summary.seed.map(|seed| format!("seed {seed}")),
-        ),
-        ("An error that was added on purpose", defect),
-        (disk_detail.trim(), disk.map(|(name, _)| format!("{name} disk"))),
     ];
-    let chip =
-        |(title, text): (&str, Option<String>)| Some(context! { title, text => words::clip(&clean(&text?), 120) });
-    chips.into_iter().filter_map(chip).collect()
+    let fact = |(name, text): (&str, Option<String>)| {
+        let text = text.filter(|text| !text.is_empty())?;
+        Some(context! { name, text => words::clip(&clean(&text), 140) })
+    };
+    facts.into_iter().filter_map(fact).collect()
 }
 
 fn operation_count(report: &Report) -> u64 {
@@ -140,14 +160,7 @@ fn faults(report: &Report) -> String {
         .first()
         .filter(|_| report.faults.len() > FAULTS_NAMED_MAX)
     else {
-        let mut kinds: Vec<_> = report.faults.iter().map(|fault| fault.kind.name()).collect();
-        kinds.sort_unstable();
-        kinds.dedup();
-        return match kinds.as_slice() {
-            [] => "no faults".to_owned(),
-            kinds if kinds.len() > 2 * FAULTS_NAMED_MAX => format!("{all} of {} kinds", kinds.len()),
-            kinds => format!("{all}: {}", kinds.join(", ")),
-        };
+        return fault_kinds(report);
     };
     let seen_ns = finding.time_ns;
     let before = report
@@ -159,12 +172,21 @@ fn faults(report: &Report) -> String {
     before.sort_by_key(|fault| Reverse((fault.stop_ns.unwrap_or(u64::MAX).min(seen_ns), fault.start_ns)));
     let named: Vec<String> = before.into_iter().take(FAULTS_NAMED_MAX).map(words::fault).collect();
     match named.as_slice() {
-        [] => format!("{all}, none before {}", words::moment(seen_ns)),
-        named => format!(
-            "{all}, the last before {}: {}",
-            words::moment(seen_ns),
-            named.join(", ")
-        ),
+        [] => format!("{all}, none before the violation"),
+        named => format!("{all}; last before the violation: {}", named.join(", ")),
+    }
+}
+
+/// Describes all faults of a run by their number and their kinds.
+pub fn fault_kinds(report: &Report) -> String {
+    let all = words::plural(report.faults.len() as u64, "fault");
+    let mut kinds: Vec<_> = report.faults.iter().map(|fault| fault.kind.name()).collect();
+    kinds.sort_unstable();
+    kinds.dedup();
+    match kinds.as_slice() {
+        [] => "no faults".to_owned(),
+        kinds if kinds.len() > 2 * FAULTS_NAMED_MAX => format!("{all} of {} kinds", kinds.len()),
+        kinds => format!("{all}: {}", kinds.join(", ")),
     }
 }
 

@@ -17,10 +17,12 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{CampaignSummary, Record as _, Report};
 
 use crate::campaign::SUMMARY_FILE;
+use crate::html;
 use crate::words::{self, clip, visible};
 
 const PAGE_FILE: &str = "index.html";
 const CACHE_FILE: &str = ".index.json";
+const SCRIPT: &str = include_str!("search.js");
 
 /// Marks a page as ours. Any other `index.html` is never overwritten.
 const MARKER: &str = r#"<meta name="generator" content="Tribunal: list of runs">"#;
@@ -52,6 +54,9 @@ pub struct Entry {
     pub is_campaign: bool,
     /// Modification time of its result file, in seconds and nanoseconds.
     finished: (i64, i64),
+    seed: Option<u64>,
+    /// The number and the kinds of its faults; empty for a campaign.
+    faults: String,
 }
 
 impl Entry {
@@ -73,33 +78,50 @@ impl Entry {
     }
 
     fn load(dir: &Path, path: String, is_campaign: bool, finished: (i64, i64)) -> Option<Self> {
-        let (verdict, headline, system, workload) = if is_campaign {
+        let text = |text: &str| clip(&visible(text), TEXT_CHARS_MAX);
+        if is_campaign {
             let summary = CampaignSummary::load_within(dir, SUMMARY_FILE).ok()?;
             let mut systems: Vec<&str> = summary.cases.iter().map(|case| case.system.as_str()).collect();
             systems.sort_unstable();
             systems.dedup();
-            let (verdict, systems) = (words::run_outcome(summary.outcome), systems.join(", "));
-            (verdict, summary.headline, systems, "campaign".to_owned())
-        } else {
-            let report = Report::load_within(dir, "report.json").ok()?;
-            let verdict = words::verdict(&report);
-            let system = match report.run.defect {
-                Some(defect) => format!("{} with {defect}", report.run.system),
-                None => report.run.system,
-            };
-            (verdict, report.verdict.headline, system, report.run.workload)
-        };
-        let text = |text: String| clip(&visible(&text), TEXT_CHARS_MAX);
+            return Some(Self {
+                path,
+                verdict: words::run_outcome(summary.outcome).to_owned(),
+                headline: text(&summary.headline),
+                system: text(&systems.join(", ")),
+                workload: "campaign".to_owned(),
+                is_campaign,
+                finished,
+                seed: None,
+                faults: String::new(),
+            });
+        }
+        let report = Report::load_within(dir, "report.json").ok()?;
+        let system = without_directories(&report.run.system);
         Some(Self {
             path,
-            verdict: verdict.to_owned(),
-            headline: text(headline),
-            system: text(system),
-            workload: text(workload),
+            verdict: words::verdict(&report).to_owned(),
+            headline: text(&report.verdict.headline),
+            system: match &report.run.defect {
+                Some(defect) => text(&format!("{system} with {defect}")),
+                None => text(&system),
+            },
+            workload: text(&report.run.workload),
             is_campaign,
             finished,
+            seed: report.run.seed,
+            faults: html::fault_kinds(&report),
         })
     }
+}
+
+/// Shortens the absolute paths in the name of a system, such as a Maelstrom node's binary, to their file names.
+fn without_directories(system: &str) -> String {
+    let words = system.split(' ').map(|word| match word.starts_with('/') {
+        true => word.rsplit('/').next().unwrap_or(word),
+        false => word,
+    });
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the finished runs and campaigns in `runs_dir`, the one that started last first. Results that cannot be read
@@ -177,8 +199,8 @@ fn read(dir: &Path, name: &str, bytes_max: u64) -> Option<String> {
 fn page(entries: &[Entry]) -> String {
     let tone = |entry: &Entry| match entry.verdict.as_str() {
         verdict if verdict == words::run_outcome(RunOutcome::Pass) => "pass",
-        verdict if verdict == words::run_outcome(RunOutcome::Violation) => "fail",
-        _ => "other",
+        verdict if verdict == words::run_outcome(RunOutcome::Violation) => "violation",
+        _ => "doubt",
     };
     let count = |wanted| words::grouped(entries.iter().filter(|entry| tone(entry) == wanted).count() as u64);
     let row = |entry: &Entry| {
@@ -187,6 +209,9 @@ fn page(entries: &[Entry]) -> String {
             // Percent-encoded, so it needs no escaping.
             link => TemplateValue::from_safe_string(format!("./{}/{}", url_path(entry.path.as_bytes()), entry.page())),
             path => visible(&entry.path),
+            name => visible(entry.path.split('/').next().unwrap_or_default()),
+            seed => entry.seed.map(|seed| seed.to_string()).unwrap_or_default(),
+            faults => entry.faults.as_str(),
             started => entry.started(),
             verdict => entry.verdict.as_str(),
             system => entry.system.as_str(),
@@ -196,13 +221,16 @@ fn page(entries: &[Entry]) -> String {
     };
     let data = context! {
         marker => TemplateValue::from_safe_string(MARKER.to_owned()),
+        style => TemplateValue::from_safe_string(html::STYLE.to_owned()),
+        script => TemplateValue::from_safe_string(SCRIPT.to_owned()),
+        script_sha256 => html::script_hash(SCRIPT),
         all => words::grouped(entries.len() as u64),
         passed => count("pass"),
-        failed => count("fail"),
-        other => count("other"),
+        failed => count("violation"),
+        other => count("doubt"),
         rows => TemplateValue::from_iter(entries.iter().map(row)),
     };
-    crate::html::render(include_str!("page.html"), data)
+    html::render(include_str!("page.html"), data)
 }
 
 /// Percent-encodes a path for use in a URL.

@@ -3,64 +3,74 @@
 /** @import { Line, Operation } from "./data.js" */
 /** @import { Target } from "./plot.js" */
 /** @import { View } from "./view.js" */
-import { drawLanes, drawLatency, measure } from "./clients.js";
+import { drawClients } from "./clients.js";
 import { drawAxis, drawFaults, drawFindings, drawLeaders, drawNodes } from "./cluster.js";
 import { length, moment } from "./data.js";
 import { clamp, draw, query } from "./dom.js";
+import { countByInterval, drawColumns, drawPerformance } from "./performance.js";
 import { Plot } from "./plot.js";
 
-const OVERVIEW_HEIGHT = 30;
+const OVERVIEW_HEIGHT = 26;
 
 /** Distance in pixels from which a press is a drag and not a click. */
 const DRAG_MIN = 4;
-
-/** Time after the page scrolled in which the wheel goes on scrolling it, so that the chart does not trap it. */
-const SCROLLING_MS = 400;
 
 export class Chart {
   /** @param {View} view */
   constructor(view) {
     this.view = view;
-    this.extent = measure(view.run);
-    this.plot = new Plot(query("#chart", SVGSVGElement), 0, 1);
+    this.scroller = query("#chart", HTMLElement);
+    /** The rows that stay in place while those of `clients` scroll. */
+    this.cluster = new Plot(query("#cluster", SVGSVGElement), 0, 1);
+    this.clients = new Plot(query("#clients", SVGSVGElement), 0, 1);
     this.overview = new Plot(query("#overview", SVGSVGElement), 0, 1);
-    /** What the overview was drawn for. */
+    /** The width and the filters with which the overview was drawn. */
     this.overviewInputs = "";
     this.tooltip = query("#tooltip", HTMLElement);
-    this.scrolledAt = Number.NEGATIVE_INFINITY;
     this.listen();
   }
 
   /** @param {{operations: Operation[], lines: Line[]}} visible */
   render({ operations, lines }) {
-    const { view, extent } = this;
+    const { view } = this;
     const { run, state } = view;
-    const plot = new Plot(this.plot.svg, state.from, state.to);
-    const ticks = drawAxis(plot, run);
-    drawFindings(plot, view);
-    const top = plot.y;
-    drawFaults(plot, run);
-    drawLeaders(plot, run);
-    drawNodes(plot, view, lines);
-    plot.divide();
-    drawLatency(plot, run, extent, operations);
-    drawLanes(plot, view, extent, operations);
-    for (const fault of run.faults.filter((fault) => plot.shows(fault))) {
-      const [x, width] = [plot.x(fault.from), plot.x(fault.to) - plot.x(fault.from)];
-      draw(plot.back, "rect", { class: `band ${fault.group}`, x, y: top, width, height: plot.y - top });
-    }
-    draw(plot.back, "path", { class: "grid", d: ticks.map((x) => `M${x} 0V${plot.y}`).join("") });
-    /** @type {(className: string, at: number | undefined) => void} */
-    const rule = (className, at) => {
-      if (at === undefined || !plot.shows({ from: at, to: at })) return;
-      draw(plot.back, "path", { class: className, d: `M${plot.x(at)} ${top - 4}V${plot.y}` });
-    };
-    rule("violation", view.finding?.at);
-    rule("cursor", state.line?.at);
-    plot.svg.style.height = `${plot.y}px`;
-    this.plot = plot;
+    const cluster = new Plot(this.cluster.svg, state.from, state.to);
+    const ticks = drawAxis(cluster, run);
+    drawFindings(cluster, view);
+    const top = cluster.y;
+    drawFaults(cluster, run);
+    drawLeaders(cluster, run);
+    drawNodes(cluster, view, lines);
+    cluster.y += 2;
+    draw(cluster.marks, "path", { class: "divider", d: `M0 ${cluster.y - 0.5}H${cluster.right + 4}` });
+    const clients = new Plot(this.clients.svg, state.from, state.to);
+    const room = this.scroller.clientHeight - cluster.y - 1;
+    if (state.chart === "performance") drawPerformance(clients, run, operations, room);
+    else drawClients(clients, view, operations, room);
+    clients.y = Math.max(clients.y, room);
+    this.drawBackground(cluster, ticks, top);
+    this.drawBackground(clients, ticks, 0);
+    [this.cluster, this.clients] = [cluster, clients];
     this.tooltip.hidden = true;
     this.renderOverview();
+  }
+
+  /**
+   * Sets the height of a plot, and draws what crosses all its rows from `top` on: faults, the grid and markers.
+   * @type {(plot: Plot, ticks: number[], top: number) => void}
+   */
+  drawBackground(plot, ticks, top) {
+    const { run, state, finding } = this.view;
+    for (const fault of run.faults.filter((fault) => plot.shows(fault))) {
+      const [x, width] = [plot.x(fault.from), plot.x(fault.to) - plot.x(fault.from)];
+      draw(plot.back, "rect", { class: "band", x, y: top, width, height: plot.y - top });
+    }
+    draw(plot.back, "path", { class: "grid", d: ticks.map((x) => `M${x} 0V${plot.y}`).join("") });
+    for (const [className, at] of Object.entries({ violation: finding?.at, cursor: state.line?.at })) {
+      if (at === undefined || !plot.shows({ from: at, to: at })) continue;
+      draw(plot.back, "path", { class: className, d: `M${plot.x(at)} ${top - 4}V${plot.y}` });
+    }
+    plot.svg.style.height = `${plot.y}px`;
   }
 
   /** Draws the number of operations over the whole run, and a frame around the selected range. */
@@ -73,15 +83,11 @@ export class Chart {
       const top = plot.row(plot.isNarrow ? "run" : "whole run", OVERVIEW_HEIGHT);
       const place = { y: top, height: OVERVIEW_HEIGHT };
       draw(plot.back, "rect", { class: "stripe", x: plot.left, width: plot.right - plot.left, ...place });
-      for (const { from, to, group } of run.faults) {
-        draw(plot.back, "rect", {
-          class: `band ${group}`,
-          x: plot.x(from),
-          width: plot.x(to) - plot.x(from),
-          ...place,
-        });
+      for (const { from, to } of run.faults) {
+        draw(plot.back, "rect", { class: "band", x: plot.x(from), width: plot.x(to) - plot.x(from), ...place });
       }
-      drawCounts(plot, operations);
+      const columns = countByInterval(plot, operations, (3 * run.end) / (plot.right - plot.left), (one) => one.from);
+      drawColumns(plot, columns, (OVERVIEW_HEIGHT - 6) / Math.max(1, ...columns.map(({ total }) => total)));
       for (const { at } of run.findings) {
         draw(plot.marks, "path", { class: "violation", d: `M${plot.x(at)} ${top}V${plot.y}` });
       }
@@ -101,11 +107,13 @@ export class Chart {
    * @param {number} [to]
    */
   highlight(from, to = from) {
-    const { plot } = this;
-    plot.svg.querySelector(".highlight")?.remove();
-    if (from === undefined || to === undefined) return;
-    const [left, right] = [plot.x(Math.min(from, to)), plot.x(Math.max(from, to))];
-    draw(plot.svg, "rect", { class: "highlight", x: left, y: 0, width: Math.max(right - left, 0.1), height: plot.y });
+    for (const plot of [this.cluster, this.clients]) {
+      plot.svg.querySelector(".highlight")?.remove();
+      if (from === undefined || to === undefined) continue;
+      const [left, right] = [plot.x(Math.min(from, to)), plot.x(Math.max(from, to))];
+      const place = { x: left, y: -1, width: Math.max(right - left, 0.1), height: plot.y + 2 };
+      draw(plot.svg, "rect", { class: "highlight", ...place });
+    }
   }
 
   /**
@@ -131,40 +139,10 @@ export class Chart {
 
   listen() {
     const { view } = this;
-    const { svg } = this.plot;
-    addEventListener("scroll", (event) => {
-      this.scrolledAt = event.timeStamp;
-      this.tooltip.hidden = true;
-    });
-    svg.addEventListener("wheel", (event) => this.onWheel(event), { passive: false });
-    svg.addEventListener("pointermove", (event) => {
-      if (event.buttons !== 0) return;
-      const [x, y] = position(svg, event);
-      const target = this.plot.target(x, y);
-      svg.classList.toggle("pointing", target !== undefined);
-      this.highlight(x < this.plot.left ? undefined : this.plot.time(x));
-      this.showTooltip(event, target?.text ?? moment(view.run, this.plot.time(x), 4));
-    });
-    svg.addEventListener("pointerleave", () => {
-      this.highlight();
-      this.tooltip.hidden = true;
-    });
-    onDrag(svg, (press, [startX, startY]) => {
-      const { plot } = this;
-      const start = plot.time(startX);
-      const pans = press.shiftKey || press.pointerType === "touch";
-      const scale = (plot.to - plot.from) / (plot.right - plot.left);
-      return {
-        click: () => this.activate(plot.target(startX, startY)),
-        move: (x, event) => {
-          const shift = (startX - x) * scale;
-          if (pans) return view.update({ from: plot.from + shift, to: plot.to + shift });
-          this.highlight(start, plot.time(x));
-          this.showTooltip(event, length(view.run, Math.abs(plot.time(x) - start)));
-        },
-        end: (x) => pans || view.update(between(start, plot.time(x)), "step"),
-      };
-    });
+    addEventListener("scroll", () => this.tooltip.toggleAttribute("hidden", true), { capture: true });
+    this.scroller.addEventListener("wheel", (event) => this.onWheel(event), { passive: false });
+    this.listenToPlot(() => this.cluster);
+    this.listenToPlot(() => this.clients);
     onDrag(this.overview.svg, (_, [startX]) => {
       const { from, to } = view.state;
       const start = this.overview.time(startX);
@@ -180,21 +158,53 @@ export class Chart {
     });
   }
 
-  /** @param {WheelEvent} event */
+  /** @param {() => Plot} current Returns the plot, which each frame replaces. */
+  listenToPlot(current) {
+    const { view } = this;
+    const { svg } = current();
+    svg.addEventListener("pointermove", (event) => {
+      if (event.buttons !== 0) return;
+      const [x, y] = position(svg, event);
+      const target = current().target(x, y);
+      svg.classList.toggle("pointing", target !== undefined);
+      this.highlight(x < current().left ? undefined : current().time(x));
+      this.showTooltip(event, target?.text ?? moment(view.run, current().time(x), 4));
+    });
+    svg.addEventListener("pointerleave", () => {
+      this.highlight();
+      this.tooltip.hidden = true;
+    });
+    onDrag(svg, (press, [startX, startY]) => {
+      const plot = current();
+      const start = plot.time(startX);
+      const pans = press.shiftKey || press.pointerType === "touch";
+      const scale = (plot.to - plot.from) / (plot.right - plot.left);
+      return {
+        click: () => this.activate(plot.target(startX, startY)),
+        move: (x, event) => {
+          const shift = (startX - x) * scale;
+          if (pans) return view.update({ from: plot.from + shift, to: plot.to + shift });
+          this.highlight(start, plot.time(x));
+          this.showTooltip(event, length(view.run, Math.abs(plot.time(x) - start)));
+        },
+        end: (x) => pans || view.update(between(start, plot.time(x)), "step"),
+      };
+    });
+  }
+
+  /** Zooms with Ctrl, which is also how browsers report a pinch, and pans sideways. @param {WheelEvent} event */
   onWheel(event) {
-    const { view, plot } = this;
+    const { view, cluster: plot } = this;
     const [x] = position(plot.svg, event);
     const unit = event.deltaMode === WheelEvent.DOM_DELTA_PIXEL ? 1 : 30;
     const pans = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY);
-    const isAtLimit = event.deltaY > 0 && view.state.to - view.state.from >= view.run.end;
-    const scrollsPage = x < plot.left || isAtLimit || event.timeStamp - this.scrolledAt < SCROLLING_MS;
-    if (scrollsPage && !pans && !event.ctrlKey) return;
+    if (!pans && !event.ctrlKey && !event.metaKey) return;
     event.preventDefault();
     if (pans) return view.pan(((event.deltaX || event.deltaY) * unit) / (plot.right - plot.left));
     // Several events can arrive before the next frame, so the plot may be older than the state.
     const { from, to } = view.state;
     const fixed = from + clamp((x - plot.left) / (plot.right - plot.left), 0, 1) * (to - from);
-    view.zoom(Math.exp(clamp(event.deltaY * unit * (event.ctrlKey ? 0.01 : 0.003), -0.7, 0.7)), fixed);
+    view.zoom(Math.exp(clamp(event.deltaY * unit * 0.01, -0.4, 0.4)), fixed);
   }
 }
 
@@ -239,30 +249,6 @@ function onDrag(svg, start) {
     svg.addEventListener("pointerup", release, { signal: ended.signal });
     svg.addEventListener("lostpointercapture", () => ended.abort(), { signal: ended.signal });
   });
-}
-
-/**
- * Draws a column for the operations that began in each three pixels, stacked by result.
- * @param {Plot} plot
- * @param {Operation[]} operations
- */
-function drawCounts(plot, operations) {
-  const count = Math.ceil((plot.right - plot.left) / 3);
-  const columns = Array.from({ length: count }, () => ({ ok: 0, failed: 0, indeterminate: 0, y: plot.y }));
-  for (const one of operations) {
-    const column = columns[Math.floor((plot.x(one.from) - plot.left) / 3)];
-    if (column) column[one.result]++;
-  }
-  const most = Math.max(...columns.map(({ ok, failed, indeterminate }) => ok + failed + indeterminate));
-  for (const result of /** @type {const} */ (["indeterminate", "failed", "ok"])) {
-    const path = columns.map((column, index) => {
-      if (column[result] === 0) return "";
-      const height = Math.max((column[result] / most) * (OVERVIEW_HEIGHT - 6), 1.5);
-      column.y -= height;
-      return `M${plot.left + 3 * index} ${column.y}h3v${height}h-3z`;
-    });
-    draw(plot.marks, "path", { class: `count ${result}`, d: path.join("") });
-  }
 }
 
 /**

@@ -1,46 +1,34 @@
-// Draws the operations: their latency, and a lane for each client.
+// Draws a row for each client that has operations in the range. The clients of the current finding come first.
 //
-// The number of elements depends on the size of the drawing, not on the number of operations: bars and dots that fall
-// on the same pixels are merged, and all that have the same color are one path.
+// A label is inside its own bar, or above it in space that is reserved for labels, so it never covers another
+// operation. Narrow bars are merged into one path for each color, which bounds the number of elements.
 
 /** @import { Operation, Run } from "./data.js" */
 /** @import { Plot, Target } from "./plot.js" */
 /** @import { View } from "./view.js" */
-import { length } from "./data.js";
-import { clamp, draw, duration } from "./dom.js";
-import { CHARACTER, fit } from "./plot.js";
-
-const LATENCY_HEIGHT = 46;
-
-/** Height that the lanes share, as far as their own bounds allow. */
-const LANES_HEIGHT = 270;
-
-/** Number of lanes above which they are too thin for text. */
-const NAMED_LANES_MAX = 64;
+import { length, RESULTS } from "./data.js";
+import { clamp, draw } from "./dom.js";
+import { CHARACTER_WIDTH, fit } from "./plot.js";
 
 /**
- * Facts about all operations of a run, which keep the layout steady while the view changes.
- * @typedef {{firsts: Operation[], fastest: number, slowest: number}} Extent
+ * @typedef {{operation: Operation, text: string, left: number, right: number, level: number}} Label
+ * @typedef {{operations: Operation[], labels: Label[], barHeight: number, isPinned: boolean}} Row
  */
 
-/**
- * @param {Run} run
- * @returns {Extent}
- */
-export function measure(run) {
-  /** @type {Extent} */
-  const extent = { firsts: [], fastest: Number.POSITIVE_INFINITY, slowest: 0 };
-  for (const one of run.operations) {
-    extent.firsts[one.lane] ??= one;
-    if (one.result !== "ok") continue;
-    extent.fastest = Math.min(extent.fastest, Math.max(one.to - one.from, 1));
-    extent.slowest = Math.max(extent.slowest, one.to - one.from, 1);
-  }
-  return extent;
-}
+/** Minimum height of a row with text, and the height of a row that has all the room it needs. */
+const [TEXT_HEIGHT, ROW_HEIGHT] = [15, 24];
+
+/** Height of a level of labels above the bars. */
+const LABEL_HEIGHT = 14;
+
+/** Number of clients above which those outside the finding share thin rows without names. */
+const NAMED_ROWS_MAX = 120;
+
+/** Width from which a bar is an element of its own. */
+const BAR_WIDTH_MIN = 40;
 
 /** @type {(run: Run, operation: Operation | undefined) => Target | undefined} */
-function operationTarget(run, operation) {
+export function operationTarget(run, operation) {
   if (!operation) return undefined;
   const { label, client, node, result, from, to, error } = operation;
   const text = `${label}\nclient ${client} on n${node}, ${result === "ok" ? "succeeded" : result} after ${length(run, to - from)}\n${error}`;
@@ -48,92 +36,154 @@ function operationTarget(run, operation) {
 }
 
 /**
- * Draws the latency of successful operations at the time of their request, on a logarithmic scale.
- * @param {Plot} plot
- * @param {Run} run
- * @param {Extent} extent
- * @param {Operation[]} operations
- */
-export function drawLatency(plot, run, extent, operations) {
-  if (!run.timed || extent.slowest === 0) return;
-  const low = Math.floor(Math.log10(extent.fastest));
-  const high = Math.max(Math.ceil(Math.log10(extent.slowest)), low + 1);
-  /** @param {Operation} one */
-  const y = (one) => top + 2 + ((LATENCY_HEIGHT - 4) * (high - Math.log10(one.to - one.from || 1))) / (high - low);
-  const dots = operations.filter((one) => one.result === "ok" && one.from >= plot.from);
-  const top = plot.row(plot.isNarrow ? "" : "latency", LATENCY_HEIGHT, (pointerX, pointerY) => {
-    const level = dots.filter((one) => Math.abs(y(one) - pointerY) < 4);
-    return operationTarget(
-      run,
-      plot.nearest(level, pointerX, ({ from }) => [from, from]),
-    );
-  });
-  const tick = { class: "tick end", x: plot.left - 6 };
-  draw(plot.labels, "text", { ...tick, y: top + 10 }, duration(10 ** high));
-  draw(plot.labels, "text", { ...tick, y: top + LATENCY_HEIGHT - 2 }, duration(10 ** low));
-  const cells = new Set();
-  let path = "";
-  for (const one of dots) {
-    const [column, row] = [Math.round(plot.x(one.from) / 2), Math.round(y(one) / 2)];
-    if (cells.has(column * 1024 + row)) continue;
-    cells.add(column * 1024 + row);
-    path += `M${2 * column - 1} ${2 * row}h2`;
-  }
-  draw(plot.marks, "path", { class: "dots", d: path });
-  plot.divide();
-}
-
-/**
  * @param {Plot} plot
  * @param {View} view
- * @param {Extent} extent
  * @param {Operation[]} operations
+ * @param {number} room The height that is visible without scrolling.
  */
-export function drawLanes(plot, view, extent, operations) {
-  const count = extent.firsts.length;
-  const height = count > NAMED_LANES_MAX ? 5 : clamp(Math.floor(LANES_HEIGHT / count), 15, 22);
-  const marked = new Set([...(view.finding?.operations ?? []), view.state.operation?.index]);
-  /** @type {Operation[][]} */
-  const lanes = Array.from(extent.firsts, () => []);
-  for (const one of operations) lanes[one.lane]?.push(one);
-  extent.firsts.forEach((first, index) => {
-    const lane = lanes[index] ?? [];
-    const chosen = lane.filter((one) => marked.has(one.index));
-    // A client gets a new number after an indeterminate operation, so the name follows the view.
-    const named = chosen[0] ?? lane[0] ?? latest(view.run, index, plot.from) ?? first;
-    const more = chosen.length === 0 && lane.at(-1) && lane.at(-1)?.client !== named.client ? "…" : "";
-    const name = plot.isNarrow ? `c${named.client}${more}` : `client ${named.client}${more}`;
-    /** @type {{operation: Operation, left: number, right: number}[]} */
-    const tags = [];
-    const top = plot.row(height > 5 ? name : "", height, (x) => {
-      /** @param {Operation[]} some */
-      const near = (some) => plot.nearest(some, x, ({ from, to }) => [from, to]);
-      const tag = tags.find(({ left, right }) => left <= x && x <= right);
-      return operationTarget(view.run, near(chosen) ?? tag?.operation ?? near(lane));
-    });
-    if (index % 2 === 1) draw(plot.back, "rect", { class: "stripe", x: 0, y: top, width: plot.right, height });
-    const gap = height > 17 ? 2 : 1;
-    drawBars(plot, lane, top + gap, height - 2 * gap);
-    for (const one of chosen) drawMarked(plot, view, one, top, height);
-    if (height <= 5) return;
-    draw(plot.labels, "text", { class: "tick end", x: plot.left - 6, y: top + height / 2 + 4 }, `n${named.node}`);
-    tags.push(...drawTags(plot, view, chosen, top, height));
-    drawLabels(plot, lane, tags, top + height / 2 + 4);
+export function drawClients(plot, view, operations, room) {
+  const inFinding = new Set(view.finding?.operations);
+  const pinned = new Set(operations.filter((one) => inFinding.has(one.index)).map((one) => one.client));
+  const byClient = groupBy(operations, (one) => one.client);
+  const pinnedRows = fitPinned(
+    plot,
+    [...pinned].map((client) => byClient.get(client) ?? []),
+    inFinding,
+    room - 6,
+  );
+  for (const row of pinnedRows) drawRow(plot, view, row, inFinding);
+  if (pinned.size > 0) plot.divide();
+
+  const others = operations.filter((one) => !pinned.has(one.client));
+  const isCrowded = byClient.size - pinned.size > NAMED_ROWS_MAX;
+  const groups = [...groupBy(others, (one) => (isCrowded ? one.lane : one.client))];
+  if (isCrowded || operations.length === 0) {
+    const note = isCrowded ? "Zoom in to see a row for each client." : "No operations here.";
+    draw(plot.labels, "text", { class: "tick", x: plot.left + 4, y: plot.row("", ROW_HEIGHT) + 14 }, note);
+  }
+  const barHeight = isCrowded ? 5 : clamp(Math.floor((room - plot.y) / groups.length), TEXT_HEIGHT, ROW_HEIGHT);
+  for (const [, own] of groups.sort(([one], [other]) => one - other)) {
+    drawRow(plot, view, { operations: own, labels: [], barHeight, isPinned: false }, inFinding);
+  }
+}
+
+/** @type {(operations: Operation[], key: (one: Operation) => number) => Map<number, Operation[]>} */
+function groupBy(operations, key) {
+  const groups = new Map();
+  for (const one of operations) groups.get(key(one))?.push(one) ?? groups.set(key(one), [one]);
+  return groups;
+}
+
+/**
+ * Lays out the rows of a finding within `room`. It gives up levels of labels first, and then the height of the bars.
+ * @type {(plot: Plot, clients: Operation[][], inFinding: Set<number>, room: number) => Row[]}
+ */
+function fitPinned(plot, clients, inFinding, room) {
+  for (let levels = 3; ; levels--) {
+    const labels = clients.map((own) =>
+      placeLabels(
+        plot,
+        own.filter((one) => inFinding.has(one.index)),
+        levels,
+      ),
+    );
+    const left = room - labels.reduce((sum, own) => sum + labelsHeight(own), 0);
+    const barHeight = clamp(Math.floor(left / clients.length), 3, ROW_HEIGHT);
+    if (barHeight < TEXT_HEIGHT && levels > 0) continue;
+    return clients.map((operations, index) => ({ operations, labels: labels[index] ?? [], barHeight, isPinned: true }));
+  }
+}
+
+/** @type {(labels: Label[]) => number} */
+const labelsHeight = (labels) => LABEL_HEIGHT * Math.max(0, ...labels.map(({ level }) => level + 1));
+
+/**
+ * Places the labels that do not fit into their bars above them, on at most `levels` levels. Later operations get the
+ * lower levels, so that the line from a label down to its bar passes to the left of the other labels.
+ * @type {(plot: Plot, operations: Operation[], levels: number) => Label[]}
+ */
+function placeLabels(plot, operations, levels) {
+  /** The position from which each level is taken. */
+  const taken = Array.from({ length: levels }, () => plot.right + 8);
+  return operations.toReversed().flatMap((operation) => {
+    const [start, end] = extent(plot, operation);
+    // A label that starts before its bar looks like that of an earlier one, so near the edge it is shortened first.
+    const whole = fit(operation.label, clamp(plot.right - start, 17 * CHARACTER_WIDTH, 60 * CHARACTER_WIDTH));
+    if (levels === 0 || whole.length * CHARACTER_WIDTH + 10 <= end - start) return [];
+    const left = Math.min(start, plot.right - whole.length * CHARACTER_WIDTH);
+    const free = taken.findIndex((from) => left + whole.length * CHARACTER_WIDTH + 8 <= from);
+    const level = free >= 0 ? free : taken.indexOf(Math.max(...taken));
+    const text = free >= 0 ? whole : fit(whole, (taken[level] ?? 0) - 8 - left);
+    if (!text) return [];
+    taken[level] = left;
+    return [{ operation, text, left, right: left + text.length * CHARACTER_WIDTH, level }];
   });
 }
 
 /**
- * Returns the last operation of a lane before `time`, whatever the filters.
- * @type {(run: Run, lane: number, time: number) => Operation | undefined}
+ * Returns the ends of a bar that is wide enough to be seen.
+ * @type {(plot: Plot, one: Operation) => [number, number]}
  */
-const latest = (run, lane, time) => run.operations.findLast((one) => one.lane === lane && one.from <= time);
+function extent(plot, one) {
+  const start = Math.min(plot.x(one.from), plot.right - 3);
+  return [start, Math.max(plot.x(one.to), start + 3)];
+}
 
-/** @type {(plot: Plot, lane: Operation[], top: number, height: number) => void} */
-function drawBars(plot, lane, top, height) {
-  for (const result of ["ok", "failed", "indeterminate"]) {
+/** @type {(plot: Plot, view: View, row: Row, inFinding: Set<number>) => void} */
+function drawRow(plot, view, { operations, labels, barHeight, isPinned }, inFinding) {
+  const marked = operations.filter((one) => inFinding.has(one.index) || one === view.state.operation);
+  const height = labelsHeight(labels) + barHeight;
+  const barTop = plot.y + height - barHeight;
+  const top = plot.row("", height, (x, y) => {
+    /** @param {Operation[]} some */
+    const near = (some) => plot.nearest(some, x, ({ from, to }) => [from, to]);
+    const level = Math.floor((barTop - y) / LABEL_HEIGHT);
+    const label = labels.find((one) => one.level === level && one.left <= x && x <= one.right);
+    return operationTarget(view.run, label?.operation ?? near(marked) ?? near(operations));
+  });
+  if (plot.rows.length % 2 === 0) draw(plot.back, "rect", { class: "stripe", y: top, width: plot.right + 4, height });
+  const [first, baseline, hasText] = [marked[0] ?? operations[0], barTop + barHeight / 2 + 4, barHeight >= 11];
+  if (first && hasText) {
+    plot.name(`${plot.isNarrow ? "c" : "client "}${first.client}`, baseline, isPinned ? "name strong" : "name");
+    plot.tick(`n${first.node}`, baseline);
+  }
+
+  const gap = barHeight > 20 ? 3.5 : barHeight > 17 ? 2.5 : hasText ? 1.5 : 0.5;
+  const place = { y: barTop + gap, height: barHeight - 2 * gap };
+  const plain = operations.filter((one) => !marked.includes(one));
+  /** @param {Operation} one */
+  const isWide = (one) => plot.x(one.to) - plot.x(one.from) >= BAR_WIDTH_MIN;
+  drawNarrowBars(
+    plot,
+    plain.filter((one) => !isWide(one)),
+    place,
+  );
+  for (const one of [...plain.filter(isWide), ...marked]) {
+    const [start, end] = extent(plot, one);
+    const role = view.finding?.guilty.includes(one.index) ? "guilty" : one.result;
+    const [isMarked, owner] = [marked.includes(one), { "data-seq": one.seq }];
+    const emphasis = isMarked ? ` marked${isWide(one) ? "" : " short"}` : "";
+    const className = `bar ${role}${emphasis}${one === view.state.operation ? " selected" : ""}`;
+    draw(plot.marks, "rect", { class: className, x: start, width: end - start, rx: 2, ...place, ...owner });
+    const label = labels.find(({ operation }) => operation === one);
+    if (label) {
+      const y = barTop - 2 - label.level * LABEL_HEIGHT;
+      draw(plot.marks, "path", { class: `stem ${role}`, d: `M${start} ${y + 1}V${place.y}` });
+      draw(plot.labels, "text", { class: `label above strong ${role}`, x: label.left, y, ...owner }, label.text);
+    } else if (hasText && isWide(one)) {
+      const attributes = { class: `label ${role}${isMarked ? " strong" : ""}`, x: start + 5, y: baseline, ...owner };
+      const text = fit(one.label, end - start - 10);
+      if (text) draw(plot.labels, "text", attributes, text);
+    }
+  }
+}
+
+/** @type {(plot: Plot, operations: Operation[], place: {y: number, height: number}) => void} */
+function drawNarrowBars(plot, operations, { y, height }) {
+  for (const result of RESULTS) {
     /** @type {[number, number][]} */
     const bars = [];
-    for (const one of lane) {
+    for (const one of operations) {
       if (one.result !== result) continue;
       const left = Math.floor(plot.x(one.from));
       const right = Math.max(Math.floor(plot.x(one.to)), left + 1);
@@ -141,72 +191,7 @@ function drawBars(plot, lane, top, height) {
       if (last && left <= last[1] && right - left < 3) last[1] = Math.max(last[1], right);
       else bars.push([left, right]);
     }
-    const path = bars.map(([left, right]) => `M${left + 0.5} ${top + 0.5}H${right - 0.5}v${height - 1}H${left + 0.5}z`);
+    const path = bars.map(([left, right]) => `M${left + 0.5} ${y}h${right - left - 1}v${height}H${left + 0.5}z`);
     if (bars.length > 0) draw(plot.marks, "path", { class: `bar ${result}`, d: path.join("") });
   }
-}
-
-/** @type {(view: View, one: Operation) => string} */
-function role(view, one) {
-  const selected = one === view.state.operation ? " selected" : "";
-  return (view.finding?.guilty.includes(one.index) ? "guilty" : one.result) + selected;
-}
-
-/** @type {(plot: Plot, view: View, one: Operation, top: number, height: number) => void} */
-function drawMarked(plot, view, one, top, height) {
-  const width = Math.max(plot.x(one.to) - plot.x(one.from), 4);
-  const x = Math.min(plot.x(one.from), plot.right - width);
-  draw(plot.marks, "rect", { class: `marked ${role(view, one)}`, x, y: top + 1, width, height: height - 2, rx: 1 });
-}
-
-/**
- * Draws the labels of marked operations, over any others, and returns their places.
- * @param {Plot} plot
- * @param {View} view
- * @param {Operation[]} chosen
- * @param {number} top
- * @param {number} height
- */
-function drawTags(plot, view, chosen, top, height) {
-  // The labels of a large finding would hide everything else.
-  const isCrowded = (view.finding?.operations.length ?? 0) > 5;
-  let free = plot.left;
-  return chosen.flatMap((operation, index) => {
-    const { label } = operation;
-    const [start, end] = [plot.x(operation.from), Math.max(plot.x(operation.to), plot.x(operation.from) + 4)];
-    const wanted = Math.min(label.length, isCrowded ? 16 : 70) * CHARACTER + 9;
-    const isInside = end - start >= Math.min(wanted, isCrowded ? 30 : 140);
-    const [before, after] = [start - free, plot.x(chosen[index + 1]?.from ?? plot.to) - end - 4];
-    const isAfter = after >= wanted || after >= before;
-    const room = (isInside ? end - start : Math.min(wanted, isAfter ? after : before)) - 8;
-    const text = fit(label, room) || fit(label.replace(/:? .*/, ""), room);
-    const width = isInside ? end - start : text.length * CHARACTER + 8;
-    const left = isInside ? start : isAfter ? end : start - width;
-    free = Math.max(end, left + width) + 4;
-    if (!text) return [];
-    const className = role(view, operation);
-    const tag = `${isInside ? "marked inside" : "tag"} ${className}`;
-    draw(plot.labels, "rect", { class: tag, x: left, y: top + 1.5, width, height: height - 3, rx: 1 });
-    draw(plot.labels, "text", { class: `label strong ${className}`, x: left + 4, y: top + height / 2 + 4 }, text);
-    return [{ operation, left, right: left + width }];
-  });
-}
-
-/**
- * Draws the labels that fit into their bars, or between their bars and the next ones.
- * @param {Plot} plot
- * @param {Operation[]} lane
- * @param {{operation: Operation, left: number, right: number}[]} tags
- * @param {number} y
- */
-function drawLabels(plot, lane, tags, y) {
-  lane.forEach((one, index) => {
-    const [start, end, next] = [plot.x(one.from), plot.x(one.to), plot.x(lane[index + 1]?.from ?? plot.to)];
-    if (next - start < 40 || tags.some((tag) => tag.operation === one)) return;
-    const isInside = end - start > Math.min(one.label.length * CHARACTER + 8, next - end);
-    const x = (isInside ? start : end) + 4;
-    const obstacles = tags.filter((tag) => tag.right > x).map((tag) => tag.left);
-    const text = fit(one.label, Math.min(isInside ? end : next, ...obstacles) - x - 4);
-    if (text) draw(plot.labels, "text", { class: "label quiet", x, y }, text);
-  });
 }

@@ -4,13 +4,16 @@
 /** @import { Plot, Target } from "./plot.js" */
 /** @import { View } from "./view.js" */
 import { moment } from "./data.js";
-import { draw, roundStep } from "./dom.js";
-import { CHARACTER, fit } from "./plot.js";
+import { draw, plural, roundStep } from "./dom.js";
+import { CHARACTER_WIDTH, fit } from "./plot.js";
 
 const ROW = 19;
 
 /** Maximum number of rows for faults that overlap. */
 const FAULT_ROWS_MAX = 5;
+
+/** Maximum number of nodes with a row, so that the clients keep most of the window. */
+const NODE_ROWS_MAX = 7;
 
 /** @type {(run: Run, period: {from: number, to: number}) => string} */
 const during = (run, { from, to }) => `from ${moment(run, from)} to ${moment(run, to)}`;
@@ -21,13 +24,13 @@ const during = (run, { from, to }) => `from ${moment(run, from)} to ${moment(run
  * @param {Run} run
  */
 export function drawAxis(plot, run) {
-  const top = plot.row("", 16);
+  const top = plot.row("", 18);
   const step = roundStep(Math.max(((plot.to - plot.from) * 80) / (plot.right - plot.left), run.timed ? 1 : 1000));
   const digits = Math.max(0, 6 - Math.floor(Math.log10(step)));
   const ticks = [];
   for (let time = Math.ceil(plot.from / step) * step; time <= plot.to; time += step) {
     const [x, text] = [Math.round(plot.x(time)) + 0.5, moment(run, time, digits)];
-    if (x + text.length * 6 < plot.right) draw(plot.labels, "text", { class: "tick", x: x + 4, y: top + 11 }, text);
+    if (x + text.length * 6 < plot.right) draw(plot.labels, "text", { class: "tick", x: x + 4, y: top + 13 }, text);
     ticks.push(x);
   }
   return ticks;
@@ -55,7 +58,8 @@ export function drawFindings(plot, view) {
   const before = x - Math.max(plot.left, ...others.filter((other) => other < x - 8));
   const after = Math.min(plot.right, ...others.filter((other) => other > x + 8)) - x;
   const text = fit(`${view.state.finding + 1}. ${view.finding.summary}`, Math.max(before, after) - 22);
-  const start = after >= before || after > text.length * CHARACTER + 22 ? x + 14 : x - 14 - text.length * CHARACTER;
+  const start =
+    after >= before || after > text.length * CHARACTER_WIDTH + 22 ? x + 14 : x - 14 - text.length * CHARACTER_WIDTH;
   draw(plot.labels, "text", { class: "label guilty", x: start, y: top + 14 }, text);
 }
 
@@ -66,7 +70,7 @@ export function drawFindings(plot, view) {
 export function drawFaults(plot, run) {
   /** @type {Fault[][]} */
   const rows = [];
-  for (const fault of run.faults) {
+  for (const fault of run.faults.filter((fault) => plot.shows(fault))) {
     const free = rows.find((row) => (row.at(-1)?.to ?? 0) <= fault.from) ?? rows[FAULT_ROWS_MAX - 1];
     if (free) free.push(fault);
     else rows.push([fault]);
@@ -85,7 +89,7 @@ export function drawFaults(plot, run) {
         fault.name.replace(/ .*/, ""),
         fault.name.replace(/[ -].*/, ""),
       ];
-      plot.box(fault, `fault ${fault.group}${fault.effective ? "" : " unconfirmed"}`, [top + 1, ROW - 3], names);
+      plot.box(fault, `fault${fault.effective ? "" : " unconfirmed"}`, [top + 1, ROW - 3], names);
     }
   }
 }
@@ -103,7 +107,7 @@ export function drawLeaders(plot, run) {
     return leader && { text: `Leader: ${name(leader)}, ${during(run, leader)}`, range: [leader.from, leader.to] };
   });
   for (const leader of run.leaders) {
-    plot.box(leader, `leads node-${leader.node % 5}`, [top + 1, ROW - 3], [name(leader), `n${leader.node}`]);
+    plot.box(leader, "leads", [top + 1, ROW - 3], [name(leader), `n${leader.node}`]);
   }
 }
 
@@ -117,7 +121,8 @@ export function drawNodes(plot, view, lines) {
   const { run } = view;
   const notable = new Set(view.finding?.lines);
   const height = run.lines.length > 0 ? ROW + 2 : ROW - 3;
-  for (const { id, states } of run.nodes) {
+  const nodes = relevantNodes(plot, view);
+  for (const { id, states } of nodes) {
     const periods = states.map((state, index) => ({ ...state, to: states[index + 1]?.from ?? run.end }));
     const partitions = run.faults.filter((fault) => fault.group === "partition" && fault.nodes.includes(id));
     const own = lines.filter((line) => line.node === id);
@@ -150,4 +155,21 @@ export function drawNodes(plot, view, lines) {
       draw(plot.marks, "path", { class: "notable", d: `M${plot.x(at)} ${top + 12}l5 5l-5 5l-5 -5z` });
     }
   }
+  if (nodes.length === run.nodes.length) return;
+  const note = `${plural(run.nodes.length - nodes.length, "more node")}; select one in the node filter`;
+  draw(plot.labels, "text", { class: "tick", x: plot.left + 4, y: plot.row("", 16) + 12 }, note);
+}
+
+/**
+ * Returns the nodes that get a row. If there are too many, it prefers the selected node, then those of the finding,
+ * and then those with a fault in the range.
+ * @param {Plot} plot
+ * @param {View} view
+ */
+function relevantNodes(plot, { run, state, finding }) {
+  const ofFinding = finding?.operations.map((index) => run.operations[index]?.node) ?? [];
+  const ofFaults = run.faults.filter((fault) => plot.shows(fault)).flatMap((fault) => fault.nodes);
+  const all = new Set(run.nodes.map(({ id }) => id));
+  const ranked = [...new Set([state.node, ...ofFinding, ...ofFaults, ...all])].filter((id) => all.has(id ?? -1));
+  return run.nodes.filter(({ id }) => ranked.indexOf(id) < NODE_ROWS_MAX);
 }

@@ -43,7 +43,7 @@ import { duration, plural, query } from "./dom.js";
  * @typedef {{operations: [string, string][][], lines: (string | null)[]}} Details
  */
 
-const RESULTS = /** @type {const} */ (["ok", "failed", "indeterminate"]);
+export const RESULTS = /** @type {const} */ (["ok", "failed", "indeterminate"]);
 
 /** @param {string} selector */
 function decode(selector) {

@@ -63,3 +63,12 @@ export function roundStep(least) {
   const power = 10 ** Math.floor(Math.log10(least));
   return power * ([1, 2, 5].find((factor) => factor * power >= least) ?? 10);
 }
+
+/**
+ * Splits a search into words in lowercase. A phrase in double quotes is one word, and so is `client 7`.
+ * @param {string} search
+ */
+export function words(search) {
+  const matches = search.toLowerCase().matchAll(/"([^"]+)"|client \d+|\S+/g);
+  return Array.from(matches, ([word, phrase]) => phrase ?? word);
+}

@@ -5,7 +5,7 @@ import { Chart, withMargin } from "./chart.js";
 import { length, loadRun, moment } from "./data.js";
 import { plural, query } from "./dom.js";
 import { List, renderDetails } from "./panes.js";
-import { View } from "./view.js";
+import { LEVELS, View } from "./view.js";
 
 class Timeline {
   /** @param {Run} run */
@@ -18,6 +18,7 @@ class Timeline {
     this.list = new List(this.view, this.chart);
     this.key = query("#timeline [name=key]", HTMLSelectElement);
     this.node = query("#timeline [name=node]", HTMLSelectElement);
+    this.level = query("#timeline [name=level]", HTMLSelectElement);
     this.find = query("#timeline [name=find]", HTMLInputElement);
     this.search = query("#timeline [name=search]", HTMLInputElement);
     /** The entry of the key filter for the keys of a finding that has several. */
@@ -39,6 +40,7 @@ class Timeline {
     const ids = new Set([...nodes.map((node) => node.id), ...operations.map((one) => one.node)]);
     for (const id of [...ids].sort((one, other) => one - other)) this.node.add(new Option(`n${id}`, String(id)));
     this.node.hidden = ids.size < 2;
+    query("#timeline .charts", HTMLElement).hidden = !this.view.run.timed;
   }
 
   schedule() {
@@ -63,10 +65,15 @@ class Timeline {
     this.node.value = String(state.node ?? "");
     if (this.find.value !== state.find) this.find.value = state.find;
     if (this.search.value !== state.search) this.search.value = state.search;
-    for (const filter of [this.key, this.node]) filter.classList.toggle("active", filter.value !== "");
+    this.level.value = LEVELS[state.level] ?? "";
+    for (const filter of [this.key, this.node, this.level]) filter.classList.toggle("active", filter.value !== "");
     const digits = state.to - state.from < 1e4 ? 6 : 3;
     const range = `${moment(run, state.from, digits)} to ${moment(run, state.to, digits)}`;
     query("#range", HTMLElement).textContent = `${range} (${length(run, state.to - state.from)})`;
+
+    for (const chart of ["clients", "performance"]) {
+      query(`[data-action=${chart}]`, HTMLElement).ariaSelected = String(state.chart === chart);
+    }
 
     const showsLogs = state.tab === "logs";
     /** @type {(name: string, text: string) => void} */
@@ -76,11 +83,11 @@ class Timeline {
     };
     setTab("logs", plural(visible.lines.length, "log line"));
     setTab("operations", plural(visible.operations.length, "operation"));
-    [this.search.hidden, this.find.hidden] = [!showsLogs, showsLogs];
+    [this.level.hidden, this.search.hidden, this.find.hidden] = [!showsLogs, !showsLogs, showsLogs];
     query("[data-action=operations]", HTMLElement).classList.toggle("active", state.find !== "");
     const outside = (showsLogs ? view.lines : view.operations).length - this.list.items.length;
     const more = query("#outside", HTMLElement);
-    more.hidden = outside === 0 || !(showsLogs ? state.search : state.find);
+    more.hidden = outside === 0 || !(showsLogs ? state.search || state.level : state.find);
     more.textContent = `${outside.toLocaleString("en-US")} more in the whole run`;
     this.section.ariaBusy = "false";
   }
@@ -94,7 +101,8 @@ class Timeline {
     this.view.update(this.view.parse(fragment), kind);
     this.render();
     this.section.scrollIntoView();
-    this.chart.plot.svg.focus({ preventScroll: true });
+    this.chart.scroller.scrollTop = 0;
+    this.chart.scroller.focus({ preventScroll: true });
   }
 
   /** Returns the actions of buttons and keys, by name. */
@@ -107,7 +115,9 @@ class Timeline {
       "zoom-in": () => view.zoom(0.5),
       "zoom-out": () => view.zoom(2),
       "whole-run": () => view.update({ from: 0, to: view.run.end }, "step"),
-      finding: () => view.update(view.parse(`finding=${view.state.finding + 1}`), "step"),
+      finding: () => this.follow(`finding=${view.state.finding + 1}`, "step"),
+      clients: () => view.update({ chart: "clients" }, "step"),
+      performance: () => view.update({ chart: "performance" }, "step"),
       logs: () => view.update({ tab: "logs" }),
       operations: () => view.update({ tab: "operations" }),
       next: () => list.step(1),
@@ -124,10 +134,11 @@ class Timeline {
   }
 
   listen() {
-    const { view, key, node, find, search } = this;
+    const { view, key, node, level, find, search } = this;
     const actions = this.actions();
     key.onchange = () => view.update({ keys: key.value === "" ? [] : [Number(key.value)] }, "step");
     node.onchange = () => view.update({ node: node.value === "" ? null : Number(node.value) }, "step");
+    level.onchange = () => view.update({ level: LEVELS.indexOf(level.value) }, "step");
     find.oninput = () => view.update({ find: find.value, operation: null });
     search.oninput = () => view.update({ search: search.value, operation: null });
     addEventListener("click", (event) => {
@@ -137,8 +148,11 @@ class Timeline {
         this.follow(target.hash, "step");
       } else if (target instanceof HTMLButtonElement) actions[target.dataset.action ?? ""]?.();
     });
-    this.section.addEventListener("keydown", (event) => {
-      if (event.ctrlKey || event.metaKey || event.altKey || event.target instanceof HTMLSelectElement) return;
+    addEventListener("keydown", (event) => {
+      if (event.ctrlKey || event.metaKey || event.altKey) return;
+      // Elsewhere on the page, and in a menu, the other keys keep their usual meaning.
+      const isInside = event.target instanceof Node && this.section.contains(event.target);
+      if (event.key !== "/" && (!isInside || event.target instanceof HTMLSelectElement)) return;
       const ofSearch = event.key === "Enter" ? (event.shiftKey ? "previous" : "next") : undefined;
       const action = actions[(event.target instanceof HTMLInputElement ? ofSearch : KEYS[event.key]) ?? ""];
       if (!action) return;
@@ -148,11 +162,14 @@ class Timeline {
     addEventListener("popstate", () => {
       if (location.hash === "" || location.hash.includes("=")) view.update(view.parse(location.hash), "from-url");
     });
-    let width = this.section.clientWidth;
+    const { scroller, overview } = this.chart;
+    overview.svg.addEventListener("pointerup", () => scroller.focus({ preventScroll: true }));
+    const size = () => `${scroller.clientWidth} ${scroller.clientHeight}`;
+    let drawnSize = size();
     new ResizeObserver(() => {
-      if (width !== this.section.clientWidth) this.schedule();
-      width = this.section.clientWidth;
-    }).observe(this.section);
+      if (drawnSize !== size()) this.schedule();
+      drawnSize = size();
+    }).observe(scroller);
   }
 }
 
@@ -184,9 +201,14 @@ function unfoldTarget() {
 unfoldTarget();
 addEventListener("hashchange", unfoldTarget);
 
+// A report that was copied out of its run directory has no list of runs to go back to.
+query("#up", HTMLElement).hidden = !/\/(latest|\d{4}-\d\d-\d\dT[^/]+)\/report\.html$/.test(location.pathname);
+
 for (const command of document.querySelectorAll("code.command")) {
   command.addEventListener("click", async () => {
-    await navigator.clipboard?.writeText(command.textContent ?? "");
+    // Pages that are served over plain HTTP have no clipboard, so the text is selected for copying by hand.
+    if (!navigator.clipboard) return getSelection()?.selectAllChildren(command);
+    await navigator.clipboard.writeText(command.textContent ?? "");
     command.classList.add("copied");
     setTimeout(() => command.classList.remove("copied"), 1000);
   });

@@ -4,7 +4,7 @@
 /** @import { Line, Operation } from "./data.js" */
 /** @import { View } from "./view.js" */
 import { length, loadDetails, moment } from "./data.js";
-import { html, plural, query } from "./dom.js";
+import { html, plural, query, words } from "./dom.js";
 
 /** A list that only creates the rows that are scrolled into view. */
 export class List {
@@ -19,7 +19,7 @@ export class List {
     this.content = query("#list > div", HTMLElement);
     /** @type {(Line | Operation)[]} */
     this.items = [];
-    /** What the items were chosen by. */
+    /** The tab, the range and the filters that selected the items. */
     this.inputs = "";
     /** @type {Line | Operation | null} */
     this.selected = null;
@@ -37,7 +37,9 @@ export class List {
     const { state, finding, filters, run } = this.view;
     const showsLogs = state.tab === "logs";
     this.items = showsLogs ? visible.lines : visible.operations;
-    this.content.style.height = `${this.items.length * this.rowHeight}px`;
+    // The padding lets the list end with a whole row at its top.
+    const padding = this.scroller.clientHeight % this.rowHeight;
+    this.content.style.height = `${this.items.length * this.rowHeight + padding}px`;
     this.scroller.dataset.empty = this.items.length > 0 ? "" : `No ${showsLogs ? "log lines" : "operations"} here.`;
     const selected = showsLogs ? state.line : state.operation;
     const inputs = JSON.stringify([state.tab, state.from, state.to, filters]);
@@ -117,24 +119,30 @@ export class List {
 }
 
 /**
- * Returns a text with the first match of a search marked.
+ * Returns a text with the first match of each word of a search marked.
  * @param {string} text
  * @param {string} search
  */
 function highlighted(text, search) {
-  const start = search ? text.toLowerCase().indexOf(search.toLowerCase()) : -1;
-  if (start < 0) return [text];
-  const end = start + search.length;
-  // The row has room for about one line, and the match must be in it.
-  const before = start > 80 ? `${text.slice(0, 40)} … ${text.slice(start - 30, start)}` : text.slice(0, start);
-  return [before, html("mark", "", text.slice(start, end)), text.slice(end)];
+  const matches = words(search).map((word) => ({ start: text.toLowerCase().indexOf(word), size: word.length }));
+  const parts = [];
+  let done = 0;
+  for (const { start, size } of matches.sort((one, other) => one.start - other.start)) {
+    if (start < done) continue;
+    // The row has room for about one line, and the matches must be in it.
+    const before = text.slice(done, start);
+    parts.push(before.length > 80 ? `${before.slice(0, 40)} … ${before.slice(-30)}` : before);
+    done = start + size;
+    parts.push(html("mark", "", text.slice(start, done)));
+  }
+  return [...parts, text.slice(done)];
 }
 
 /** @type {Line | Operation | null} */
 let detailed = null;
 
 /**
- * Shows all of the selected operation or line.
+ * Shows the details of the selected operation or line.
  * @param {View} view
  */
 export async function renderDetails(view) {

@@ -9,7 +9,7 @@ import { clamp, draw } from "./dom.js";
  */
 
 /** Width of a character of a label, which has a monospaced font. */
-export const CHARACTER = 6.65;
+export const CHARACTER_WIDTH = 6.65;
 
 /** Distance in pixels within which the pointer hits something. */
 const REACH = 6;
@@ -24,8 +24,8 @@ export class Plot {
   constructor(svg, from, to) {
     const width = svg.clientWidth;
     this.isNarrow = width < 600;
-    this.left = this.isNarrow ? 62 : 116;
-    this.right = Math.max(width - 2, this.left + 1);
+    this.left = this.isNarrow ? 64 : 124;
+    this.right = Math.max(width - 4, this.left + 1);
     this.from = from;
     this.to = to;
     this.svg = svg;
@@ -64,14 +64,24 @@ export class Plot {
     const top = this.y;
     this.y += height;
     this.rows.push({ top, bottom: this.y, find });
-    if (name) draw(this.labels, "text", { class: "name", x: 0, y: top + Math.min(height, 20) / 2 + 4 }, name);
+    if (name) this.name(name, top + Math.min(height, 20) / 2 + 4);
     return top;
+  }
+
+  /** Writes a text to the left of the plot. @type {(text: string, y: number, className?: string) => void} */
+  name(text, y, className = "name") {
+    draw(this.labels, "text", { class: className, x: this.isNarrow ? 4 : 8, y }, text);
+  }
+
+  /** Writes a text at the vertical axis. @type {(text: string, y: number) => void} */
+  tick(text, y) {
+    draw(this.labels, "text", { class: "tick end", x: this.left - 6, y }, text);
   }
 
   /** Ends a group of rows with a line. */
   divide() {
     this.y += 5;
-    draw(this.back, "path", { class: "divider", d: `M0 ${this.y - 2.5}H${this.right}` });
+    draw(this.back, "path", { class: "divider", d: `M0 ${this.y - 2.5}H${this.right + 4}` });
   }
 
   /**
@@ -86,7 +96,7 @@ export class Plot {
     const x = this.x(period.from);
     const width = Math.max(this.x(period.to) - x, 2);
     draw(this.marks, "rect", { class: className, x, y, width, height, rx: 2 });
-    const text = texts.find((text) => text.length * CHARACTER + 8 <= width);
+    const text = texts.find((text) => text.length * CHARACTER_WIDTH + 8 <= width);
     if (text) draw(this.labels, "text", { class: "label", x: x + 4, y: y + height / 2 + 4 }, text);
   }
 
@@ -119,7 +129,7 @@ export class Plot {
  * @param {number} width
  */
 export function fit(text, width) {
-  const count = Math.floor(width / CHARACTER);
+  const count = Math.floor(width / CHARACTER_WIDTH);
   if (text.length <= count) return text;
   return count < 12 ? "" : `${text.slice(0, count - 1)}…`;
 }

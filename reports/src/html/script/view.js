@@ -1,7 +1,7 @@
 // The state of the timeline: its range, its filters and its selection. The URL's fragment mirrors it.
 
 /** @import { Finding, Line, Operation, Run } from "./data.js" */
-import { clamp } from "./dom.js";
+import { clamp, words } from "./dom.js";
 
 /**
  * @typedef {object} State
@@ -10,12 +10,17 @@ import { clamp } from "./dom.js";
  * @property {number} finding Index of the finding whose operations and log lines are marked.
  * @property {number[]} keys Indexes of the keys to show; all keys if empty.
  * @property {number | null} node
- * @property {string} find Text that operations must contain.
- * @property {string} search Text that log lines must contain.
+ * @property {string} find Words that operations must contain.
+ * @property {string} search Words that log lines must contain.
+ * @property {number} level The lowest level of the log lines to show, as an index into `LEVELS`.
+ * @property {"clients" | "performance"} chart
  * @property {"logs" | "operations"} tab
  * @property {Operation | null} operation The selected operation.
  * @property {Line | null} line The selected log line.
  */
+
+/** The names of the log levels in the URL and in the filter. */
+export const LEVELS = ["", "warning", "error"];
 
 /** The shortest range, in microseconds. */
 const RANGE_MIN = 50;
@@ -114,22 +119,25 @@ export class View {
   }
 
   filter() {
-    const { keys, node, find, search, finding } = this.state;
-    const filters = { operations: JSON.stringify([keys, node, find, finding]), lines: JSON.stringify([node, search]) };
+    const { keys, node, find, search, level, finding } = this.state;
+    const filters = {
+      operations: JSON.stringify([keys, node, find, finding]),
+      lines: JSON.stringify([node, search, level]),
+    };
     if (filters.operations !== this.filters.operations) {
       this.relabel();
-      const [always, text] = [new Set(this.finding?.operations), find.toLowerCase()];
+      const [always, matches] = [new Set(this.finding?.operations), matcher(find)];
       /** @param {Operation} one */
       const passes = (one) =>
         (node === null || one.node === node) &&
         (keys.length === 0 || one.keys.some(([first, end]) => keys.some((key) => first <= key && key < end))) &&
-        (!text || `client ${one.client} ${one.result} ${one.label} ${one.error}`.toLowerCase().includes(text));
+        (!find || matches(`client ${one.client} n${one.node} ${one.result} ${one.label} ${one.error}`));
       this.operations = this.run.operations.filter((one) => passes(one) || always.has(one.index));
     }
     if (filters.lines !== this.filters.lines) {
-      const text = search.toLowerCase();
+      const matches = matcher(search);
       this.lines = this.run.lines.filter(
-        (line) => (node === null || line.node === node) && (!text || line.text.toLowerCase().includes(text)),
+        (line) => (node === null || line.node === node) && line.level >= level && matches(`n${line.node} ${line.text}`),
       );
     }
     this.filters = filters;
@@ -166,6 +174,8 @@ export class View {
     const isContext = !hasRange && finding !== undefined;
     const guilty = isContext && !line ? run.operations[finding.guilty[0] ?? -1] : undefined;
     const range = hasRange ? { from: from * 1e6, to: to * 1e6 } : (finding ?? { from: 0, to: run.end });
+    // A whole run has too many operations to read, so a page without findings opens on the summary charts.
+    const wantsPerformance = parameters.get("chart") === "performance" || (!finding && !hasRange && seq === null);
     const margin = (range.to - range.from) / 20;
     return {
       from: isContext && line ? Math.min(range.from, line.at - margin) : range.from,
@@ -175,6 +185,8 @@ export class View {
       node: number("node"),
       find: parameters.get("find") ?? "",
       search: parameters.get("search") ?? "",
+      level: Math.max(LEVELS.indexOf(parameters.get("level") ?? ""), 0),
+      chart: run.timed && wantsPerformance ? "performance" : "clients",
       tab: run.lines.length === 0 || parameters.get("tab") === "operations" ? "operations" : "logs",
       operation: (seq === null ? guilty : run.operations.find((one) => one.seq === seq)) ?? null,
       line,
@@ -193,6 +205,8 @@ export class View {
       ["node", state.node === null ? "" : `n${state.node}`],
       ["find", state.find],
       ["search", state.search],
+      ["level", LEVELS[state.level]],
+      ["chart", state.chart === "performance" ? state.chart : ""],
       ["tab", state.tab === "operations" && run.lines.length > 0 ? state.tab : ""],
       ["op", state.operation?.seq ?? ""],
       ["line", state.line?.index ?? ""],
@@ -200,4 +214,10 @@ export class View {
     const given = parameters.filter(([, value]) => value !== "").map((pair) => pair.map(String));
     history[method](null, "", `#${new URLSearchParams(given)}`);
   }
+}
+
+/** Returns a test for whether a text contains all words of a search, in any order and case. @param {string} search */
+function matcher(search) {
+  const wanted = words(search);
+  return (/** @type {string} */ text) => wanted.every((word) => text.toLowerCase().includes(word));
 }
