@@ -60,7 +60,7 @@ impl RunsTable {
 pub(crate) struct AcceptedTable {
     /// The ID of the failure in the report, or its beginning up to a slash, such as `"linearizable/stale-read"`.
     pub failure: Spanned<String>,
-    /// Accept the failure only on this system, such as `"etcd"`. Default: any system.
+    /// The system on which the failure is accepted: its name, or the path of its system file. Default: any system.
     pub system: Option<Spanned<String>>,
     /// Why the failure is accepted. Reports show this text.
     pub reason: Spanned<String>,

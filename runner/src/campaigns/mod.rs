@@ -10,6 +10,7 @@ mod execute;
 pub mod failure;
 pub mod file;
 pub mod folder;
+mod matching;
 mod resolve;
 mod results;
 pub mod summary;

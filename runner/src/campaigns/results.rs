@@ -8,6 +8,7 @@ use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, Sha
 
 use super::cases::{Planned, runs};
 use super::folder::{self, Folder, FolderError, difference, load_plan};
+use super::matching::unused_acceptances;
 use super::summary::{Comparison, Tally};
 
 /// The directory with the results of a campaign. No other process can write to it while this exists.
@@ -102,9 +103,14 @@ impl Results {
         let mut tally = Tally::new(&self.plan);
         let damaged = folder::visit(path, &self.plan, |run| tally.add(&run))?;
         let summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
-        tribunal_reports::campaign::write(path, &summary)
+        tribunal_reports::campaign::write_with_warnings(path, &summary, &self.warnings(&summary))
             .with_context(|| format!("cannot write the report in {}", path.display()))?;
         Ok(summary)
+    }
+
+    /// Returns warnings that do not affect the verdict: the `[[accepted]]` entries that match no failure of `summary`.
+    pub fn warnings(&self, summary: &CampaignSummary) -> Vec<String> {
+        unused_acceptances(&self.plan, summary)
     }
 }
 

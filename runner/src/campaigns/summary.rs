@@ -8,13 +8,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::campaign::{
-    Accepted, CampaignPlan, CampaignRun, CampaignSummary, CaseSummary, FailingRun, Failure, FailureStatus, SeenFailure,
+    CampaignPlan, CampaignRun, CampaignSummary, CaseSummary, FailingRun, Failure, FailureStatus, SeenFailure,
 };
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::failure;
 
 use super::failure::names_invariant;
+use super::matching::{accepts, current_system, without_faults};
 use crate::outcome::{ExitPolicy, outcome};
 use crate::verdict::{counted, grouped, property};
 
@@ -216,32 +217,18 @@ impl<'p> Tally<'p> {
     /// No failure is gone while runs are missing.
     fn compare(&mut self, comparison: &Comparison<'_>, is_unfinished: bool) -> Vec<TrackedFailure> {
         let mut failures = std::mem::take(&mut self.failures);
-        for before in comparison.baseline.iter().flat_map(|baseline| &baseline.failures) {
-            let key = (before.system.clone(), before.id.clone());
-            let seen = failures.entry(key).or_insert_with(|| {
-                let is_gone = before.status == FailureStatus::Gone || !is_unfinished;
-                let failure = SeenFailure {
-                    status: if is_gone {
-                        FailureStatus::Gone
-                    } else {
-                        FailureStatus::Known
-                    },
-                    counts: false,
-                    runs: 0,
-                    examples: Vec::new(),
-                    accepted: None,
-                    ..before.clone()
-                };
-                TrackedFailure::new(PropertyClass::Safety, failure)
-            });
-            seen.was_symptom = before.status == FailureStatus::Follows;
-            if seen.failure.runs > 0 {
-                seen.failure.status = FailureStatus::Known;
-                seen.failure.first_seen.clone_from(&before.first_seen);
+        if let Some(baseline) = comparison.baseline {
+            for before in &baseline.failures {
+                let system = current_system(&before.system, &baseline.cases, &self.cases);
+                carry_over(&mut failures, before, system, is_unfinished);
             }
         }
         for TrackedFailure { failure, .. } in failures.values_mut().filter(|seen| seen.failure.runs > 0) {
-            let matching = self.plan.accepted.iter().filter(|accepted| accepts(accepted, failure));
+            let matching = self
+                .plan
+                .accepted
+                .iter()
+                .filter(|accepted| accepts(accepted, failure, &self.cases));
             // If several match, the one that lasts longest; days in ISO 8601 sort as text.
             let accepted = matching.max_by(|one, other| one.until.cmp(&other.until)).cloned();
             if accepted
@@ -333,6 +320,51 @@ impl<'p> Tally<'p> {
     }
 }
 
+/// Marks the recurrences of a baseline's failure on `system` as known. If there are none, the failure is added without
+/// runs, so that it is not new when it returns.
+fn carry_over(
+    failures: &mut BTreeMap<FailureKey, TrackedFailure>,
+    before: &SeenFailure,
+    system: &str,
+    is_unfinished: bool,
+) {
+    let was_symptom = before.status == FailureStatus::Follows;
+    let mut has_recurred = false;
+    for TrackedFailure {
+        failure,
+        was_symptom: inherited,
+        ..
+    } in failures.values_mut()
+    {
+        if failure.runs == 0 || failure.system != system || without_faults(&failure.id) != without_faults(&before.id) {
+            continue;
+        }
+        has_recurred = true;
+        // If the baseline has it under several lists of faults, the entry with the same list wins.
+        if failure.status == FailureStatus::New || failure.id == before.id {
+            failure.status = FailureStatus::Known;
+            failure.first_seen.clone_from(&before.first_seen);
+            *inherited = was_symptom;
+        }
+    }
+    if !has_recurred {
+        let failure = SeenFailure {
+            system: system.to_owned(),
+            status: match before.status == FailureStatus::Gone || !is_unfinished {
+                true => FailureStatus::Gone,
+                false => FailureStatus::Known,
+            },
+            counts: false,
+            runs: 0,
+            examples: Vec::new(),
+            accepted: None,
+            ..before.clone()
+        };
+        let key = (system.to_owned(), before.id.clone());
+        failures.insert(key, TrackedFailure::new(PropertyClass::Safety, failure));
+    }
+}
+
 /// Returns the failures that are symptoms of a clearer one although they occurred alone in some run: failures linked by
 /// runs with several of them are taken for one failure. A new failure is never taken for a symptom of a known one.
 fn symptoms(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<FailureKey> {
@@ -371,13 +403,6 @@ pub fn system_of(flags: &[String]) -> &str {
     named.unwrap_or("builtin")
 }
 
-/// Returns true if an acceptance matches a failure: by its whole id, or by a prefix up to a slash.
-fn accepts(accepted: &Accepted, failure: &SeenFailure) -> bool {
-    let rest = failure.id.strip_prefix(accepted.failure.as_str());
-    let is_named = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    is_named && accepted.system.as_ref().is_none_or(|system| *system == failure.system)
-}
-
 /// Returns the rank of a property's verdict among several runs: the worst one decides, but for coverage the best.
 fn rank(property: &Property) -> u8 {
     let worst_last = match property.verdict {
@@ -400,9 +425,10 @@ fn verdict(class: PropertyClass, verdict: Outcome) -> Property {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::campaign::{CampaignCase, Shard};
+    use tribunal_history::campaign::{Accepted, CampaignCase, Shard};
 
     use super::*;
+    use crate::campaigns::matching::unused_acceptances;
     use crate::outcome::FailOn;
 
     fn plan(accepted: &[(&str, &str)]) -> CampaignPlan {
@@ -611,6 +637,57 @@ mod tests {
         assert!(over.failures[0].accepted.is_some(), "the report says that it was");
         let other = summary(&plan(&[("linearizable/stale", "2027-01-01")]), &runs, None);
         assert_eq!(other.exit_code, 1, "a prefix must end at a slash");
+    }
+
+    /// Returns the summary of a complete campaign on the system `toy`, in which each run has one failure.
+    fn of_toy(plan: &mut CampaignPlan, path: &str, id: &str, baseline: Option<&CampaignSummary>) -> CampaignSummary {
+        plan.cases[0].flags = vec![format!("--system={path}")];
+        let runs = [1, 2, 3].map(|seed| CampaignRun {
+            system: "toy".to_owned(),
+            ..run(seed, &[id], Outcome::Pass)
+        });
+        summary(plan, &runs, baseline)
+    }
+
+    #[test]
+    fn a_failure_stays_known_when_faults_are_added_or_the_system_file_moves() {
+        use FailureStatus::{Gone, Known, New};
+        let (stale, plan) = ("linearizable/stale-read/read/kill", &mut plan(&[]));
+        let first = of_toy(plan, "toy/store.toml", stale, None);
+        for (path, id, expected) in [
+            (
+                "toy/store.toml",
+                "linearizable/stale-read/read/kill-pause",
+                &[Known][..],
+            ),
+            ("./toy/store.toml", stale, &[Known]),
+            ("systems/toy.toml", stale, &[Known]),
+            ("toy/store.toml", "linearizable/stale-read/update/kill", &[New, Gone]),
+            ("etcd", stale, &[New, Gone]),
+        ] {
+            let failures = of_toy(plan, path, id, Some(&first)).failures;
+            let statuses = Vec::from_iter(failures.iter().map(|failure| failure.status));
+            assert_eq!(statuses, expected, "{id} on {path}");
+        }
+    }
+
+    #[test]
+    fn an_accepted_entry_matches_by_name_or_path_and_is_a_warning_otherwise() {
+        for (failure, system, matches) in [
+            ("no-crash", "toy", true),
+            ("no-crash", "./toy/store.toml", true),
+            ("no-crash/kill-pause", "toy", true),
+            ("no-crash/wal_rs", "toy", false),
+            ("no-crash", "to", false),
+        ] {
+            let mut plan = plan(&[(failure, "2027-01-01")]);
+            plan.accepted[0].system = Some(system.to_owned());
+            let mut summary = of_toy(&mut plan, "toy/store.toml", "no-crash/kill", None);
+            assert_eq!(summary.exit_code == 0, matches, "{failure} on {system}");
+            assert_eq!(unused_acceptances(&plan, &summary).is_empty(), matches);
+            summary.cases[0].planned += 1;
+            assert_eq!(unused_acceptances(&plan, &summary), [""; 0], "a missing run may match");
+        }
     }
 
     /// A Kubernetes pod that exits with 0 has completed its index, and is not started again.

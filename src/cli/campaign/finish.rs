@@ -95,6 +95,9 @@ impl FinishArgs {
             },
         };
         let summary = results.summarize(&comparison, is_interrupted)?;
+        for warning in results.warnings(&summary) {
+            say!("warning: {warning}");
+        }
         // Shards leave the annotations to the merge, so that they appear once.
         if results.plan().shard.of == 1 {
             on_github(&summary);
