@@ -54,7 +54,7 @@ async function images(browser, [demo, passing, campaign]) {
 
   const scratch = mkdtempSync(join(tmpdir(), "report-page-"));
   page = await open(browser, makeRun(scratch, cycle(3), {}, "list-append"), size);
-  await save(page, "docs/reference/cycle.png", "#finding-1 .sentence", ".f-cycle");
+  await save(page, "docs/reference/cycle.png", "#finding-1", ".f-cycle");
   rmSync(scratch, { recursive: true });
 }
 
