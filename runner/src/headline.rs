@@ -84,6 +84,7 @@ mod tests {
 
     #[test]
     fn a_cause_leads_only_if_it_precedes_its_symptom() {
+        use AnomalyClass::{G0, LostUpdate, LostWrite, WrongAnswer};
         let invocation = Event::Invoke(Invocation {
             seq: Seq(0),
             time_ns: 0,
@@ -96,7 +97,7 @@ mod tests {
         let mut findings = [
             finding("diverged", AnomalyClass::MembersDiffer, 1),
             finding("late", AnomalyClass::BrokenPromise, 40),
-            finding("symptom", AnomalyClass::LostWrite, 37),
+            finding("symptom", LostWrite, 37),
             finding("cause", AnomalyClass::BrokenPromise, 7),
         ];
         findings[2].operations.push(read.clone());
@@ -106,7 +107,6 @@ mod tests {
             ["cause", "symptom", "late", "diverged"]
         );
 
-        use AnomalyClass::{G0, LostUpdate, LostWrite, WrongAnswer};
         for (one, other, expected) in [
             (("lock", LostUpdate, 1), ("lock", WrongAnswer, 2), WrongAnswer),
             (("durability", LostWrite, 9), ("serializable", G0, 2), G0),

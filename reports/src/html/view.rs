@@ -322,8 +322,10 @@ fn function(counts: &FunctionCounts) -> TemplateValue {
         .map(|all| all.map(|us| words::duration(us.saturating_mul(1_000))));
     context! {
         function => clean(&counts.function),
-        counts => [counts.ok, counts.fail, counts.info].map(words::grouped),
-        latency => latency.unwrap_or_else(|| ["–"; 3].map(str::to_owned)),
+        cells => [
+            [counts.ok, counts.fail, counts.info].map(words::grouped),
+            latency.unwrap_or_else(|| ["–"; 3].map(str::to_owned)),
+        ].concat(),
     }
 }
 

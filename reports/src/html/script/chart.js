@@ -258,7 +258,7 @@ function onDrag(svg, start) {
  */
 function drawPhases(plot, { run }) {
   const y = plot.row("", 16) + 11;
-  const end = moment(run, run.end, 1);
+  const end = moment(run, run.end, run.end < 1e6 ? 3 : 1);
   draw(plot.labels, "text", { class: "tick", x: plot.left, y }, moment(run, 0, 0));
   draw(plot.labels, "text", { class: "tick end", x: plot.right, y }, end);
   let free = plot.left + 50;
