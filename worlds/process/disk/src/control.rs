@@ -93,7 +93,7 @@ impl Control {
     }
 
     /// Replaces a file atomically.
-    fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let path = self.0.join(name);
         let unfinished = path.with_extension("new");
         fs::write(&unfinished, serde_json::to_vec(value)?)?;
