@@ -8,7 +8,7 @@ use tribunal_history::{
     Select,
 };
 
-use crate::plan::{Aspect, Plan};
+use crate::plan::{DrawPurpose, Plan};
 
 /// Most polls before a crash: a busy node of the bundled store is polled some thousand times a second, so the crash
 /// comes while its fault lasts.
@@ -27,7 +27,7 @@ const SINGLE_LINKS: f64 = 0.3;
 const RARE_POINTS: f64 = 0.6;
 
 /// Returns the fault of `kind` for the step with this label; `earlier` faults of the kind precede it.
-pub(crate) fn aim(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
+pub(crate) fn draw_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
     let fault = aim_at_nodes(plan, kind, label, earlier);
     match fault {
         Fault::Link { effect, .. } if plan.aims_at_single_links && plan.nodes > 1 => {
@@ -40,7 +40,7 @@ pub(crate) fn aim(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fau
 /// Returns a fault of one directed link between the leader and a follower, for some of the steps.
 fn single_link(plan: &Plan, label: u32, effect: LinkEffect) -> Option<Fault> {
     // A separate stream, so that schedules without it stay the same.
-    let rng = &mut plan.rng(label, Aspect::SingleLink);
+    let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
     if !rng.random_bool(SINGLE_LINKS) {
         return None;
     }
@@ -59,12 +59,12 @@ fn single_link(plan: &Plan, label: u32, effect: LinkEffect) -> Option<Fault> {
 }
 
 fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
-    let rng = &mut plan.rng(label, Aspect::Target);
+    let rng = &mut plan.rng(label, DrawPurpose::Target);
     let node = plan.any_node(rng);
     let one = Select::Nodes { nodes: vec![node] };
     let leader = Select::Leader { otherwise: node };
     // A separate stream, so that schedules without it stay the same.
-    let is_recent = plan.aims_at_restarted && plan.rng(label, Aspect::Restarted).random_bool(RESTARTED);
+    let is_recent = plan.aims_at_restarted && plan.rng(label, DrawPurpose::Restarted).random_bool(RESTARTED);
     let leader_or_one = if is_recent {
         Select::Restarted { otherwise: node }
     } else if rng.random_bool(0.5) && plan.hosts() > 1 {
@@ -73,22 +73,22 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         one.clone()
     };
     let shaped = |shape| match shape {
-        Shape::One => one.clone(),
-        Shape::Leader => leader.clone(),
-        Shape::Majority => Select::Majority { first: node },
-        Shape::All => Select::All,
+        KillTargets::One => one.clone(),
+        KillTargets::Leader => leader.clone(),
+        KillTargets::Majority => Select::Majority { first: node },
+        KillTargets::All => Select::All,
     };
-    let strength = &mut plan.rng(label, Aspect::Strength);
+    let strength = &mut plan.rng(label, DrawPurpose::Strength);
     match kind {
         FaultKind::Kill if plan.hosts() == 1 => Fault::Kill { select: one },
         FaultKind::Kill => Fault::Kill {
-            select: shaped(shape(plan, earlier, Aspect::ShapesOfKills)),
+            select: shaped(kill_targets(plan, earlier, DrawPurpose::ShapesOfKills)),
         },
         FaultKind::Crash => Fault::Crash {
             select: if plan.nodes == 1 {
                 one
             } else {
-                shaped(shape(plan, earlier, Aspect::ShapesOfCrashes))
+                shaped(kill_targets(plan, earlier, DrawPurpose::ShapesOfCrashes))
             },
             outage: *pick(strength, &[Outage::Machine, Outage::Machine, Outage::Reboot]),
             moment: Moment::Now,
@@ -330,7 +330,7 @@ fn some_nodes(plan: &Plan, rng: &mut ChaCha8Rng) -> Select {
 
 /// Targets of a kill or a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
+enum KillTargets {
     One,
     Leader,
     Majority,
@@ -341,11 +341,11 @@ enum Shape {
 /// of them one that leaves a majority up and one that does not: unsynced data that was acknowledged is lost for good
 /// only if a majority dies at once. All nodes are in the first pair: after a majority died, the survivor may still lead
 /// the others to the data that it has.
-fn shape(plan: &Plan, earlier: u32, aspect: Aspect) -> Shape {
+fn kill_targets(plan: &Plan, earlier: u32, aspect: DrawPurpose) -> KillTargets {
     let rng = &mut plan.rng(earlier / 4, aspect);
-    let mut small = [Shape::One, Shape::Leader];
+    let mut small = [KillTargets::One, KillTargets::Leader];
     small.shuffle(rng);
-    let mut shapes = [[small[0], Shape::All], [small[1], Shape::Majority]];
+    let mut shapes = [[small[0], KillTargets::All], [small[1], KillTargets::Majority]];
     for pair in &mut shapes {
         pair.shuffle(rng);
     }

@@ -80,7 +80,7 @@ impl Coverage {
             .kinds
             .iter()
             .filter(|(kind, _)| names.is_empty() || **kind != FaultKind::Recorded);
-        let mut rows: Vec<Row<'_>> = kinds
+        let mut rows: Vec<FaultCounts<'_>> = kinds
             .map(|(kind, counts)| (kind.name(), is_certain(*kind), counts.clone()))
             .collect();
         let not_tried = self.not_tried.iter().filter(|kind| **kind != FaultKind::Recorded);
@@ -97,7 +97,7 @@ impl Coverage {
                 None => not_tried.push(name),
             }
         }
-        let is_missed = |(_, is_certain, counts): &&Row<'_>| *is_certain && counts.effective == 0;
+        let is_missed = |(_, is_certain, counts): &&FaultCounts<'_>| *is_certain && counts.effective == 0;
         let missed: Vec<String> = rows.iter().filter(is_missed).map(describe).collect();
         let verdict = match (rows.is_empty(), not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
@@ -127,10 +127,10 @@ impl Coverage {
 }
 
 /// The name of a fault, whether it must take effect, and its counts.
-type Row<'a> = (&'a str, bool, KindCoverage);
+type FaultCounts<'a> = (&'a str, bool, KindCoverage);
 
 /// Formats the counts of a fault, with the reason for its last miss.
-fn describe((name, _, counts): &Row<'_>) -> String {
+fn describe((name, _, counts): &FaultCounts<'_>) -> String {
     let miss = counts.miss.as_ref().map(|miss| format!(" ({miss})"));
     format!(
         "{name} {} of {}{}",

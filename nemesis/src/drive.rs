@@ -27,7 +27,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
 use crate::footprint::Footprint;
-use crate::overlap::combines;
+use crate::overlap::can_overlap;
 use crate::placement::{Placement, PlacementError};
 use crate::resolve::{View, list, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
@@ -53,12 +53,15 @@ const TARGET_WITHIN: Duration = Duration::from_secs(20);
 
 /// Results of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Driven {
+pub struct NemesisResult {
     /// Result of each step, in the order of the schedule, followed by those that triggers added.
     pub steps: Vec<StepOutcome>,
     /// Result of undoing everything at the end.
     pub healed: Result<(), FaultError>,
 }
+
+#[doc(hidden)]
+pub use NemesisResult as Driven;
 
 /// Result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +100,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     schedule: &Schedule,
     time_limit: Duration,
     stop: &AtomicBool,
-) -> Driven {
+) -> NemesisResult {
     let began = env.clock().monotonic();
     let mut driver = Driver {
         env,
@@ -115,7 +118,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     };
     driver.run().await;
     let healed = driver.heal().await;
-    Driven {
+    NemesisResult {
         steps: driver.outcomes.into_values().collect(),
         healed,
     }
@@ -282,7 +285,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
             .running
             .iter()
             .map(|running| self.step(running.number).fault.kind());
-        let is_fair = active.all(combines) && self.target.nodes().contains(&node);
+        let is_fair = active.all(can_overlap) && self.target.nodes().contains(&node);
         let placed = match &target {
             Some(select) => self.place_on(&step.fault, select).await,
             None => self.place(&step, Some(node)).await,
@@ -317,7 +320,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
         };
         let (footprint, scheduled) = (self.target.footprint(&step.fault, &nodes), self.scheduled);
         let is_in_the_way = |running: &ActiveStep| {
-            running.footprint.conflicts_with(&footprint) || running.number >= scheduled && !combines(step.fault.kind())
+            running.footprint.conflicts_with(&footprint)
+                || running.number >= scheduled && !can_overlap(step.fault.kind())
         };
         while let Some(index) = self.running.iter().position(is_in_the_way) {
             self.finish(index).await;

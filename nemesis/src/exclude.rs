@@ -18,11 +18,11 @@ pub fn is_called(fault: &Fault, word: &str) -> bool {
 pub struct Exclusion {
     /// The kind, group or name of the faults; `None` for all faults.
     fault: Option<String>,
-    target: Excluded,
+    target: ExcludedTarget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Excluded {
+enum ExcludedTarget {
     All,
     /// Includes all nodes.
     Majority,
@@ -40,10 +40,10 @@ impl FromStr for Exclusion {
             None => (None, text.trim()),
         };
         let target = match target {
-            "all" => Excluded::All,
-            "majority" => Excluded::Majority,
-            "leader" => Excluded::Leader,
-            other => Excluded::Node(node_named(other).ok_or_else(|| {
+            "all" => ExcludedTarget::All,
+            "majority" => ExcludedTarget::Majority,
+            "leader" => ExcludedTarget::Leader,
+            other => ExcludedTarget::Node(node_named(other).ok_or_else(|| {
                 format!(
                     "cannot exclude {other:?}; expected all, majority, leader or a node, as in \"kill:all\" or \"n1\""
                 )
@@ -65,10 +65,10 @@ impl fmt::Display for Exclusion {
             write!(f, "{fault}:")?;
         }
         match self.target {
-            Excluded::All => f.write_str("all"),
-            Excluded::Majority => f.write_str("majority"),
-            Excluded::Leader => f.write_str("leader"),
-            Excluded::Node(node) => node.fmt(f),
+            ExcludedTarget::All => f.write_str("all"),
+            ExcludedTarget::Majority => f.write_str("majority"),
+            ExcludedTarget::Leader => f.write_str("leader"),
+            ExcludedTarget::Node(node) => node.fmt(f),
         }
     }
 }
@@ -82,14 +82,14 @@ impl Exclusion {
     /// Returns the node that it protects, if it names one.
     pub fn node(&self) -> Option<NodeId> {
         match self.target {
-            Excluded::Node(node) => Some(node),
+            ExcludedTarget::Node(node) => Some(node),
             _ => None,
         }
     }
 
     /// Returns true if it protects the leader.
     pub fn is_leader(&self) -> bool {
-        self.target == Excluded::Leader
+        self.target == ExcludedTarget::Leader
     }
 
     /// Returns true if it applies to `fault`.
@@ -98,11 +98,11 @@ impl Exclusion {
     }
 
     /// Returns the largest number of nodes that its faults may hit at the same time.
-    fn most(&self, nodes: u16) -> u16 {
+    fn nodes_max(&self, nodes: u16) -> u16 {
         match self.target {
-            Excluded::All | Excluded::Leader => nodes.saturating_sub(1),
-            Excluded::Majority => nodes / 2,
-            Excluded::Node(_) => u16::MAX,
+            ExcludedTarget::All | ExcludedTarget::Leader => nodes.saturating_sub(1),
+            ExcludedTarget::Majority => nodes / 2,
+            ExcludedTarget::Node(_) => u16::MAX,
         }
     }
 
@@ -117,7 +117,7 @@ impl Exclusion {
         };
         let place = 1 + otherwise.0 % nodes.saturating_sub(1).max(1);
         let choices = match self.target {
-            Excluded::Leader => vec![Select::Follower { place, otherwise }],
+            ExcludedTarget::Leader => vec![Select::Follower { place, otherwise }],
             _ => vec![
                 select.clone(),
                 Select::Majority { first: otherwise },
@@ -125,7 +125,7 @@ impl Exclusion {
             ],
         };
         let mut choices = choices.into_iter();
-        choices.find(|choice| width(choice, nodes) <= self.most(nodes))
+        choices.find(|choice| node_count(choice, nodes) <= self.nodes_max(nodes))
     }
 }
 
@@ -145,13 +145,13 @@ pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
                     continue;
                 };
                 active.retain(|(end_ms, _)| *end_ms > step.at_ms);
-                let together = active.iter().map(|(_, width)| width).sum::<u16>() + width(&select, nodes);
+                let together = active.iter().map(|(_, width)| width).sum::<u16>() + node_count(&select, nodes);
                 // Damage must stay on the faulty minority, which may include the leader.
                 let is_fixed = step.fault.kind().declaration().needs == Needs::FaultyMinority;
-                if together > exclusion.most(nodes) || is_fixed && exclusion.is_leader() {
+                if together > exclusion.nodes_max(nodes) || is_fixed && exclusion.is_leader() {
                     continue;
                 }
-                active.push((step.at_ms + step.duration_ms, width(&select, nodes)));
+                active.push((step.at_ms + step.duration_ms, node_count(&select, nodes)));
                 step.fault = with_select(step.fault, select);
             }
             kept.push(step);
@@ -166,7 +166,7 @@ pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
 }
 
 /// Returns the number of nodes that a target stands for.
-fn width(select: &Select, nodes: u16) -> u16 {
+fn node_count(select: &Select, nodes: u16) -> u16 {
     match select {
         Select::All => nodes,
         Select::Majority { .. } => nodes / 2 + 1,

@@ -31,7 +31,7 @@ enum Resource {
 
 /// The kind of resource that a fault mainly occupies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layer {
+pub(crate) enum ResourceKind {
     /// The fault signals or restarts the node, or may cause it to exit.
     Process,
     Disk,
@@ -42,7 +42,7 @@ pub(crate) enum Layer {
     Request,
 }
 
-impl Layer {
+impl ResourceKind {
     pub(crate) fn of(kind: FaultKind) -> Self {
         match kind.group() {
             "partition" => Self::Cut,
@@ -60,14 +60,14 @@ impl Footprint {
     pub fn of(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> Self {
         let (kind, hit) = (fault.kind(), nodes.iter().copied());
         let links = pairs(fault, nodes, all).into_iter();
-        let mut resources: BTreeSet<Resource> = match Layer::of(kind) {
+        let mut resources: BTreeSet<Resource> = match ResourceKind::of(kind) {
             _ if matches!(fault, Fault::DirectedLink { effect: CUT, .. }) => links.map(Resource::Cut).collect(),
-            Layer::Process => hit.clone().map(Resource::Process).collect(),
-            Layer::Disk => hit.clone().map(Resource::Disk).collect(),
-            Layer::Clients => hit.clone().map(Resource::Clients).collect(),
-            Layer::Cut => links.map(Resource::Cut).collect(),
-            Layer::Quality => links.map(Resource::Quality).collect(),
-            Layer::Request => return Self::default(),
+            ResourceKind::Process => hit.clone().map(Resource::Process).collect(),
+            ResourceKind::Disk => hit.clone().map(Resource::Disk).collect(),
+            ResourceKind::Clients => hit.clone().map(Resource::Clients).collect(),
+            ResourceKind::Cut => links.map(Resource::Cut).collect(),
+            ResourceKind::Quality => links.map(Resource::Quality).collect(),
+            ResourceKind::Request => return Self::default(),
         };
         if kind.group() == "disk" {
             resources.extend(hit.clone().map(Resource::Disk));

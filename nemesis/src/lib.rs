@@ -11,7 +11,6 @@
 
 mod aim;
 pub mod catalogue;
-mod climb;
 mod cover;
 pub mod coverage;
 pub mod drive;
@@ -19,6 +18,7 @@ mod exclude;
 mod footprint;
 pub mod kinds;
 pub mod links;
+mod membership_cycle;
 mod overlap;
 mod placement;
 pub mod plan;
@@ -32,7 +32,9 @@ pub mod triggers;
 pub use catalogue::{Entry, catalogue, kinds_in};
 pub use cover::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use coverage::{Coverage, KindCoverage, is_certain};
-pub use drive::{Driven, StepEnd, StepOutcome, drive};
+#[doc(hidden)]
+pub use drive::Driven;
+pub use drive::{NemesisResult, StepEnd, StepOutcome, drive};
 pub use exclude::{Exclusion, exclude, is_called};
 pub use footprint::Footprint;
 pub use kinds::{ParseKinds, parse_kinds};

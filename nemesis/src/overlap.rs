@@ -10,9 +10,9 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tribunal_history::{Fault, FaultKind, Needs, Schedule, Select, Step};
 
-use crate::aim::aim;
-use crate::footprint::Layer;
-use crate::plan::{Aspect, Plan};
+use crate::aim::draw_fault;
+use crate::footprint::ResourceKind;
+use crate::plan::{DrawPurpose, Plan};
 use crate::schedule::{TAIL, TRACK_SHIFT, WARM_UP, millis};
 
 /// Largest number of simultaneous faults that can be requested.
@@ -47,21 +47,21 @@ pub fn overlap(schedule: &mut Schedule, plan: &Plan, most: u16) {
     let rounds: Vec<Step> = schedule.steps.iter().filter(is_round).cloned().collect();
     let mut pool: Vec<&Fault> = Vec::new();
     for fault in rounds.iter().map(|step| &step.fault) {
-        if combines(fault.kind()) && !pool.iter().any(|other| fault_name(other) == fault_name(fault)) {
+        if can_overlap(fault.kind()) && !pool.iter().any(|other| fault_name(other) == fault_name(fault)) {
             pool.push(fault);
         }
     }
     let nexts = rounds.iter().skip(1).map(|step| step.at_ms);
     let nexts = nexts.chain([millis(plan.time_limit.saturating_sub(TAIL))]);
     for ((number, first), next_ms) in (1..).zip(&rounds).zip(nexts) {
-        if number % SINGLE_EVERY == 0 || !combines(first.fault.kind()) {
+        if number % SINGLE_EVERY == 0 || !can_overlap(first.fault.kind()) {
             continue;
         }
         let limit_ms = next_ms - next_ms.saturating_sub(first.at_ms) * RECOVERY_PERCENT / 100;
         let mut round = vec![first.clone()];
         for track in 1..u32::from(most.min(OVERLAP_MAX)) {
             let label = ((FIRST_TRACK + track) << TRACK_SHIFT) | number;
-            round.extend(companion(plan, &pool, &round, label, limit_ms));
+            round.extend(draw_companion(plan, &pool, &round, label, limit_ms));
         }
         schedule.steps.extend(round.into_iter().skip(1));
     }
@@ -70,21 +70,23 @@ pub fn overlap(schedule: &mut Schedule, plan: &Plan, most: u16) {
 
 /// Returns true if faults of this kind overlap with others. Damage to durable data is fair only while the other copies
 /// are available, and a rolling restart is meant to keep a majority up.
-pub(crate) fn combines(kind: FaultKind) -> bool {
+pub(crate) fn can_overlap(kind: FaultKind) -> bool {
     kind.declaration().needs != Needs::FaultyMinority && kind.group() != "restart"
 }
 
 /// Draws a fault that can be active together with all of `round`, and that ends by `limit_ms`.
-fn companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms: u64) -> Option<Step> {
-    let (first, rng) = (round.first()?, &mut plan.rng(label, Aspect::Time));
+fn draw_companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms: u64) -> Option<Step> {
+    let (first, rng) = (round.first()?, &mut plan.rng(label, DrawPurpose::Time));
     let at_ms = first.at_ms + first.duration_ms * rng.random_range(20..=50) / 100;
     // It ends before the first fault or after it, so a node may restart into a partition or out of one.
     let duration_ms = limit_ms.saturating_sub(at_ms) * rng.random_range(40..=100) / 100;
     let mut pool = pool.to_vec();
-    pool.shuffle(&mut plan.rng(label, Aspect::Kind));
+    pool.shuffle(&mut plan.rng(label, DrawPurpose::Kind));
     // Different groups reveal more than the same one twice.
     pool.sort_by_key(|fault| fault.kind().group() == first.fault.kind().group());
-    let fault = pool.into_iter().find_map(|like| fit(plan, like, round, label))?;
+    let fault = pool
+        .into_iter()
+        .find_map(|like| compatible_fault(plan, like, round, label))?;
     (duration_ms >= DURATION_MIN_MS).then_some(Step {
         at_ms,
         duration_ms,
@@ -93,24 +95,25 @@ fn companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms:
 }
 
 /// Returns a fault of the same kind as `like` that leaves the resources of `round` alone, if there is one.
-fn fit(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Option<Fault> {
-    let (kind, layer) = (like.kind(), Layer::of(like.kind()));
+fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Option<Fault> {
+    let (kind, layer) = (like.kind(), ResourceKind::of(like.kind()));
     let fault = match like {
         Fault::Recorded { .. } => like.clone(),
-        _ => aim(plan, kind, label, label),
+        _ => draw_fault(plan, kind, label, label),
     };
     let is_disk = |kind: FaultKind| kind.group() == "disk";
-    let competes = |other: &&Fault| Layer::of(other.kind()) == layer || is_disk(kind) && is_disk(other.kind());
+    let competes = |other: &&Fault| ResourceKind::of(other.kind()) == layer || is_disk(kind) && is_disk(other.kind());
     let rivals: Vec<&Fault> = round.iter().map(|step| &step.fault).filter(competes).collect();
     if rivals.is_empty() {
         return Some(fault);
     }
     // Faults of nodes can use different nodes, but any two partitions share links. One node always keeps running.
     let is_wide = |other: &&Fault| matches!(other.select(), Select::Majority { .. } | Select::All);
-    let has_room = layer == Layer::Process && !rivals.iter().any(is_wide) && rivals.len() + 2 <= plan.nodes.into();
+    let has_room =
+        layer == ResourceKind::Process && !rivals.iter().any(is_wide) && rivals.len() + 2 <= plan.nodes.into();
     let is_repeated = kind == FaultKind::Recorded && rivals.contains(&like);
     (has_room && !is_repeated).then(|| {
-        let rng = &mut plan.rng(label, Aspect::SingleLink);
+        let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
         let (place, otherwise) = (rng.random_range(1..plan.nodes), plan.any_node(rng));
         crate::resolve::with_select(fault, Select::Follower { place, otherwise })
     })

@@ -112,7 +112,7 @@ impl Plan {
     /// that a quorum keeps all of it.
     pub fn faulty_minority(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = (1..=self.nodes).map(NodeId).collect();
-        nodes.shuffle(&mut self.rng(0, Aspect::FaultyMinority));
+        nodes.shuffle(&mut self.rng(0, DrawPurpose::FaultyMinority));
         nodes.truncate(usize::from(self.nodes.saturating_sub(1) / 2));
         nodes.sort_unstable();
         nodes
@@ -146,7 +146,7 @@ impl Plan {
         self.nodes.min(MEMBERS_MIN)
     }
 
-    pub(crate) fn rng(&self, label: u32, aspect: Aspect) -> ChaCha8Rng {
+    pub(crate) fn rng(&self, label: u32, aspect: DrawPurpose) -> ChaCha8Rng {
         seeded(
             self.seed,
             0,
@@ -174,7 +174,7 @@ impl Plan {
 
 /// Purpose of a draw within a step. The numbers determine what a seed means.
 #[derive(Clone, Copy)]
-pub(crate) enum Aspect {
+pub(crate) enum DrawPurpose {
     Deck = 0,
     Kind = 1,
     Target = 2,

@@ -5,7 +5,7 @@
 //! overlap and the cluster recovers in between: a cluster that is always broken does not answer, and so cannot give a
 //! wrong answer.
 //!
-//! Membership changes may have their own plan, in which members are added and removed in a cycle (`climb.rs`), beside
+//! Membership changes may have their own plan, in which members are added and removed in a cycle (`membership_cycle.rs`), beside
 //! that of the other faults.
 //!
 //! If a world supports several faults at a time, a plan has several tracks, whose slots begin at different times:
@@ -23,9 +23,9 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tribunal_history::{Fault, FaultKind, Moment, Schedule, Select, Step};
 
-use crate::aim::aim;
-use crate::climb::Climb;
-use crate::plan::{Aspect, Plan};
+use crate::aim::draw_fault;
+use crate::membership_cycle::MembershipCycle;
+use crate::plan::{DrawPurpose, Plan};
 
 /// Time without faults at the beginning, so that a leader is known and there is data to lose before anything breaks.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
@@ -69,10 +69,10 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
     let kinds = plan.applicable();
     let first_label = u32::from(plan.first_track) << TRACK_SHIFT;
     let mut deck: Vec<FaultKind> = kinds.iter().copied().collect();
-    deck.shuffle(&mut plan.rng(first_label, Aspect::Deck));
-    let named = names.iter().copied().map(Card::Named);
-    let deck: Vec<Card<'_>> = named.chain(deck.into_iter().map(Card::Kind)).collect();
-    let mut climb = plan.climbs.then(|| Climb::new(plan));
+    deck.shuffle(&mut plan.rng(first_label, DrawPurpose::Deck));
+    let named = names.iter().copied().map(SlotFault::Named);
+    let deck: Vec<SlotFault<'_>> = named.chain(deck.into_iter().map(SlotFault::Kind)).collect();
+    let mut cycle = plan.climbs.then(|| MembershipCycle::new(plan));
 
     let interval = millis(plan.interval_with(names.len()));
     let end = millis(plan.time_limit.saturating_sub(TAIL));
@@ -85,12 +85,12 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
         for track in 0..tracks {
             let card = u64::from(number) * u64::from(tracks) + u64::from(track);
             let label = first_label + ((track << TRACK_SHIFT) | number);
-            let drawn = match &mut climb {
-                Some(climb) => climb.next().map(Card::Kind),
+            let drawn = match &mut cycle {
+                Some(cycle) => cycle.next().map(SlotFault::Kind),
                 None => usize::try_from(card)
                     .ok()
                     .and_then(|card| deck.get(card).copied())
-                    .or_else(|| any_card(plan, &kinds, names, label)),
+                    .or_else(|| any_fault(plan, &kinds, names, label)),
             };
             let Some(drawn) = drawn else {
                 break 'slots;
@@ -103,21 +103,21 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
                 open.remove(&track);
             }
             let fault = match drawn {
-                Card::Named(name) => Fault::Recorded { name: name.to_owned() },
-                Card::Kind(drawn) => {
-                    let feasible = match climb {
+                SlotFault::Named(name) => Fault::Recorded { name: name.to_owned() },
+                SlotFault::Kind(drawn) => {
+                    let feasible = match cycle {
                         Some(_) => Some(drawn),
-                        None => feasible(plan, &kinds, drawn, &mut members),
+                        None => feasible_kind(plan, &kinds, drawn, &mut members),
                     };
                     let Some(kind) = feasible else {
                         continue;
                     };
                     let earlier = counts.entry(kind).or_default();
                     *earlier += 1;
-                    aim(plan, kind, label, *earlier - 1)
+                    draw_fault(plan, kind, label, *earlier - 1)
                 }
             };
-            let (delay, duration_ms) = time(plan, &fault, label, interval);
+            let (delay, duration_ms) = draw_timing(plan, &fault, label, interval);
             let at_ms = slot.saturating_add(delay);
             if at_ms.saturating_add(duration_ms) > end {
                 open.remove(&track);
@@ -147,7 +147,7 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
 
 /// The fault of a slot, before its parameters are drawn.
 #[derive(Clone, Copy)]
-enum Card<'a> {
+enum SlotFault<'a> {
     Kind(FaultKind),
     Named(&'a str),
 }
@@ -167,7 +167,7 @@ pub fn together(schedules: impl IntoIterator<Item = Schedule>) -> Schedule {
 
 /// Returns `kind`, or the opposite change if there are too few members to remove one or no node is left to add; `None`
 /// if that was not requested. `members` is their number if every change succeeds.
-fn feasible(plan: &Plan, kinds: &BTreeSet<FaultKind>, kind: FaultKind, members: &mut u16) -> Option<FaultKind> {
+fn feasible_kind(plan: &Plan, kinds: &BTreeSet<FaultKind>, kind: FaultKind, members: &mut u16) -> Option<FaultKind> {
     let can = |kind| match kind {
         FaultKind::MemberGrow => *members < plan.nodes.saturating_add(plan.spares),
         FaultKind::MemberShrink => *members > plan.members_min(),
@@ -191,21 +191,21 @@ fn feasible(plan: &Plan, kinds: &BTreeSet<FaultKind>, kind: FaultKind, members: 
 
 /// Returns a random kind: first the group, then one of its kinds, so that the many kinds of partitions do not crowd out
 /// kills, which alone lose unsynced data. Each named fault is a group.
-fn any_card<'a>(plan: &Plan, kinds: &BTreeSet<FaultKind>, names: &[&'a str], label: u32) -> Option<Card<'a>> {
-    let rng = &mut plan.rng(label, Aspect::Kind);
+fn any_fault<'a>(plan: &Plan, kinds: &BTreeSet<FaultKind>, names: &[&'a str], label: u32) -> Option<SlotFault<'a>> {
+    let rng = &mut plan.rng(label, DrawPurpose::Kind);
     let groups: BTreeSet<&str> = kinds.iter().map(|kind| kind.group()).collect();
     let groups: Vec<&str> = groups.into_iter().collect();
     let index = *(0..groups.len() + names.len()).collect::<Vec<_>>().choose(rng)?;
     let Some(&group) = groups.get(index) else {
-        return Some(Card::Named(names[index - groups.len()]));
+        return Some(SlotFault::Named(names[index - groups.len()]));
     };
     let in_group: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.group() == group).collect();
-    in_group.choose(rng).copied().map(Card::Kind)
+    in_group.choose(rng).copied().map(SlotFault::Kind)
 }
 
 /// Returns the start of a fault after the beginning of its slot, and its duration, in milliseconds.
-fn time(plan: &Plan, fault: &Fault, label: u32, interval: u64) -> (u64, u64) {
-    let rng = &mut plan.rng(label, Aspect::Time);
+fn draw_timing(plan: &Plan, fault: &Fault, label: u32, interval: u64) -> (u64, u64) {
+    let rng = &mut plan.rng(label, DrawPurpose::Time);
     let share = |percent: u64| interval.saturating_mul(percent) / 100;
     let delay = rng.random_range(0..=share(DELAY_PERCENT_MAX));
     // A crash at a point waits while all nodes are up.

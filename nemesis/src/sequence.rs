@@ -13,9 +13,9 @@ use tribunal_history::{
     Step,
 };
 
-use crate::aim::aim;
+use crate::aim::draw_fault;
 use crate::exclude::node_named;
-use crate::plan::{Aspect, Plan};
+use crate::plan::{DrawPurpose, Plan};
 use crate::resolve::with_select;
 use crate::schedule::{STEPS_MAX, TAIL, TRACK_SHIFT, WARM_UP, millis};
 use crate::target::Retarget;
@@ -175,7 +175,7 @@ impl SequenceStep {
     pub fn accepts(&self, parameter: &Parameter) -> bool {
         let plan = Plan::new(0, 3, BTreeSet::new(), std::time::Duration::ZERO);
         self.kind()
-            .is_some_and(|kind| set(&mut aim(&plan, kind, 0, 0), parameter, NodeId(1)))
+            .is_some_and(|kind| set(&mut draw_fault(&plan, kind, 0, 0), parameter, NodeId(1)))
     }
 
     /// Returns true if the fault chooses its own target: damage stays on one minority, and a new member is a spare.
@@ -189,7 +189,7 @@ impl SequenceStep {
             let name = self.fault.clone();
             return Fault::Recorded { name };
         };
-        let mut fault = aim(plan, kind, label, label);
+        let mut fault = draw_fault(plan, kind, label, label);
         if let Some(select) = select {
             fault = with_select(fault, select);
         }
@@ -277,7 +277,7 @@ impl Sequence {
                 break;
             };
             all.extend(round);
-            at_ms = last_ms.saturating_add(plan.rng(label, Aspect::Deck).random_range(self.rest_ms.clone()));
+            at_ms = last_ms.saturating_add(plan.rng(label, DrawPurpose::Deck).random_range(self.rest_ms.clone()));
         }
         all.sort_by_key(|(step, ..)| step.at_ms);
         let mut drawn = DrawnSequence::default();
@@ -293,10 +293,10 @@ impl Sequence {
     fn round(&self, plan: &Plan, first_label: u32, begin_ms: u64) -> Vec<(Step, Option<Retarget>, Option<String>)> {
         let mut round: Vec<(Step, Option<Retarget>, Option<String>)> = Vec::new();
         // One stand-in for the whole round, so that `leader` and `follower` differ even if no leader is known.
-        let stand_in = plan.any_node(&mut plan.rng(first_label, Aspect::Restarted));
+        let stand_in = plan.any_node(&mut plan.rng(first_label, DrawPurpose::Restarted));
         let mut previous_end_ms = begin_ms;
         for (label, written) in (first_label..).zip(&self.steps) {
-            let rng = &mut plan.rng(label, Aspect::Time);
+            let rng = &mut plan.rng(label, DrawPurpose::Time);
             let at_ms = match written.at_ms.clone() {
                 Some(range) => begin_ms.saturating_add(rng.random_range(range)),
                 None => previous_end_ms,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
-use tribunal_nemesis::{Driven, Effect, FaultError, NemesisRecorder, Plan, StepEnd, Target, draw, drive};
+use tribunal_nemesis::{Effect, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive};
 
 /// Calls to the target and the recorder, in order, each with its time in milliseconds.
 #[derive(Clone)]
@@ -149,7 +149,7 @@ impl Target for Fake {
 }
 
 /// Drives `schedule` against a target with these habits for ten seconds, and sets the stop flag after `stop_after`.
-fn run(schedule: &Schedule, habits: Habits, stop_after: Option<Duration>) -> (Driven, Vec<String>) {
+fn run(schedule: &Schedule, habits: Habits, stop_after: Option<Duration>) -> (NemesisResult, Vec<String>) {
     support::run(async {
         let world = World::new(1);
         let diary = Diary {
@@ -205,7 +205,7 @@ fn isolate_one() -> Fault {
     }
 }
 
-fn ends(driven: &Driven) -> Vec<StepEnd> {
+fn ends(driven: &NemesisResult) -> Vec<StepEnd> {
     driven.steps.iter().map(|step| step.end).collect()
 }
 

@@ -13,9 +13,9 @@ use tribunal_reports::plural;
 use super::model::ModelResult;
 use super::outcome::{ExitPolicy, outcome};
 use super::program::program;
-use super::report::Draft;
+use super::report::ReportDraft;
 use super::run_dir::RunDir;
-use super::streamed::Counted;
+use super::streamed::HistoryCounts;
 use super::verdict::{consistent, counted, coverage, grouped, tested, unseen};
 use super::{exercised, sensitivity};
 use tribunal_reports::shell_word;
@@ -43,7 +43,7 @@ pub struct Source<'a> {
 pub fn write(
     runs_dir: &Path,
     source: &Source<'_>,
-    (events, counts): (&[Event], Counted),
+    (events, counts): (&[Event], HistoryCounts),
     judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
@@ -54,7 +54,7 @@ pub fn write(
 pub fn write_sampled(
     runs_dir: &Path,
     source: &Source<'_>,
-    (events, counts): (&[Event], Counted),
+    (events, counts): (&[Event], HistoryCounts),
     sample: &[Event],
     judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
@@ -70,7 +70,7 @@ pub fn write_for_model(
     result: ModelResult,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let history = (events, Counted::of(events));
+    let history = (events, HistoryCounts::of(events));
     write_report(
         runs_dir,
         source,
@@ -85,7 +85,7 @@ pub fn write_for_model(
 fn write_report(
     runs_dir: &Path,
     source: &Source<'_>,
-    (events, counts): (&[Event], Counted),
+    (events, counts): (&[Event], HistoryCounts),
     sample: &[Event],
     judged: Vec<Judgement>,
     of_model: Option<ModelResult>,
@@ -157,7 +157,7 @@ fn write_report(
         duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
         disk: None,
     };
-    let mut draft = Draft::new(run, events, counts.end_ns);
+    let mut draft = ReportDraft::new(run, events, counts.end_ns);
     (draft.properties, draft.findings, draft.operations) = (properties, findings, counts.functions);
     draft.commands = vec![format!(
         "{command} {}",

@@ -79,7 +79,7 @@ pub struct MemberContents {
 pub type Held = MemberContents;
 
 /// The result of comparing members at a revision.
-enum Compared {
+enum ComparisonResult {
     Same,
     /// The members hold different keys or values.
     Differ(BTreeMap<NodeId, MemberContents>),
@@ -144,7 +144,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the contents of each member at a revision; 0 for the newest.
-    async fn held(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
+    async fn contents(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
         let everything = pb::RangeRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -169,7 +169,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Compares the members at a revision; none if fewer than two can be compared.
-    async fn compare(&mut self, revision: i64) -> Option<Compared> {
+    async fn compare(&mut self, revision: i64) -> Option<ComparisonResult> {
         let mut hashes = BTreeMap::new();
         if self.has_hashes {
             hashes = self.hashes(revision).await;
@@ -177,24 +177,24 @@ impl<C: Client> Members<C> {
                 return None;
             }
             if self.has_hashes && hashes.values().all_equal() {
-                return Some(Compared::Same);
+                return Some(ComparisonResult::Same);
             }
         }
-        let mut held = self.held(revision).await;
+        let mut held = self.contents(revision).await;
         for (node, held) in &mut held {
             held.compacted = hashes.get(node).map_or(0, |(compacted, _)| *compacted);
         }
         let first = held.values().next().filter(|_| held.len() > 1)?;
         let is_same = |same: fn(&MemberContents, &MemberContents) -> bool| held.values().all(|held| same(held, first));
         Some(match is_same(|one, other| one.kvs == other.kvs) {
-            false => Compared::Differ(held),
-            true if is_same(|one, other| one.compacted == other.compacted) => Compared::Same,
-            true => Compared::CompactedDifferently(held),
+            false => ComparisonResult::Differ(held),
+            true if is_same(|one, other| one.compacted == other.compacted) => ComparisonResult::Same,
+            true => ComparisonResult::CompactedDifferently(held),
         })
     }
 
     /// Compares the members once, while clients work.
-    async fn look(&mut self, now: impl Fn() -> Duration, agreement: &mut Agreement) {
+    async fn compare_once(&mut self, now: impl Fn() -> Duration, agreement: &mut Agreement) {
         let began = now();
         let statuses = self.statuses().await;
         let Some(revision) = statuses
@@ -208,8 +208,8 @@ impl<C: Client> Members<C> {
         match self.compare(revision).await {
             None => return,
             // A compaction reaches the members one after the other.
-            Some(Compared::Same | Compared::CompactedDifferently(_)) => agreement.agreed = began,
-            Some(Compared::Differ(held)) => {
+            Some(ComparisonResult::Same | ComparisonResult::CompactedDifferently(_)) => agreement.agreed = began,
+            Some(ComparisonResult::Differ(held)) => {
                 agreement.difference = Some(Difference {
                     seen: now(),
                     revision,
@@ -234,9 +234,9 @@ impl<C: Client> Members<C> {
                 let newest = revisions.clone().max().unwrap_or(0);
                 let is_one = revisions.clone().all(|revision| revision == newest);
                 let held = match is_one {
-                    false => Some(self.held(0).await),
+                    false => Some(self.contents(0).await),
                     true => match self.compare(newest).await {
-                        Some(Compared::CompactedDifferently(_)) | None if !is_over() => {
+                        Some(ComparisonResult::CompactedDifferently(_)) | None if !is_over() => {
                             E::Runtime::sleep(LOOK).await;
                             continue;
                         }
@@ -244,8 +244,10 @@ impl<C: Client> Members<C> {
                             agreement.trouble = Some("fewer than two members returned their data".to_owned());
                             return;
                         }
-                        Some(Compared::Differ(held) | Compared::CompactedDifferently(held)) => Some(held),
-                        Some(Compared::Same) => None,
+                        Some(ComparisonResult::Differ(held) | ComparisonResult::CompactedDifferently(held)) => {
+                            Some(held)
+                        }
+                        Some(ComparisonResult::Same) => None,
                     },
                 };
                 agreement.at_rest = true;
@@ -276,7 +278,7 @@ impl<C: Client> Members<C> {
     pub async fn watch<E: Env>(mut self, now: impl Fn() -> Duration, is_over: impl Fn() -> bool) -> Agreement {
         let mut agreement = Agreement::default();
         while !is_over() && agreement.difference.is_none() {
-            self.look(&now, &mut agreement).await;
+            self.compare_once(&now, &mut agreement).await;
             E::Runtime::sleep(LOOK).await;
         }
         agreement
@@ -367,14 +369,14 @@ impl Difference {
             });
             return format!("the members have applied the same log, but {}", each.join(", "));
         };
-        let shown = |kv: &Option<&KeyValue>| match kv {
+        let progress = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
             Some(kv) if is_same_value(&held) => format!("at mod_revision {}", kv.mod_revision),
             Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
         };
         format!(
             "{key} is {}",
-            grouped_by(held.iter().map(|(node, kv)| (*node, shown(kv))))
+            grouped_by(held.iter().map(|(node, kv)| (*node, progress(kv))))
         )
     }
 }
@@ -404,7 +406,7 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
 mod tests {
     use super::*;
 
-    fn held(newest: i64, kvs: &[(&'static str, &'static str)]) -> MemberContents {
+    fn contents(newest: i64, kvs: &[(&'static str, &'static str)]) -> MemberContents {
         let kv = |(key, value): &(&'static str, &'static str)| KeyValue {
             key: Bytes::from_static(key.as_bytes()),
             value: Bytes::from_static(value.as_bytes()),
@@ -427,19 +429,23 @@ mod tests {
 
     #[test]
     fn a_difference_says_who_holds_what() {
-        let odd = held(7, &[("k0", "1"), ("k1", "old")]);
-        let others = held(7, &[("k0", "1"), ("k1", "new")]);
+        let odd = contents(7, &[("k0", "1"), ("k1", "old")]);
+        let others = contents(7, &[("k0", "1"), ("k1", "new")]);
         let found = difference([odd, others.clone(), others]);
         assert_eq!(found.sentence(), "k1 is old on n1, but new on n2 and n3");
-        let found = difference([held(7, &[]), held(7, &[("k1", "new")]), held(7, &[("k1", "new")])]);
+        let found = difference([
+            contents(7, &[]),
+            contents(7, &[("k1", "new")]),
+            contents(7, &[("k1", "new")]),
+        ]);
         assert_eq!(found.sentence(), "k1 is absent on n1, but new on n2 and n3");
-        let found = difference([held(6, &[]), held(7, &[]), held(7, &[])]);
+        let found = difference([contents(6, &[]), contents(7, &[]), contents(7, &[])]);
         let expected =
             "the members have applied the same log, but n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
         assert_eq!(found.sentence(), expected);
         let compacted = |compacted| MemberContents {
             compacted,
-            ..held(7, &[("k0", "1")])
+            ..contents(7, &[("k0", "1")])
         };
         let found = difference([compacted(4), compacted(6), compacted(6)]);
         let expected = "the members have applied the same log, but n1 has compacted up to revision 4, n2 has compacted up to \
@@ -465,7 +471,7 @@ mod tests {
         };
         assert_eq!(verdict(&troubled, 3), Outcome::Unknown);
         let differ = Agreement {
-            difference: Some(difference([held(6, &[]), held(7, &[]), held(7, &[])])),
+            difference: Some(difference([contents(6, &[]), contents(7, &[]), contents(7, &[])])),
             ..troubled
         };
         assert_eq!(verdict(&differ, 3), Outcome::Fail);

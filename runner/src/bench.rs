@@ -180,7 +180,7 @@ impl Benchmark {
         }
         for cluster in &clusters {
             // Reads must find every key.
-            load(cluster, Operation::Put, 64, Until::Count(KEYS)).await?;
+            load(cluster, Operation::Put, 64, LoadLimit::Count(KEYS)).await?;
         }
         for &operation in &self.operations {
             for &outstanding in &self.outstanding {
@@ -189,7 +189,7 @@ impl Benchmark {
                     for turn in 0..clusters.len() {
                         // The order changes, since the machine's speed does.
                         let index = (round + turn) % clusters.len();
-                        let cost = load(&clusters[index], operation, outstanding, Until::Time(self.time)).await?;
+                        let cost = load(&clusters[index], operation, outstanding, LoadLimit::Time(self.time)).await?;
                         systems[index].1.push(cost);
                     }
                 }
@@ -209,13 +209,13 @@ impl Benchmark {
 
 /// The end of a load.
 #[derive(Clone, Copy)]
-enum Until {
+enum LoadLimit {
     Count(u64),
     Time(Duration),
 }
 
 /// Sends requests without a pause, from `outstanding` clients that are spread over the nodes.
-async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: Until) -> anyhow::Result<Cost> {
+async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: LoadLimit) -> anyhow::Result<Cost> {
     let endpoints = cluster.endpoints();
     let (numbers, operations) = (Arc::new(AtomicU64::new(0)), Arc::<AtomicU64>::default());
     let mut clients = JoinSet::new();
@@ -232,8 +232,8 @@ async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: 
             loop {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
                 let is_over = match until {
-                    Until::Count(count) => number >= count,
-                    Until::Time(time) => began.elapsed() >= time + WARM_UP,
+                    LoadLimit::Count(count) => number >= count,
+                    LoadLimit::Time(time) => began.elapsed() >= time + WARM_UP,
                 };
                 if is_over {
                     return Ok::<_, anyhow::Error>(latencies);

@@ -150,16 +150,16 @@ fn disks(nodes: &Path) -> BTreeMap<NodeId, DurableLog> {
         let node = folder.file_name().to_str()?.parse().ok()?;
         let data = folder.path().join("data");
         let mut log = DurableLog::default();
-        data.join("wal").is_dir().then(|| log.refresh(&Folder(data)))?;
+        data.join("wal").is_dir().then(|| log.refresh(&DataDirectory(data)))?;
         Some((node, log))
     });
     logs.collect()
 }
 
 /// The data folder of a node that has ended.
-struct Folder(PathBuf);
+struct DataDirectory(PathBuf);
 
-impl Files for Folder {
+impl Files for DataDirectory {
     fn changes(&self) -> Changes {
         Changes::default()
     }

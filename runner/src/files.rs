@@ -13,16 +13,16 @@ use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
 
 use super::nemesis::triggers;
 use super::outcome::ExitPolicy;
-use super::recorder::{Closed, Recorder};
+use super::recorder::{ClosedRecording, Recorder};
 use super::run_dir::RunDir;
 use super::spec::CheckSpec;
-use super::streamed::{self, EVENTS_HELD_MAX, Followed};
-use super::verdict::{Checked, Observed};
+use super::streamed::{self, EVENTS_HELD_MAX, StreamingResult};
+use super::verdict::{CheckedHistory, Observations};
 use super::{Progress, RunError, Stage, Test, write_report};
 use tribunal_world_process::{own_executable, sha256_file};
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
-pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, Digests), RunError> {
+pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
     let spec = &test.spec;
     let dir = RunDir::create(
         &spec.config.runs_dir,
@@ -45,7 +45,7 @@ pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, Digests), RunError
     };
     let path = dir.path().join("run.json");
     manifest.save(&path).map_err(RunError::write(&path))?;
-    let digests = Digests::begin(manifest, spec.system.program.as_deref(), path);
+    let digests = PendingDigests::begin(manifest, spec.system.program.as_deref(), path);
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
     test.backend.driver().prepare(spec, dir.path(), &schedule)?;
@@ -60,9 +60,9 @@ pub(super) fn write_origin(dir: &RunDir, elapsed: Duration) -> Result<(), RunErr
 }
 
 /// Computes the digests of the programs for the manifest. That takes a second or two, so it happens during the run.
-pub(super) struct Digests(JoinHandle<io::Result<()>>, PathBuf);
+pub(super) struct PendingDigests(JoinHandle<io::Result<()>>, PathBuf);
 
-impl Digests {
+impl PendingDigests {
     #[expect(
         clippy::disallowed_methods,
         reason = "the run may have no runtime, and nothing in it depends on this"
@@ -98,7 +98,7 @@ pub(super) fn end(
     dir: &RunDir,
     schedule: &Schedule,
     recorder: &Recorder,
-    seen: &Observed,
+    seen: &Observations,
     policy: &ExitPolicy,
     progress: &dyn Progress,
 ) -> Result<Report, RunError> {
@@ -115,12 +115,12 @@ pub(super) fn end(
     });
     let (events, streamed) = read.map_err(unreadable)?;
     let mut checked = match streamed {
-        Some((counts, judgement)) => Checked {
+        Some((counts, judgement)) => CheckedHistory {
             events: &events,
             counts,
             results: vec![judgement.into()],
         },
-        None => Checked::of(spec, &events),
+        None => CheckedHistory::of(spec, &events),
     };
     checked.results.extend(spec.checks.extensions.inspect_nodes(dir.path()));
     let of_triggers = triggers::record::properties(dir.path(), schedule);
@@ -146,10 +146,10 @@ type StreamedCheck = (Vec<FunctionCounts>, Judgement);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
 /// returned, with the counts and the judgement of the operations.
-fn read(checks: &CheckSpec, closed: Closed) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
+fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
     let (path, count) = match closed {
-        Closed::Memory(events) => return Ok((events, None)),
-        Closed::File { path, count } => (path, count),
+        ClosedRecording::Memory(events) => return Ok((events, None)),
+        ClosedRecording::File { path, count } => (path, count),
     };
     if let Some(specification) = checks.specification()
         && checks.history.len() == 1
@@ -157,8 +157,8 @@ fn read(checks: &CheckSpec, closed: Closed) -> Result<(Vec<Event>, Option<Stream
     {
         let mut reader = Reader::open(&path)?;
         let events = std::iter::from_fn(|| reader.next_event().transpose());
-        let followed = streamed::judge(specification, checks.options.consistency, events)?;
-        if let Followed::Holds(streamed) = followed {
+        let followed = streamed::check(specification, checks.options.consistency, events)?;
+        if let StreamingResult::Holds(streamed) = followed {
             return Ok((streamed.marks, Some((streamed.counted.functions, streamed.judgement))));
         }
     }
@@ -166,7 +166,7 @@ fn read(checks: &CheckSpec, closed: Closed) -> Result<(Vec<Event>, Option<Stream
 }
 
 /// Writes the backtraces of the panics, if there were any.
-fn write_panics(dir: &RunDir, seen: &Observed) -> Result<(), RunError> {
+fn write_panics(dir: &RunDir, seen: &Observations) -> Result<(), RunError> {
     let found = seen.faulty_code.as_deref().unwrap_or_default();
     if found.is_empty() {
         return Ok(());

@@ -51,7 +51,7 @@ impl NodeDumps {
     }
 
     /// Returns the lines that some nodes hold and others lack, in order.
-    fn disputed(&self) -> Vec<&String> {
+    fn disputed_items(&self) -> Vec<&String> {
         let all: BTreeSet<&String> = self.held.values().flatten().collect();
         let is_disputed = |line: &&String| !self.held.values().all(|held| held.contains(*line));
         all.into_iter().filter(is_disputed).collect()
@@ -59,7 +59,7 @@ impl NodeDumps {
 
     /// Describes how the nodes differ, in a sentence without a full stop; none if they hold the same.
     fn difference(&self) -> Option<String> {
-        let disputed = self.disputed();
+        let disputed = self.disputed_items();
         let first = disputed.first()?;
         let of_first = self.held.iter().map(|(node, held)| {
             let what = if held.contains(*first) { "present" } else { "absent" };

@@ -91,7 +91,7 @@ pub async fn narrow_with(
     let difference = agreement.difference.as_ref()?;
     let candidates = candidates(events, agreement.agreed, difference);
     let env = ToolEnv::new(0);
-    let mut again = Again {
+    let mut again = DivergenceSearch {
         system,
         dir: dir.join(FOLDER),
         until: env.clock().monotonic() + TIME_MAX,
@@ -128,7 +128,7 @@ fn candidates(events: &[Event], agreed: Duration, difference: &Difference) -> Ve
     requests.collect()
 }
 
-struct Again<'a> {
+struct DivergenceSearch<'a> {
     system: &'a System,
     dir: std::path::PathBuf,
     env: ToolEnv,
@@ -138,7 +138,7 @@ struct Again<'a> {
     progress: &'a (dyn Fn(usize, usize) + Sync),
 }
 
-impl Again<'_> {
+impl DivergenceSearch<'_> {
     async fn narrow(&mut self, candidates: &[NodeRequest]) -> Result<Option<MinimalRepro>, WorldError> {
         if candidates.is_empty() {
             return Ok(None);
@@ -178,7 +178,7 @@ impl Again<'_> {
                 break;
             }
             // The comparison shows its effect, whatever the response.
-            let _ = fresh.ask(&request).await;
+            let _ = fresh.send(&request).await;
             if fresh.difference().await.is_some() {
                 found = Some(request);
                 break;
@@ -256,7 +256,7 @@ struct FreshCluster {
 }
 
 impl FreshCluster {
-    async fn start(again: &mut Again<'_>) -> Result<Self, WorldError> {
+    async fn start(again: &mut DivergenceSearch<'_>) -> Result<Self, WorldError> {
         again.started += 1;
         let dir = again.dir.join(again.started.to_string());
         let config = ClusterConfig::new(again.system.clone(), 3, dir);
@@ -290,7 +290,7 @@ impl FreshCluster {
                 ..pb::PutRequest::default()
             };
             // If this or the compaction fails, the replicas merely do not diverge, and the search reports that.
-            let _ = self.ask(&(node, Call::Put(put))).await;
+            let _ = self.send(&(node, Call::Put(put))).await;
         }
         let compaction = pb::CompactionRequest {
             revision: PAST_REVISION,
@@ -301,7 +301,7 @@ impl FreshCluster {
         }
     }
 
-    async fn ask(&mut self, (node, call): &NodeRequest) -> Result<Response, Failure> {
+    async fn send(&mut self, (node, call): &NodeRequest) -> Result<Response, Failure> {
         let client = self.clients.get_mut(node);
         let client = client.ok_or_else(|| Failure::NotSent(format!("there is no {node}")))?;
         client.connect(ANSWER_WITHIN).await?;
@@ -327,7 +327,7 @@ impl FreshCluster {
         let [invoked_ns, completed_ns] = [invoked, completed].map(untimed);
         let (completed, completed_ns) = (Some(completed), Some(completed_ns));
         self.seq += 2;
-        let answer = self.ask(request).await;
+        let answer = self.send(request).await;
         let header = answer.as_ref().ok().and_then(Response::header).copied();
         let (ending, output, cause) = match &answer {
             Ok(response) => (

@@ -15,7 +15,7 @@ use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::backend::{ActiveRun, ReplicaComparison};
 use super::recorder::Recorder;
 use super::spec::RunSpec;
-use super::verdict::Observed;
+use super::verdict::Observations;
 use super::{Progress, Stage};
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::Harness;
@@ -51,7 +51,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Runs all phases, and adds to `seen` what they found beside the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observed) {
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
         let keys = self.safety(schedule, seen).await;
         if self.stopped() {
             return;
@@ -102,7 +102,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
-    async fn safety(&self, schedule: &Schedule, seen: &mut Observed) -> BTreeSet<String> {
+    async fn safety(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
         let nodes = self.world.homes();
         let of_client = |number| self.client(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(of_client).collect();
@@ -145,7 +145,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
-    async fn set_up(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observed) {
+    async fn set_up(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
         if state.generator.setup().is_empty() {
             return;
         }
@@ -188,7 +188,7 @@ impl<'a, W: World> Phases<'a, W> {
     async fn on_each_node<T, F>(
         &self,
         first: u32,
-        seen: &mut Observed,
+        seen: &mut Observations,
         task: impl Fn(ClientState<W::Env, W::Client>) -> F,
     ) -> Vec<T>
     where
@@ -262,7 +262,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 }
 
-async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observed) -> Vec<T> {
+async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observations) -> Vec<T> {
     let mut found = Vec::new();
     for task in tasks {
         match task.await {

@@ -29,20 +29,20 @@ use tribunal_world::ClusterRecorder;
 /// Records the history of a run. Clones write to the same history.
 #[derive(Clone)]
 pub struct Recorder {
-    shared: Arc<Shared>,
+    shared: Arc<SharedRecording>,
     /// The client on whose behalf this clone records.
     client: u32,
 }
 
-struct Shared {
+struct SharedRecording {
     clock: Box<dyn Clock>,
     began: Duration,
     path: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<RecordingState>,
 }
 
 #[derive(Default)]
-struct State {
+struct RecordingState {
     /// Events that are not in the file yet; all of them if there is no file.
     events: Vec<Event>,
     /// Number of events in all.
@@ -52,12 +52,12 @@ struct State {
     writer: Option<Writer<BufWriter<File>>>,
     counts: Counts,
     closed: bool,
-    following: Following,
+    following: OnlineCheck,
 }
 
 /// Judges the history while it is recorded.
 #[derive(Default)]
-struct Following {
+struct OnlineCheck {
     follow: Option<Box<dyn Follow>>,
     /// Number of `events` that were judged.
     seen: usize,
@@ -65,7 +65,7 @@ struct Following {
     found: Vec<Violation>,
 }
 
-impl Following {
+impl OnlineCheck {
     /// Judges the events that are new since the last call.
     fn catch_up(&mut self, events: &[Event]) {
         for event in &events[self.seen..] {
@@ -82,7 +82,7 @@ impl Following {
 
 /// A completed recording, in memory or in a file.
 #[derive(Clone, Debug)]
-pub enum Closed {
+pub enum ClosedRecording {
     /// In memory.
     Memory(Vec<Event>),
     /// In a file.
@@ -93,6 +93,9 @@ pub enum Closed {
         count: u64,
     },
 }
+
+#[doc(hidden)]
+pub use ClosedRecording as Closed;
 
 /// Counts of what was recorded so far, for a live display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -124,13 +127,13 @@ impl Recorder {
 
     fn new(path: PathBuf, writer: Option<Writer<BufWriter<File>>>, clock: Box<dyn Clock>, processes: u32) -> Self {
         let began = clock.monotonic();
-        let state = State {
+        let state = RecordingState {
             clients: (0..processes).collect(),
             writer,
-            ..State::default()
+            ..RecordingState::default()
         };
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedRecording {
                 clock,
                 began,
                 path,
@@ -182,7 +185,7 @@ impl Recorder {
     /// Returns the violations found since the last call. The check at the end finds them again, with counterexamples.
     pub fn violations(&self) -> Vec<Violation> {
         let mut state = self.lock();
-        let State { events, following, .. } = &mut *state;
+        let RecordingState { events, following, .. } = &mut *state;
         following.catch_up(events);
         std::mem::take(&mut following.found)
     }
@@ -203,21 +206,21 @@ impl Recorder {
     }
 
     /// Ends the recording. Later events are dropped, since nobody will judge them.
-    pub fn close(&self) -> io::Result<Closed> {
+    pub fn close(&self) -> io::Result<ClosedRecording> {
         self.lock().closed = true;
         let flushed = self.flush();
         let mut state = self.lock();
         let has_file = state.writer.take().is_some();
         let events = std::mem::take(&mut state.events);
-        state.following = Following::default();
+        state.following = OnlineCheck::default();
         flushed.map(|()| {
             if has_file {
-                Closed::File {
+                ClosedRecording::File {
                     path: self.shared.path.clone(),
                     count: state.count,
                 }
             } else {
-                Closed::Memory(events)
+                ClosedRecording::Memory(events)
             }
         })
     }
@@ -234,7 +237,7 @@ impl Recorder {
         state.events.push(event);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RecordingState> {
         // A panic elsewhere must not cost the history that was recorded before it.
         lock(&self.shared.state)
     }
@@ -393,7 +396,7 @@ mod tests {
         recorder.flush().expect("writes");
         assert!(recorder.lock().events.is_empty(), "what is written is forgotten");
         recorder.completed(ProcessId(0), &Completion::Ok(tribunal_workload::Reply::default()));
-        let Ok(Closed::File { path, count: 3 }) = recorder.close() else {
+        let Ok(ClosedRecording::File { path, count: 3 }) = recorder.close() else {
             panic!("three events are in the file");
         };
         recorder.phase(Phase::End);

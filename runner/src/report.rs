@@ -18,7 +18,7 @@ pub use annotations::annotate;
 /// A report that has no verdict yet.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Draft {
+pub struct ReportDraft {
     /// What was run.
     pub run: RunSummary,
     /// The properties that were checked.
@@ -39,7 +39,10 @@ pub struct Draft {
     pub interrupted: bool,
 }
 
-impl Draft {
+#[doc(hidden)]
+pub use ReportDraft as Draft;
+
+impl ReportDraft {
     /// Starts a report, with the faults and leaders in `events` until `end_ns`.
     pub fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
         Self {
@@ -127,12 +130,12 @@ impl ReportWithoutHistory {
             duration_ns: nanos(self.took),
             disk: None,
         };
-        let draft = Draft {
+        let draft = ReportDraft {
             properties: self.properties,
             findings: self.findings,
             commands: vec![command],
             interrupted: self.interrupted,
-            ..Draft::new(run, &[], 0)
+            ..ReportDraft::new(run, &[], 0)
         };
         let mut report = draft.finish(policy, self.headline);
         write_report(&mut report, &dir, &[], &self.traces)?;

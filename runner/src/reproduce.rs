@@ -18,14 +18,17 @@ pub const FILE: &str = "reproduce.md";
 
 /// The etcd that the finding is about.
 #[derive(Clone, Copy, Debug)]
-pub struct Tested<'a> {
+pub struct EtcdBinary<'a> {
     /// Name and version.
     pub name: &'a str,
     /// Path of the binary.
     pub program: &'a Path,
 }
 
-impl<'a> From<&'a str> for Tested<'a> {
+#[doc(hidden)]
+pub use EtcdBinary as Tested;
+
+impl<'a> From<&'a str> for EtcdBinary<'a> {
     fn from(name: &'a str) -> Self {
         Self {
             name,
@@ -58,9 +61,14 @@ sleep 3
 "#;
 
 /// Describes how to reproduce members that differ after one request.
-pub fn members_differ<'a>(system: impl Into<Tested<'a>>, sentence: &str, request: &NodeRequest, key: &str) -> String {
+pub fn members_differ<'a>(
+    system: impl Into<EtcdBinary<'a>>,
+    sentence: &str,
+    request: &NodeRequest,
+    key: &str,
+) -> String {
     let (node, call) = request;
-    let Tested { name, program } = system.into();
+    let EtcdBinary { name, program } = system.into();
     let endpoint = |node: NodeId| format!("--endpoints 127.0.0.1:{}", port(node));
     let mut see = String::new();
     for member in (1..=3).map(NodeId) {
@@ -89,8 +97,8 @@ fn past() -> String {
 }
 
 /// Describes how to reproduce a lease that ends although it is renewed, after a pause of the leader.
-pub fn lease_ended<'a>(system: impl Into<Tested<'a>>, sentence: &str) -> String {
-    let Tested { name, program } = system.into();
+pub fn lease_ended<'a>(system: impl Into<EtcdBinary<'a>>, sentence: &str) -> String {
+    let EtcdBinary { name, program } = system.into();
     format!(
         "# A renewed lease expires after the leader was paused\n\n{}, three members on one machine.\n\n{}\n\n## \
          Start\n\n{}\n{PAUSE}",
@@ -254,7 +262,7 @@ mod tests {
             ],
             ..pb::TxnRequest::default()
         });
-        let tested = Tested {
+        let tested = EtcdBinary {
             name: "etcd 3.6.17",
             program: Path::new("/opt/my etcd/etcd"),
         };

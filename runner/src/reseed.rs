@@ -22,7 +22,7 @@ const RESOLUTION: Duration = Duration::from_millis(5);
 
 /// The share of runs that still fail if chance is drawn anew from an instant on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Point {
+pub struct FailureRate {
     /// The instant.
     pub at: Duration,
     /// Number of runs that failed.
@@ -31,6 +31,9 @@ pub struct Point {
     pub runs: u32,
 }
 
+#[doc(hidden)]
+pub use FailureRate as Point;
+
 /// Measures the curve from the start to `end`, with `seeds` runs at each instant. `fails` does one run, is called by
 /// several threads at a time, and returns none when the time is over; the curve then ends early.
 pub fn curve(
@@ -38,9 +41,9 @@ pub fn curve(
     seeds: u32,
     jobs: usize,
     fails: impl Fn(Duration, u64) -> Option<bool> + Sync,
-) -> Vec<Point> {
+) -> Vec<FailureRate> {
     let measure = |at| measure(at, seeds, jobs, &fails);
-    let mut points: Vec<Point> = Vec::new();
+    let mut points: Vec<FailureRate> = Vec::new();
     for part in 0..=PARTS {
         match measure(end * part / PARTS) {
             Some(point) => points.push(point),
@@ -63,8 +66,8 @@ pub fn curve(
 
 /// Returns the index of the last point before the step, which best divides the curve into a lower and a higher part. A
 /// single point that is high by chance makes no step. None if the curve never rises.
-pub fn step(points: &[Point]) -> Option<usize> {
-    let failed = |points: &[Point]| points.iter().map(|point| f64::from(point.failed)).sum::<f64>();
+pub fn step(points: &[FailureRate]) -> Option<usize> {
+    let failed = |points: &[FailureRate]| points.iter().map(|point| f64::from(point.failed)).sum::<f64>();
     let splits = (1..points.len()).filter_map(|index| {
         let (before, after) = points.split_at(index);
         let (few, many) = (before.len() as f64, after.len() as f64);
@@ -81,13 +84,13 @@ fn measure(
     seeds: u32,
     jobs: usize,
     fails: &(impl Fn(Duration, u64) -> Option<bool> + Sync),
-) -> Option<Point> {
+) -> Option<FailureRate> {
     // The same seeds at each instant, so that only the instant differs.
     let left = Mutex::new(1..=u64::from(seeds));
     let next = || lock(&left).next();
     let work = || -> Option<u32> { from_fn(next).map(|seed| fails(at, seed).map(u32::from)).sum() };
     let failed = on_threads(jobs, work).into_iter().sum::<Option<u32>>()?;
-    Some(Point {
+    Some(FailureRate {
         at,
         failed,
         runs: seeds,
@@ -115,9 +118,9 @@ mod tests {
     #[test]
     fn chance_makes_no_step() {
         let failed = [4, 5, 5, 7, 7, 3, 2, 3, 1, 2, 4, 4, 8, 8];
-        let points: Vec<Point> = (0..)
+        let points: Vec<FailureRate> = (0..)
             .zip(failed)
-            .map(|(second, failed)| Point {
+            .map(|(second, failed)| FailureRate {
                 at: Duration::from_secs(second),
                 failed,
                 runs: 8,

@@ -90,7 +90,7 @@ async fn run_test(
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = stop.load(Ordering::SeqCst);
     if !seen.interrupted {
-        seen.narrowed = unless(&interrupted, driver.narrow(run, &seen)).await.flatten();
+        seen.narrowed = unless_stopped(&interrupted, driver.narrow(run, &seen)).await.flatten();
     }
 
     digests.end()?;
@@ -135,7 +135,7 @@ fn check_early(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
 }
 
 /// Awaits `future`, or drops it when `stop` is set.
-pub(crate) async fn unless<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);
     loop {
         if let Some(output) = within(TICK, future.as_mut()).await {

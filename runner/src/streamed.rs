@@ -18,31 +18,40 @@ use super::verdict::{counted, grouped};
 /// Largest number of events of a history that is held.
 pub const EVENTS_HELD_MAX: u64 = 100_000;
 
+#[doc(hidden)]
+pub use self::{check as judge, check_etcd as judge_etcd, check_transactions as judge_transactions};
+
 /// Name of the engine in the judgement of such a history.
 pub const ENGINE: &str = "online";
 
 /// The result of judging a history while it is read.
-pub enum Followed {
+pub enum StreamingResult {
     /// The history is valid, or, if it has transactions, decided in any way.
-    Holds(Box<Streamed>),
+    Holds(Box<StreamedHistory>),
     /// The history is invalid; the key is that of the first violation.
     Violated(Option<String>),
     /// Undecided: histories of this kind cannot be judged so, or the answers leave too much open.
     Open,
 }
 
+#[doc(hidden)]
+pub use StreamingResult as Followed;
+
 /// The parts of a valid history that are kept.
-pub struct Streamed {
+pub struct StreamedHistory {
     /// The events that are not part of operations.
     pub marks: Vec<Event>,
     /// The counts.
-    pub counted: Counted,
+    pub counted: HistoryCounts,
     /// The judgement that the history is valid, with its counts.
     pub judgement: Judgement,
 }
 
+#[doc(hidden)]
+pub use StreamedHistory as Streamed;
+
 /// Counts of a history.
-pub struct Counted {
+pub struct HistoryCounts {
     /// The counts of operations by function.
     pub functions: Vec<FunctionCounts>,
     /// Number of concurrent clients.
@@ -53,7 +62,10 @@ pub struct Counted {
     pub end_ns: u64,
 }
 
-impl Counted {
+#[doc(hidden)]
+pub use HistoryCounts as Counted;
+
+impl HistoryCounts {
     /// Counts a history that is held.
     pub fn of(events: &[Event]) -> Self {
         let mut counting = Counting::default();
@@ -80,7 +92,7 @@ impl Counted {
 
 /// Returns the operations on one key with all events that are
 /// not part of operations, and the counts of the whole history.
-pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> Result<(Vec<Event>, Counted), E> {
+pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> Result<(Vec<Event>, HistoryCounts), E> {
     let (mut kept, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
     let mut open: BTreeSet<ProcessId> = BTreeSet::new();
     for event in events {
@@ -98,18 +110,18 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
             kept.push(event);
         }
     }
-    Ok((kept, Counted::finish(counting, end_ns)))
+    Ok((kept, HistoryCounts::finish(counting, end_ns)))
 }
 
 /// Judges a history while it is read, by the requested model or else by that of the specification.
-pub fn judge<E>(
+pub fn check<E>(
     specification: &str,
     requested: Option<Consistency>,
     events: impl Iterator<Item = Result<Event, E>>,
-) -> Result<Followed, E> {
+) -> Result<StreamingResult, E> {
     let is_followed = requested.is_none_or(|model| model == Consistency::Linearizable);
     let Some(mut follow) = online::follow(specification).filter(|_| is_followed) else {
-        return Ok(Followed::Open);
+        return Ok(StreamingResult::Open);
     };
     let (mut marks, mut counting) = (Vec::new(), Counting::default());
     let mut end_ns = 0;
@@ -119,8 +131,8 @@ pub fn judge<E>(
         counting.event(&event);
         match follow.event(&event) {
             Ok(None) => {}
-            Ok(Some(violation)) => return Ok(Followed::Violated(violation.key)),
-            Err(_) => return Ok(Followed::Open),
+            Ok(Some(violation)) => return Ok(StreamingResult::Violated(violation.key)),
+            Err(_) => return Ok(StreamingResult::Open),
         }
         match event {
             Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {}
@@ -129,9 +141,9 @@ pub fn judge<E>(
     }
     let followed = follow.followed();
     if followed.given_up > 0 || followed.reads == 0 {
-        return Ok(Followed::Open);
+        return Ok(StreamingResult::Open);
     }
-    let counted_all = Counted::finish(counting, end_ns);
+    let counted_all = HistoryCounts::finish(counting, end_ns);
     let sum = |of: fn(&FunctionCounts) -> u64| counted_all.functions.iter().map(of).sum::<u64>();
     let (operations, failed, indeterminate) = (
         sum(FunctionCounts::total),
@@ -164,7 +176,7 @@ pub fn judge<E>(
         detail,
         findings: Vec::new(),
     };
-    Ok(Followed::Holds(Box::new(Streamed {
+    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
         marks,
         counted: counted_all,
         judgement,
@@ -172,7 +184,7 @@ pub fn judge<E>(
 }
 
 /// Judges a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
-pub fn judge_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<Followed, E> {
+pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<StreamingResult, E> {
     let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
     let mut long = LongHistory::default();
     for event in events {
@@ -182,29 +194,29 @@ pub fn judge_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &O
         match event {
             Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {
                 if long.event(event).is_err() {
-                    return Ok(Followed::Open);
+                    return Ok(StreamingResult::Open);
                 }
             }
             _ => marks.push(event),
         }
     }
     Ok(match long.finish(options) {
-        Ok(Some(judgement)) => Followed::Holds(Box::new(Streamed {
+        Ok(Some(judgement)) => StreamingResult::Holds(Box::new(StreamedHistory {
             marks,
-            counted: Counted::finish(counting, end_ns),
+            counted: HistoryCounts::finish(counting, end_ns),
             judgement,
         })),
         // The check of the whole history says what is wrong.
-        Ok(None) | Err(_) => Followed::Open,
+        Ok(None) | Err(_) => StreamingResult::Open,
     })
 }
 
 /// Checks a history of transactions while it is read: the events `first`, and then the `rest`.
-pub fn judge_transactions<E>(
+pub fn check_transactions<E>(
     mut long: transactions::LongHistory,
     first: &[Event],
     rest: impl Iterator<Item = Result<Event, E>>,
-) -> Result<Followed, E> {
+) -> Result<StreamingResult, E> {
     let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
     let first = first.iter().map(|event| Ok(Cow::Borrowed(event)));
     for event in first.chain(rest.map(|event| event.map(Cow::Owned))) {
@@ -212,7 +224,7 @@ pub fn judge_transactions<E>(
         end_ns = event.time_ns();
         counting.event(&event);
         if long.event(&event).is_err() {
-            return Ok(Followed::Open);
+            return Ok(StreamingResult::Open);
         }
         if !matches!(
             *event,
@@ -222,10 +234,10 @@ pub fn judge_transactions<E>(
         }
     }
     let Ok(Some(judgement)) = long.finish(&marks, &Options::default()) else {
-        return Ok(Followed::Open);
+        return Ok(StreamingResult::Open);
     };
-    let counted = Counted::finish(counting, end_ns);
-    Ok(Followed::Holds(Box::new(Streamed {
+    let counted = HistoryCounts::finish(counting, end_ns);
+    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
         marks,
         counted,
         judgement,
@@ -245,7 +257,7 @@ mod tests {
 {"type":"invoke","seq":4,"time_ns":7000,"process":1,"node":"n2","function":"read","input":{"key":"x"}}
 "#;
 
-    fn judged(output: &str) -> Followed {
+    fn check_history(output: &str) -> StreamingResult {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("history.jsonl");
         let header = Writer::new(Vec::new())
@@ -258,12 +270,12 @@ mod tests {
         assert_eq!(read(&path).expect("a history").len(), 6);
         let mut reader = Reader::open(&path).expect("opens");
         let events = std::iter::from_fn(|| reader.next_event().transpose());
-        judge("register", None, events).expect("it can be read")
+        check("register", None, events).expect("it can be read")
     }
 
     #[test]
     fn a_history_that_holds_is_counted_and_forgotten() {
-        let Followed::Holds(streamed) = judged("1") else {
+        let StreamingResult::Holds(streamed) = check_history("1") else {
             panic!("it holds");
         };
         assert_eq!(streamed.marks.len(), 1);
@@ -286,9 +298,9 @@ mod tests {
     #[test]
     fn one_that_does_not_hold_is_left_to_the_judge() {
         for (output, what) in [("null", "a stale read"), ("3", "a value that nobody wrote")] {
-            let followed = judged(output);
+            let followed = check_history(output);
             assert!(
-                matches!(&followed, Followed::Violated(Some(key)) if key == "x"),
+                matches!(&followed, StreamingResult::Violated(Some(key)) if key == "x"),
                 "{what}"
             );
         }

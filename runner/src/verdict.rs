@@ -25,7 +25,7 @@ use super::headline::{cause_first, of_finding};
 use super::holdings::NodeDumps;
 use super::narrow::MinimalRepro;
 use super::outcome::{ExitPolicy, outcome};
-use super::report::Draft;
+use super::report::ReportDraft;
 use super::spec::RunSpec;
 use super::{CheckResult, History, Test, check, exercised, planted};
 #[cfg(feature = "bundled")]
@@ -33,7 +33,7 @@ use tribunal_world_simulation::Audited;
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
-pub struct Observed {
+pub struct Observations {
     /// True if the cluster was up at all.
     pub started: bool,
     /// Results of the liveness phase, node by node; none if the run did not get there.
@@ -70,7 +70,10 @@ pub struct Observed {
     pub is_cut_short: bool,
 }
 
-impl Observed {
+#[doc(hidden)]
+pub use Observations as Observed;
+
+impl Observations {
     /// Adds failures of Tribunal's own parts, and drops the observations that they could explain. Nodes that a broken
     /// switch separates make no progress and do not converge, however correct they are.
     pub(crate) fn add_harness_errors(&mut self, errors: Vec<String>) {
@@ -91,7 +94,7 @@ pub struct FaultyCode {
 }
 
 /// A recorded history with its counts and the results of its checks.
-pub(crate) struct Checked<'a> {
+pub(crate) struct CheckedHistory<'a> {
     /// All events, or those that are not part of operations if the history is too long to hold.
     pub events: &'a [Event],
     /// The counts of operations by function.
@@ -100,7 +103,7 @@ pub(crate) struct Checked<'a> {
     pub results: Vec<CheckResult>,
 }
 
-impl<'a> Checked<'a> {
+impl<'a> CheckedHistory<'a> {
     /// Applies every check of a run to a history that is held in memory.
     pub fn of(spec: &RunSpec, events: &'a [Event]) -> Self {
         let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
@@ -119,11 +122,11 @@ impl Test {
         &self,
         dir: &Path,
         schedule: &Schedule,
-        checked: Checked<'_>,
-        seen: &Observed,
+        checked: CheckedHistory<'_>,
+        seen: &Observations,
         policy: &ExitPolicy,
     ) -> Report {
-        let Checked {
+        let CheckedHistory {
             events,
             counts,
             results,
@@ -148,7 +151,7 @@ impl Test {
             duration_ns: end_ns,
             disk: Some(spec.disk().description().to_owned()),
         };
-        let mut draft = Draft::new(run, events, end_ns);
+        let mut draft = ReportDraft::new(run, events, end_ns);
         let ok: u64 = counts.iter().map(|count| count.ok).sum();
         let summary = results.first().map(|main| {
             let model = main.model.map(Consistency::adjective).unwrap_or_default();
@@ -252,7 +255,7 @@ impl Test {
                     true => format!(" and {}", counted(changes, "leader change")),
                     false => String::new(),
                 },
-                untried(&draft.not_tried)
+                describe_untried(&draft.not_tried)
             )
         });
         draft.finish(policy, headline)
@@ -353,7 +356,7 @@ fn invariant(judged: &Judged) -> Property {
     safety(judged.id, &title, judged.outcome, detail)
 }
 
-fn progress(bound: Duration, seen: &Observed) -> Property {
+fn progress(bound: Duration, seen: &Observations) -> Property {
     let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), bound);
     if seen.progress.is_none() {
         property.detail = "the run ended before its liveness phase".to_owned();
@@ -369,7 +372,7 @@ fn progress(bound: Duration, seen: &Observed) -> Property {
 }
 
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
-fn final_reads(seen: &Observed) -> Property {
+fn final_reads(seen: &Observations) -> Property {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
     let read: usize = reads.iter().map(|node| node.read.len()).sum();
     let unread: Vec<String> = reads
@@ -412,7 +415,7 @@ fn set_sizes(events: &[Event]) -> Option<String> {
     (!set_sizes.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
 }
 
-fn no_crash(seen: &Observed) -> Property {
+fn no_crash(seen: &Observations) -> Property {
     let exits = seen.unexpected_exits.join("; ");
     let (verdict, detail) = if !seen.started {
         (Outcome::Vacuous, "the cluster never started".to_owned())
@@ -475,7 +478,7 @@ fn leader_change(spec: &RunSpec, schedule: &Schedule, changes: usize) -> Propert
 }
 
 /// Names the kinds of faults that were not tried, which a passing run must mention.
-fn untried(kinds: &[FaultKind]) -> String {
+fn describe_untried(kinds: &[FaultKind]) -> String {
     const NAMED_MAX: usize = 3;
     match kinds {
         [] => String::new(),
@@ -512,7 +515,7 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
 }
 
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
-fn clients(seen: &Observed) -> Property {
+fn clients(seen: &Observations) -> Property {
     let (verdict, detail) = match seen.troubles.first_key_value() {
         None => (Outcome::Pass, "every response was well formed".to_owned()),
         Some(_) => (Outcome::Unknown, troubles(&seen.troubles)),
@@ -526,7 +529,7 @@ fn clients(seen: &Observed) -> Property {
     )
 }
 
-fn harness(seen: &Observed) -> Property {
+fn harness(seen: &Observations) -> Property {
     let (verdict, detail) = if seen.harness_errors.is_empty() {
         (
             Outcome::Pass,
@@ -661,9 +664,9 @@ mod tests {
                 unread: keys(unread),
                 counts: Counts::default(),
             };
-            final_reads(&Observed {
+            final_reads(&Observations {
                 final_reads: Some(vec![reads]),
-                ..Observed::default()
+                ..Observations::default()
             })
             .verdict
         };
@@ -691,11 +694,11 @@ mod tests {
     #[test]
     fn what_was_not_tried_is_said() {
         use FaultKind::{Isolate, Kill, Pause, Ring};
-        assert_eq!(untried(&[]), "");
-        assert_eq!(untried(&[Pause]), "; pause was not tried");
-        assert_eq!(untried(&[Kill, Pause]), "; kill, pause were not tried");
+        assert_eq!(describe_untried(&[]), "");
+        assert_eq!(describe_untried(&[Pause]), "; pause was not tried");
+        assert_eq!(describe_untried(&[Kill, Pause]), "; kill, pause were not tried");
         assert_eq!(
-            untried(&[Kill, Pause, Isolate, Ring]),
+            describe_untried(&[Kill, Pause, Isolate, Ring]),
             "; 4 kinds of faults were not tried"
         );
     }

@@ -15,7 +15,7 @@ use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
 use tribunal_nemesis::{NemesisRecorder, parse_kinds};
 use tribunal_store::defect::Defect;
 
-use self::control::Act;
+use self::control::ClusterCommand;
 use super::exit::{Exit, usage};
 use super::interrupt;
 use super::run::{draw_seed, interrupted};
@@ -33,7 +33,7 @@ const DRAWN_FOR: Duration = Duration::from_secs(48 * 60 * 60);
 #[command(args_conflicts_with_subcommands = true)]
 pub struct ClusterArgs {
     #[command(subcommand)]
-    act: Option<Act>,
+    act: Option<ClusterCommand>,
     /// System to start: `builtin`, `etcd`, `etcd:3.6.17` or `etcd:/path/to/etcd`
     #[arg(long, default_value = "builtin", value_name = "SYSTEM")]
     system: String,
@@ -75,13 +75,13 @@ pub fn run(args: ClusterArgs) -> Exit {
         control::send(act).map_err(usage)?;
         return Ok(0);
     }
-    let (system, kinds) = chosen(&args).map_err(usage)?;
+    let (system, kinds) = selected_faults(&args).map_err(usage)?;
     keep(args, system, kinds)?;
     Ok(0)
 }
 
 /// Returns the system, and the faults to inject.
-fn chosen(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<FaultKind>)> {
+fn selected_faults(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<FaultKind>)> {
     for name in &args.defect {
         name.parse::<Defect>()?;
     }
@@ -139,7 +139,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
                 let mut plan = tribunal_nemesis::Plan::new(seed, args.nodes, kinds, DRAWN_FOR);
                 plan.interval = Some(args.nemesis_interval);
                 plan.election_timeout_max = args.election_timeout * 2;
-                misbehave(cluster.target(), &plan, &stop).await;
+                inject_faults(cluster.target(), &plan, &stop).await;
             }
         };
         let ends = async {
@@ -158,7 +158,7 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
 }
 
 /// Injects faults until `stop` is set.
-async fn misbehave(mut target: ClusterTarget, plan: &tribunal_nemesis::Plan, stop: &AtomicBool) {
+async fn inject_faults(mut target: ClusterTarget, plan: &tribunal_nemesis::Plan, stop: &AtomicBool) {
     let schedule = tribunal_nemesis::draw(plan);
     let env = ToolEnv::new(plan.seed);
     let printer = FaultPrinter { began: Instant::now() };

@@ -57,7 +57,7 @@ impl Follow<'_> {
                 .with_context(|| format!("{} cannot be checked", path.display()))?;
             if let Some(violation) = violation {
                 violations += 1;
-                self.tell(&violation);
+                self.print_status(&violation);
             }
             Ok(())
         };
@@ -73,7 +73,7 @@ impl Follow<'_> {
         super::check::say_if_truncated(&stream, path);
         for violation in follow.finish() {
             violations += 1;
-            self.tell(&violation);
+            self.print_status(&violation);
         }
         let followed = follow.followed();
         let outcome = if violations > 0 {
@@ -89,7 +89,7 @@ impl Follow<'_> {
         Ok(self.policy.code(outcome))
     }
 
-    fn tell(&self, violation: &Violation) {
+    fn print_status(&self, violation: &Violation) {
         if self.json {
             let declared = Declared {
                 seq: violation.seq,

@@ -16,7 +16,7 @@ use tribunal_world_process::system::versions::Versions;
 pub struct ListArgs {
     /// What to list
     #[arg(value_enum)]
-    what: What,
+    what: ListTopic,
     /// List only the faults or defects that exist in this world
     #[arg(long, value_enum)]
     world: Option<WorldName>,
@@ -26,7 +26,7 @@ pub struct ListArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum What {
+enum ListTopic {
     /// Your finished runs and campaigns, newest first
     Runs,
     /// Values of --workload
@@ -98,39 +98,39 @@ pub fn run(args: ListArgs) -> u8 {
         Some(_) => worlds.contains(&"process"),
     };
     let rows: Vec<(String, String)> = match args.what {
-        What::Workloads => Registry::default()
+        ListTopic::Workloads => Registry::default()
             .workloads()
             .iter()
             .map(|known| row(known.name(), known.about()))
             .collect(),
-        What::Faults => tribunal_nemesis::catalogue()
+        ListTopic::Faults => tribunal_nemesis::catalogue()
             .iter()
             .filter(|entry| !entry.worlds.is_empty() && is_listed(entry.worlds))
             .map(|entry| row(entry.kind.name(), &format!("[{}] {}", entry.kind.group(), entry.does)))
             .chain(custom_faults().filter(|_| is_listed(&["process"])))
             .chain(Script::ALL.map(|script| row(script.name(), &format!("[sequence] {}", script.does()))))
             .collect(),
-        What::Defects => tribunal_store::defect::Defect::ALL
+        ListTopic::Defects => tribunal_store::defect::Defect::ALL
             .iter()
             .filter(|defect| is_listed(defect.worlds()))
             .map(|defect| row(defect.name(), defect.summary()))
             .collect(),
-        What::Points => tribunal_store::points::ALL
+        ListTopic::Points => tribunal_store::points::ALL
             .iter()
             .map(|point| {
                 let lingers = if point.lingers { "[lingers] " } else { "" };
                 row(point.name, &format!("{lingers}a crash leaves {}", point.leaves))
             })
             .collect(),
-        What::Specifications => tribunal_checker::specifications()
+        ListTopic::Specifications => tribunal_checker::specifications()
             .iter()
             .map(|known| row(known.name, known.summary))
             .collect(),
-        What::Models => ConsistencyModel::all()
+        ListTopic::Models => ConsistencyModel::all()
             .map(|model| row(model.name(), model.summary()))
             .collect(),
-        What::Systems => systems(),
-        What::Runs => runs(&args.runs_dir),
+        ListTopic::Systems => systems(),
+        ListTopic::Runs => runs(&args.runs_dir),
     };
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, summary) in rows {

@@ -15,11 +15,11 @@ use super::{output, results};
 #[derive(Clone, Debug, Args)]
 pub struct MaelstromArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: MaelstromCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Verb {
+enum MaelstromCommand {
     /// Start the nodes, send them concurrent requests, and check the history
     Test(Box<TestArgs>),
     /// Run an example node, to try out a test
@@ -51,8 +51,8 @@ struct TestArgs {
 /// Runs `tribunal maelstrom`.
 pub fn run(args: &MaelstromArgs) -> Exit {
     let args = match &args.verb {
-        Verb::Test(args) => args,
-        Verb::Node { workload, wrong } => {
+        MaelstromCommand::Test(args) => args,
+        MaelstromCommand::Node { workload, wrong } => {
             example::run(*workload, *wrong);
             return Ok(0);
         }

@@ -85,14 +85,14 @@ impl ManyRuns {
 }
 
 /// Shows the progress of one run on standard error.
-pub struct Shown {
+pub struct ProgressDisplay {
     bar: Option<ProgressBar>,
     lines: Throttle,
     stage: Mutex<Option<Stage>>,
     time_limit: Duration,
 }
 
-impl Shown {
+impl ProgressDisplay {
     /// Creates a display for a run whose phase under faults has this length.
     pub fn new(time_limit: Duration) -> Self {
         // Text that does not fit into the terminal's width is cut off at the end.
@@ -120,7 +120,7 @@ impl Shown {
     }
 }
 
-impl Progress for Shown {
+impl Progress for ProgressDisplay {
     fn stage(&self, stage: Stage) {
         if lock(&self.stage).replace(stage) == Some(stage) {
             return;

@@ -47,7 +47,7 @@ pub struct RerunArgs {
 
 /// The kinds of runs, by the way in which they are repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum RunKind {
     /// `tribunal replay`.
     Simulation,
     /// `tribunal run --from`.
@@ -59,8 +59,8 @@ enum Kind {
 }
 
 /// What a run directory says about repeating it.
-struct Recipe {
-    kind: Kind,
+struct RerunCommand {
+    kind: RunKind,
     /// The arguments of `tribunal`.
     words: Vec<String>,
     /// The arguments that could start a program or write a file, with their flags.
@@ -75,13 +75,17 @@ const HARMLESS: &str = "spec initial consistency layer nodes terms entries no-pr
     system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
     election-timeout";
 
-impl Recipe {
+impl RerunCommand {
     /// Reads the recipe of the run in `dir`. The command refers to it as `path`. A killed run has no report.
     fn load(dir: &Path, path: &Path, report: Option<&Report>) -> anyhow::Result<Self> {
         let path = path.to_str().context("its path is not valid UTF-8")?;
         let recipe = |kind, words, untrusted| Ok(Self { kind, words, untrusted });
         if dir.join(PLAN_FILE).exists() {
-            return recipe(Kind::Simulation, vec!["replay".to_owned(), path.to_owned()], Vec::new());
+            return recipe(
+                RunKind::Simulation,
+                vec!["replay".to_owned(), path.to_owned()],
+                Vec::new(),
+            );
         }
         let recorded = report.and_then(|report| report.commands.first());
         if let Some(command) = recorded.filter(|command| command.contains(" cargo test")) {
@@ -93,7 +97,7 @@ impl Recipe {
                 && let Some(words) = starting_at(&manifest.argv, &["maelstrom"])
             {
                 let words = without_flags(words, &["--runs-dir", "--test-count"]);
-                return recipe(Kind::Maelstrom, words, vec![format!("--bin={}", manifest.system)]);
+                return recipe(RunKind::Maelstrom, words, vec![format!("--bin={}", manifest.system)]);
             }
             let programs = [("system", ""), ("upgrade-to", "etcd:")]
                 .into_iter()
@@ -104,7 +108,7 @@ impl Recipe {
                 });
             let untrusted: Vec<String> = programs.collect();
             let words = ["run", "--from", path].map(str::to_owned).into_iter();
-            return recipe(Kind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
+            return recipe(RunKind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
         }
         let Some(command) = recorded else {
             match dir.join(SUMMARY_FILE).exists() {
@@ -114,14 +118,14 @@ impl Recipe {
         };
         let words = shlex::split(command).unwrap_or_default();
         let words = starting_at(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
-        recipe(Kind::Recorded, words.to_vec(), untrusted_flags(words))
+        recipe(RunKind::Recorded, words.to_vec(), untrusted_flags(words))
     }
 
     /// Applies the flags of `tribunal rerun`. The new run goes into `runs_dir`.
     fn apply(&mut self, args: &RerunArgs, runs_dir: &Path) -> anyhow::Result<()> {
         let mut flags = Vec::new();
         if let Some(system) = &args.system {
-            if self.kind != Kind::Processes && self.words[0] != "quorum" {
+            if self.kind != RunKind::Processes && self.words[0] != "quorum" {
                 bail!("--system does not apply to `{} {}`", program(), self.words[0]);
             }
             self.words = without_flags(&self.words, &["--system"]);
@@ -134,11 +138,11 @@ impl Recipe {
         }
         match (self.kind, args.repeat) {
             (_, None) => {}
-            (Kind::Processes, Some(count)) => flags.push(format!("--repeat={count}")),
-            (Kind::Maelstrom, Some(count)) => flags.push(format!("--test-count={count}")),
+            (RunKind::Processes, Some(count)) => flags.push(format!("--repeat={count}")),
+            (RunKind::Maelstrom, Some(count)) => flags.push(format!("--test-count={count}")),
             (_, Some(_)) => status!("ignoring --repeat: it applies only to workloads on real processes"),
         }
-        if self.kind != Kind::Simulation && runs_dir != Path::new("runs") {
+        if self.kind != RunKind::Simulation && runs_dir != Path::new("runs") {
             flags.push(format!("--runs-dir={}", runs_dir.display()));
         }
         flags.extend(output::flags().into_iter().chain(args.flags.iter().cloned()));
@@ -189,7 +193,7 @@ pub fn run(args: &RerunArgs) -> Exit {
 fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
     let absolute = args.dir.canonicalize()?;
     let report = Report::load_within(&absolute, "report.json").ok();
-    let elsewhere = Recipe::load(&absolute, &args.dir, report.as_ref())?;
+    let elsewhere = RerunCommand::load(&absolute, &args.dir, report.as_ref())?;
     let elsewhere = elsewhere.working_directory(&absolute).filter(|_| args.system.is_none());
     let start = elsewhere.map_or_else(std::env::current_dir, |directory| Ok(directory.to_owned()))?;
     let relative = |path: &Path| match path.strip_prefix(&start) {
@@ -209,7 +213,7 @@ fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
         (None, Some(own)) => relative(own),
         (None, None) => PathBuf::from("runs"),
     };
-    let mut recipe = Recipe::load(&absolute, &relative(&absolute), report.as_ref())?;
+    let mut recipe = RerunCommand::load(&absolute, &relative(&absolute), report.as_ref())?;
     recipe.apply(args, &runs_dir)?;
     Ok((recipe.words, elsewhere.map(Path::to_owned)))
 }
@@ -217,7 +221,7 @@ fn prepare(args: &RerunArgs) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
 /// Returns the command that repeats the run in `dir`, for the closing lines.
 pub fn command(dir: &Path, report: &Report) -> String {
     let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
-    match (Recipe::load(dir, dir, Some(report)), report.commands.first()) {
+    match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
         (Ok(recipe), _) if !recipe.untrusted.is_empty() => command + " --trust",
         (Err(_), Some(recorded)) => recorded.clone(),
         _ => command,

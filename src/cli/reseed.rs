@@ -9,7 +9,7 @@ use tribunal_history::Event;
 
 use tribunal_runner::Test;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
-use tribunal_runner::reseed::{Point, curve, step};
+use tribunal_runner::reseed::{FailureRate, curve, step};
 use tribunal_runner::shrink::{chosen, failure_modes, first_finding};
 use tribunal_runner::simulated::{RunOptions, run_in_memory};
 use tribunal_runner::threads::cores;
@@ -58,10 +58,10 @@ pub fn run(
         (!interrupted.load(Ordering::SeqCst)).then_some(fails)
     });
     for point in &points {
-        answer!("{}", drawn(point));
+        answer!("{}", format_bar(point));
     }
     let Some(step) = step(&points) else {
-        answer!("{}", flat(&points));
+        answer!("{}", explain_flat_curve(&points));
         return Ok(0);
     };
     let [before, after] = [points[step], points[step + 1]];
@@ -88,7 +88,7 @@ fn is_operation(event: &Event) -> bool {
 }
 
 /// Formats a point of the curve as a bar.
-fn drawn(point: &Point) -> String {
+fn format_bar(point: &FailureRate) -> String {
     let full = usize::try_from(point.failed).unwrap_or(0);
     let empty = usize::try_from(point.runs - point.failed).unwrap_or(0);
     format!(
@@ -102,7 +102,7 @@ fn drawn(point: &Point) -> String {
 }
 
 /// Explains a curve without a step.
-fn flat(points: &[Point]) -> &'static str {
+fn explain_flat_curve(points: &[FailureRate]) -> &'static str {
     match points {
         [] => "time ran out before the first measurement; raise --budget",
         [first, ..] if first.failed == first.runs => "the failure is inevitable from the start of the run",

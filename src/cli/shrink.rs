@@ -14,7 +14,7 @@ use super::run::Terminal;
 use super::values::positive_duration;
 use super::{interrupt, rerun, results, say_if_slow, terminal};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
-use tribunal_runner::shrink::{Size, Tried, chosen, failure_modes, processes, shrink};
+use tribunal_runner::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
 use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
 use tribunal_runner::verdict::counted;
 use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
@@ -70,7 +70,7 @@ pub fn run(args: ShrinkArgs) -> Exit {
     });
     let (failed, of) = (shrunk.confirmed, shrunk.confirmations);
     answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
-    list(&shrunk.steps);
+    print_faults(&shrunk.steps);
     for trigger in &shrunk.triggers {
         answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
     }
@@ -88,7 +88,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     let policy = ExitPolicy::default();
     let interrupted = interrupt::flag()?;
     let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
-    let tried = |run: InMemoryRun| Tried {
+    let tried = |run: InMemoryRun| TrialRun {
         report: run.report,
         events: run.events,
         clients: run.clients,
@@ -128,11 +128,11 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     }
     answer!(
         "from {} to {} in {}",
-        words(shrunk.before),
-        words(shrunk.after),
+        describe_size(shrunk.before),
+        describe_size(shrunk.after),
         counted(shrunk.runs as usize, "run")
     );
-    list(&shrunk.plan.schedule.steps);
+    print_faults(&shrunk.plan.schedule.steps);
     results::update_index(&args.runs_dir);
     let (repeat, headline) = (rerun::command(&dir, &report), &report.verdict.headline);
     terminal::closing(&format!(
@@ -143,7 +143,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
 }
 
 /// Prints the faults that are left.
-fn list(steps: &[Step]) {
+fn print_faults(steps: &[Step]) {
     for (index, step) in steps.iter().enumerate() {
         answer!(
             "  fault {}: {} at {:.1} s for {:.1} s",
@@ -155,7 +155,7 @@ fn list(steps: &[Step]) {
     }
 }
 
-fn words(size: Size) -> String {
+fn describe_size(size: RunSize) -> String {
     format!(
         "{}, {} and {}",
         counted(size.faults, "fault"),

@@ -22,11 +22,11 @@ use super::{
 use crate::phases::Phases;
 use crate::program::program;
 use crate::resolve::Selection;
-use crate::run::unless;
+use crate::run::unless_stopped;
 use crate::settings::draw_seed;
 use crate::settings::maelstrom::MaelstromSettings;
 use crate::spec::RunSpec;
-use crate::verdict::{Observed, coverage, grouped, property, troubles};
+use crate::verdict::{Observations, coverage, grouped, property, troubles};
 use crate::{Backend, Check, CheckResult, History, Protocol, Registry, RunConfig, RunError, Stage, Test};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
@@ -129,7 +129,7 @@ impl Driver for Config {
         Ok(Capabilities::new(self.traits(), Faults::kinds()))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
         Box::pin(run_cluster(self, run))
     }
 
@@ -139,15 +139,15 @@ impl Driver for Config {
     }
 
     /// Completes the journal of messages, in which the operations of the first finding are marked.
-    fn attach(&self, spec: &RunSpec, dir: &Path, report: &Report, _seen: &Observed) -> Result<(), RunError> {
+    fn attach(&self, spec: &RunSpec, dir: &Path, report: &Report, _seen: &Observations) -> Result<(), RunError> {
         let marked = report.findings.first().map_or(&[][..], |finding| &finding.operations);
         journal::finish(dir, spec.total_clients(), marked).map_err(RunError::write(dir))
     }
 }
 
 /// Does everything between the start and the end of the cluster. Also returns the properties of its network.
-async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observed, Vec<Property>) {
-    let (recorder, stop, mut seen) = (run.recorder, run.stop, Observed::default());
+async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Vec<Property>) {
+    let (recorder, stop, mut seen) = (run.recorder, run.stop, Observations::default());
     let not_started = |error: String| format!("the nodes could not be started: {error}");
     run.progress.stage(Stage::Start);
     let world = match Cluster::start(
@@ -163,7 +163,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observed, Vec<Prop
             return (seen, Vec::new());
         }
     };
-    match unless(stop, world.ready()).await {
+    match unless_stopped(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
             let phases = Phases::of(run, &world);

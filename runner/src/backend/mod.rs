@@ -29,7 +29,7 @@ use crate::recorder::Recorder;
 use crate::run_dir::RunDir;
 use crate::settings::values::WorldName;
 use crate::spec::RunSpec;
-use crate::verdict::Observed;
+use crate::verdict::Observations;
 use crate::{Progress, Quiet, Registry, RunConfig, RunError, Test, block_on};
 
 /// The place where the cluster runs.
@@ -117,10 +117,10 @@ pub(crate) trait Driver {
 
     /// Starts the cluster in real time, runs the phases, and stops it. Also returns the properties that the backend
     /// measured itself.
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)>;
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)>;
 
     /// Looks for the request that made the replicas diverge, if they did.
-    fn narrow<'a>(&'a self, _run: ActiveRun<'a>, _seen: &'a Observed) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
+    fn narrow<'a>(&'a self, _run: ActiveRun<'a>, _seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
         Box::pin(async { None })
     }
 
@@ -128,7 +128,7 @@ pub(crate) trait Driver {
     fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>);
 
     /// Adds the backend's own files to the directory of a finished run.
-    fn attach(&self, _spec: &RunSpec, _dir: &Path, _report: &Report, _seen: &Observed) -> Result<(), RunError> {
+    fn attach(&self, _spec: &RunSpec, _dir: &Path, _report: &Report, _seen: &Observations) -> Result<(), RunError> {
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ pub fn report(
     dir: &Path,
     schedule: &Schedule,
     recorded: Recording<'_>,
-    seen: &Observed,
+    seen: &Observations,
     policy: &ExitPolicy,
 ) -> Report {
     let (test, events) = (Test::from(plan), recorded.events);
@@ -60,7 +60,7 @@ pub fn report(
         sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
         ..CheckResult::of_checker(model, recorded.judgement)
     };
-    let checked = Checked {
+    let checked = CheckedHistory {
         events,
         counts: recorded.counts,
         results: vec![result],

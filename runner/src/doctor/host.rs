@@ -84,7 +84,11 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
         Some(fault) if fault.effective => (kind, FaultStatus::Works, fault.detail.clone()),
         Some(fault) if is_certain(kind) => (kind, FaultStatus::Broken, fault.detail.clone()),
         Some(fault) => (kind, FaultStatus::Unproven, fault.detail.clone()),
-        None => (kind, FaultStatus::Unavailable, missing(kind, disk_error.as_deref())),
+        None => (
+            kind,
+            FaultStatus::Unavailable,
+            unavailable_reason(kind, disk_error.as_deref()),
+        ),
     });
     Ok(Some(HostDiagnosis {
         faults: faults.collect(),
@@ -94,11 +98,11 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
 }
 
 /// The faults of a run and its directory, or `None` if it was interrupted.
-type Injected = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
+type TrialResult = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
 /// effect and did not are tried once more, for longer.
-fn try_each(test: &Test, mut inject: impl FnMut(Test) -> Injected) -> Injected {
+fn try_each(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialResult {
     let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
         return Ok(None);
     };
@@ -117,7 +121,7 @@ fn try_each(test: &Test, mut inject: impl FnMut(Test) -> Injected) -> Injected {
 }
 
 /// Runs a test on the bundled store.
-fn inject(test: Test, runner: &mut dyn TestRunner) -> Injected {
+fn inject(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
     let spec = &test.spec;
     let faults = match spec.nemesis.kinds.len() {
         1 => "One fault is".to_owned(),
@@ -194,7 +198,7 @@ fn best_of_each(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
 }
 
 /// Explains why a kind of fault was left out.
-fn missing(kind: FaultKind, disks: Option<&str>) -> String {
+fn unavailable_reason(kind: FaultKind, disks: Option<&str>) -> String {
     match (kind.group(), disks) {
         ("disk", Some(reason)) => reason.to_owned(),
         ("clock", _) if !cfg!(target_arch = "x86_64") => "needs a processor of the kind x86-64".to_owned(),

@@ -26,7 +26,7 @@ pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Di
         let mut before = None;
         for taken in trace {
             steps += 1;
-            act(&mut store, nodes, taken.step, before.replace(&taken.state))?;
+            apply_step(&mut store, nodes, taken.step, before.replace(&taken.state))?;
             for node in 0..nodes {
                 compare(&taken.state, node, &store.look(name(node))?).map_or(Ok(()), Err)?;
             }
@@ -39,7 +39,7 @@ pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Di
     })
 }
 
-fn act(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State>) -> Result<(), String> {
+fn apply_step(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State>) -> Result<(), String> {
     match step {
         Step::Stand { node } => {
             let voters = (0..nodes).filter(|other| *other != node);

@@ -34,7 +34,7 @@ pub enum StopReason {
 
 /// The result of exploring a layer.
 #[derive(Debug)]
-struct Part {
+struct LayerResult {
     /// Name of the layer.
     name: &'static str,
     /// Bounds of the exploration.
@@ -47,7 +47,7 @@ struct Part {
     traces: Option<u64>,
 }
 
-impl Part {
+impl LayerResult {
     /// Returns true if the exploration was completed without a violation.
     fn is_done(&self) -> bool {
         self.explored.violations.is_empty() && self.stopped.is_none()
@@ -60,7 +60,7 @@ pub struct Exploration {
     started: jiff::Timestamp,
     /// The planted bug, if there is one.
     defect: Option<Defect>,
-    parts: Vec<Part>,
+    parts: Vec<LayerResult>,
 }
 
 impl Exploration {
@@ -91,7 +91,7 @@ impl Exploration {
             stopped.is_none()
         })?;
         let progress = explored.progress;
-        self.parts.push(Part {
+        self.parts.push(LayerResult {
             name,
             settings,
             stopped: stopped.filter(|_| !explored.is_complete),
@@ -118,7 +118,7 @@ impl Exploration {
             began.elapsed() < time_limit && !interrupted.load(Ordering::SeqCst)
         })?;
         let is_interrupted = interrupted.load(Ordering::SeqCst) && walked.violation.is_none();
-        self.parts.push(Part {
+        self.parts.push(LayerResult {
             name: "walk",
             settings,
             explored: Explored {
@@ -162,7 +162,7 @@ impl Exploration {
         let headline = match violations.first() {
             Some((_, first)) => format!("{} (after {})", what_happened(first), plural(first.steps.len(), "step")),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
-            None if parts.iter().all(Part::is_done) => {
+            None if parts.iter().all(LayerResult::is_done) => {
                 format!("every invariant holds in all {states} states within the bounds")
             }
             None => format!("no violation in {states} states, but the search is incomplete"),
@@ -189,8 +189,8 @@ impl Exploration {
 }
 
 /// Returns the property for an invariant, over all parts in which it can be violated.
-fn checked(invariant: Invariant, parts: &[Part]) -> Property {
-    let speaks = |part: &&Part| match invariant {
+fn checked(invariant: Invariant, parts: &[LayerResult]) -> Property {
+    let speaks = |part: &&LayerResult| match invariant {
         Invariant::ReadIndexFresh | Invariant::ReadsConfirmed => part.settings.has_reads,
         Invariant::AcknowledgedOnQuorum => part.settings.has_writes,
         _ => true,
@@ -203,7 +203,7 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
             .find(|violation| violation.invariant == invariant)?;
         Some((part, found))
     });
-    let about: Vec<&Part> = parts.iter().filter(speaks).collect();
+    let about: Vec<&LayerResult> = parts.iter().filter(speaks).collect();
     let states: u64 = about.iter().map(|part| part.explored.progress.distinct).sum();
     let (verdict, detail) = if let Some((part, violation)) = broken {
         let steps = violation.steps.len();
@@ -234,7 +234,7 @@ fn checked(invariant: Invariant, parts: &[Part]) -> Property {
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
-fn reached(part: &Part) -> Property {
+fn reached(part: &LayerResult) -> Property {
     let explored = &part.explored;
     let never: Vec<&str> = explored
         .happened

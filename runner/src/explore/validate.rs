@@ -21,11 +21,11 @@ use crate::verdict::{coverage, grouped, safety};
 use crate::{Registry, RunConfig, Test, nanos, record, simulated};
 
 /// The result for a run: its explained events, or why they could not be checked.
-type RunResult = Result<Validated, Unchecked>;
+type RunResult = Result<Validated, EvidenceError>;
 
 /// The reason why the evidence of a run could not be compared with the model.
 #[derive(Debug, thiserror::Error)]
-enum Unchecked {
+enum EvidenceError {
     #[error("there is no evidence; only the bundled store records it")]
     NoEvidence,
     #[error("{0} ends in the middle of an event")]
@@ -97,7 +97,7 @@ impl<'a> Validation<'a> {
         let next = || lock(&left).next().filter(|_| !self.is_interrupted());
         on_threads(threads, || {
             while let Some(seed) = next() {
-                let test = test(seed).map_err(|error| Unchecked::Unavailable(error.to_string()));
+                let test = test(seed).map_err(|error| EvidenceError::Unavailable(error.to_string()));
                 self.add(
                     format!("seed {seed}"),
                     test.and_then(|test| simulate(&test, self.interrupted)),
@@ -173,7 +173,7 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
     let validated = lock(&validator).validated().clone();
     // A fault that could not be undone does not invalidate the evidence of the nodes.
     match ended.seen.harness_errors.first() {
-        Some(error) if !ended.seen.started => Err(Unchecked::Unavailable(error.clone())),
+        Some(error) if !ended.seen.started => Err(EvidenceError::Unavailable(error.clone())),
         _ => Ok(validated),
     }
 }
@@ -182,28 +182,28 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
 fn of_files(dir: &Path) -> RunResult {
     let folder = dir.join("evidence");
     if !folder.is_dir() {
-        return Err(Unchecked::NoEvidence);
+        return Err(EvidenceError::NoEvidence);
     }
-    let RunEvidence { lives, cut } = read_folder(&folder).map_err(Unchecked::Unavailable)?;
+    let RunEvidence { lives, cut } = read_folder(&folder).map_err(EvidenceError::Unavailable)?;
     if let Some(name) = cut.first() {
-        return Err(Unchecked::Truncated(name.clone()));
+        return Err(EvidenceError::Truncated(name.clone()));
     }
     let lives: Vec<_> = lives
         .iter()
         .map(|log| (log.node, log.incarnation, log.events.as_slice()))
         .collect();
     if let Some(node) = strangers(&lives).first() {
-        return Err(Unchecked::Foreign(*node));
+        return Err(EvidenceError::Foreign(*node));
     }
     let validated = validate(&lives);
     match validated.incomplete.first() {
-        Some(node) => Err(Unchecked::Incomplete(*node)),
+        Some(node) => Err(EvidenceError::Incomplete(*node)),
         None => Ok(validated),
     }
 }
 
 /// Describes how many actions of the model were taken, and which were not.
-fn share(validated: &Validated) -> String {
+fn describe_coverage(validated: &Validated) -> String {
     let never: Vec<&str> = Action::ALL
         .iter()
         .filter(|action| !validated.actions.contains_key(action))
@@ -233,7 +233,11 @@ fn line(result: &RunResult) -> String {
         Err(why) => format!("not checked: {why}"),
         Ok(validated) => match &validated.first {
             Some(first) => sentence(first),
-            None => format!("{} events explained; {}", grouped(validated.events), share(validated)),
+            None => format!(
+                "{} events explained; {}",
+                grouped(validated.events),
+                describe_coverage(validated)
+            ),
         },
     }
 }
@@ -300,7 +304,7 @@ fn taken(all: &Validated) -> Property {
         "actions-taken",
         "Every action of the model was taken",
         if is_all { Outcome::Pass } else { Outcome::Vacuous },
-        format!("{}; {}", share(all), counts.join(", ")),
+        format!("{}; {}", describe_coverage(all), counts.join(", ")),
     )
 }
 
@@ -321,7 +325,7 @@ mod tests {
     use super::*;
 
     /// Returns the evidence of a node in a cluster of two: it is founded, n1 is elected, and n2 follows.
-    fn said(node: u16, cluster: u64) -> Vec<Evidence> {
+    fn events_of(node: u16, cluster: u64) -> Vec<Evidence> {
         let member = |node: u16| MemberId(cluster + u64::from(node));
         let vote = |committed| Evidence::Vote {
             term: Term(1),
@@ -377,8 +381,11 @@ mod tests {
 
     #[test]
     fn evidence_that_is_whole_is_explained() {
-        let validated =
-            validate_files(&[("n1-0.bin", file(&said(1, 0))), ("n2-0.bin", file(&said(2, 0)))]).expect("it is whole");
+        let validated = validate_files(&[
+            ("n1-0.bin", file(&events_of(1, 0))),
+            ("n2-0.bin", file(&events_of(2, 0))),
+        ])
+        .expect("it is whole");
         assert_eq!((validated.events, validated.first.clone()), (12, None));
         let taken: Vec<Action> = validated.actions.keys().copied().collect();
         assert_eq!(
@@ -395,13 +402,13 @@ mod tests {
 
     #[test]
     fn what_no_step_explains_is_named_with_its_place() {
-        let mut events = said(2, 0);
+        let mut events = events_of(2, 0);
         events.push(Evidence::Vote {
             term: Term(1),
             voted_for: MemberId(2),
             committed: true,
         });
-        let validated = validate_files(&[("n1-0.bin", file(&said(1, 0))), ("n2-0.bin", file(&events))]);
+        let validated = validate_files(&[("n1-0.bin", file(&events_of(1, 0))), ("n2-0.bin", file(&events))]);
         assert_eq!(
             line(&validated),
             "n2 reported a step that the model does not allow (event 6 of incarnation 0): n2 is the leader of term 1, \
@@ -411,7 +418,7 @@ mod tests {
 
     #[test]
     fn evidence_that_is_not_as_it_was_left_proves_nothing() {
-        let [one, two] = [1, 2].map(|node| file(&said(node, 0)));
+        let [one, two] = [1, 2].map(|node| file(&events_of(node, 0)));
         let why = |files: &[(&str, Vec<u8>)]| validate_files(files).expect_err("nothing is proved").to_string();
         assert_eq!(
             why(&[("n1-0.bin", one.clone()), ("n2-0.bin", two[..two.len() - 3].to_vec())]),
@@ -419,11 +426,11 @@ mod tests {
         );
         // Only its first events are left, although n1 was elected by its vote.
         assert_eq!(
-            why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&said(2, 0)[..3]))]),
+            why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&events_of(2, 0)[..3]))]),
             "the evidence of n2 is incomplete: it ends before the node did"
         );
         assert_eq!(
-            why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&said(2, 7000)))]),
+            why(&[("n1-0.bin", one.clone()), ("n2-0.bin", file(&events_of(2, 7000)))]),
             "the evidence of n1 belongs to another run: no other node knows its member ID"
         );
         assert_eq!(

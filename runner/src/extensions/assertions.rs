@@ -26,13 +26,13 @@ const ASSERTIONS_MAX: usize = 10_000;
 const BUILD_NOTICE: &str = "Go application under test compiled with CGO enabled";
 
 #[derive(Deserialize)]
-struct Line {
-    antithesis_assert: Event,
+struct SdkLine {
+    antithesis_assert: AssertionEvent,
 }
 
 #[derive(Deserialize)]
-struct Event {
-    assert_type: Kind,
+struct AssertionEvent {
+    assert_type: AssertionKind,
     message: String,
     hit: bool,
     must_hit: bool,
@@ -45,7 +45,7 @@ struct Event {
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "lowercase")]
-enum Kind {
+enum AssertionKind {
     Always,
     Sometimes,
     /// `reachable` if it must be hit, and `unreachable` otherwise.
@@ -54,7 +54,7 @@ enum Kind {
 
 /// What all nodes reported about one assertion.
 #[derive(Default)]
-struct Tally {
+struct AssertionCounts {
     is_reached: bool,
     /// The nodes on which it held.
     held_on: BTreeSet<String>,
@@ -66,7 +66,7 @@ struct Tally {
 /// and fails the run's coverage only if its message is `required`.
 pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> {
     // By message, kind, and whether it must be hit.
-    let mut tallies: BTreeMap<(String, Kind, bool), Tally> = BTreeMap::new();
+    let mut tallies: BTreeMap<(String, AssertionKind, bool), AssertionCounts> = BTreeMap::new();
     let mut results = Vec::new();
     for node in nodes {
         let name = node.file_name().unwrap_or_default().to_string_lossy();
@@ -75,7 +75,7 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
         for path in files.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
             // Other lines are lifecycle events of the SDK, or were truncated by a kill.
             let read = for_each_line(&path, |_, line| {
-                if let Ok(Line { antithesis_assert }) = serde_json::from_slice(line) {
+                if let Ok(SdkLine { antithesis_assert }) = serde_json::from_slice(line) {
                     add(&mut tallies, &name, antithesis_assert);
                 }
             });
@@ -95,10 +95,10 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
     }
     for ((message, kind, must_hit), tally) in tallies {
         let (word, is_safety) = match kind {
-            Kind::Always => ("Always", true),
-            Kind::Sometimes => ("Sometimes", false),
-            Kind::Reachability if must_hit => ("Reachable", false),
-            Kind::Reachability => ("Unreachable", true),
+            AssertionKind::Always => ("Always", true),
+            AssertionKind::Sometimes => ("Sometimes", false),
+            AssertionKind::Reachability if must_hit => ("Reachable", false),
+            AssertionKind::Reachability => ("Unreachable", true),
         };
         let held = format!(
             "held on {}",
@@ -113,7 +113,7 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
             Some(sentence) => CheckResult::violation(sentence, []),
             None if !tally.held_on.is_empty() && is_safety => CheckResult::pass(held),
             None if !tally.held_on.is_empty() => CheckResult::coverage(Outcome::Pass, held),
-            None if kind == Kind::Reachability && is_safety => CheckResult::pass("no node reached it"),
+            None if kind == AssertionKind::Reachability && is_safety => CheckResult::pass("no node reached it"),
             None if tally.is_reached => {
                 CheckResult::coverage(missed, format!("the assertion \"{message}\" never held"))
             }
@@ -124,11 +124,11 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
     results
 }
 
-fn add(tallies: &mut BTreeMap<(String, Kind, bool), Tally>, node: &str, event: Event) {
+fn add(tallies: &mut BTreeMap<(String, AssertionKind, bool), AssertionCounts>, node: &str, event: AssertionEvent) {
     let (is_violated, verb) = match event.assert_type {
-        Kind::Always => (event.hit && !event.condition, "violated the assertion"),
-        Kind::Sometimes => (false, ""),
-        Kind::Reachability => (
+        AssertionKind::Always => (event.hit && !event.condition, "violated the assertion"),
+        AssertionKind::Sometimes => (false, ""),
+        AssertionKind::Reachability => (
             event.hit && !event.must_hit,
             "reached code that is asserted to be unreachable:",
         ),
@@ -155,7 +155,7 @@ fn add(tallies: &mut BTreeMap<(String, Kind, bool), Tally>, node: &str, event: E
             }
             sentence
         });
-    } else if event.hit && (event.condition || event.assert_type == Kind::Reachability) {
+    } else if event.hit && (event.condition || event.assert_type == AssertionKind::Reachability) {
         tally.held_on.insert(node.to_owned());
     }
 }

@@ -17,10 +17,10 @@ use crate::CheckResult;
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Default)]
-pub(super) struct LogRules(Vec<Rule>);
+pub(super) struct LogRules(Vec<LogRule>);
 
 #[derive(Clone)]
-struct Rule {
+struct LogRule {
     pattern: Regex,
     is_forbidden: bool,
 }
@@ -30,7 +30,7 @@ impl LogRules {
         let never = never.iter().map(|pattern| (pattern, true));
         let rules = never.chain(at_least_once.iter().map(|pattern| (pattern, false)));
         let rules = rules.map(|(written, is_forbidden)| match Regex::new(written.get_ref()) {
-            Ok(pattern) => Ok(Rule { pattern, is_forbidden }),
+            Ok(pattern) => Ok(LogRule { pattern, is_forbidden }),
             Err(error) => Err((written.span(), format!("invalid regular expression: {error}"))),
         });
         rules.collect::<Result<_, _>>().map(Self)

@@ -237,7 +237,7 @@ impl Cache {
         let mut seen = HashSet::new();
         let is_new = |step: &Step| !self.outcomes.contains_key(step) && seen.insert(step.clone());
         let steps = steps.filter(is_new).collect_vec();
-        let responses = self.ask(&steps);
+        let responses = self.query(&steps);
         for (step, outcomes) in steps.into_iter().zip(responses) {
             self.bytes_left = self
                 .bytes_left
@@ -252,7 +252,7 @@ impl Cache {
         let steps = std::mem::take(&mut self.unconfirmed);
         let count = steps.len().max(REPEATED_MIN);
         let steps = steps.into_iter().rev().cycle().take(count).collect_vec();
-        let responses = self.ask(&steps);
+        let responses = self.query(&steps);
         let mut pairs = steps.iter().zip(responses);
         let Some((step, second)) = pairs.find(|(step, second)| self.outcomes[*step] != *second) else {
             return;
@@ -269,10 +269,10 @@ impl Cache {
     }
 
     /// Returns the outcomes of `steps`; of fewer if the model has to be stopped.
-    fn ask(&mut self, steps: &[Step]) -> Vec<Outcomes> {
+    fn query(&mut self, steps: &[Step]) -> Vec<Outcomes> {
         let mut all = Vec::with_capacity(steps.len());
         while all.len() < steps.len() && self.stop.is_none() {
-            match self.ask_batch(&steps[all.len()..]) {
+            match self.query_batch(&steps[all.len()..]) {
                 Ok(batch) => all.extend(batch.iter().map(|outcomes| self.intern_outcomes(outcomes))),
                 Err(stop) => self.stop = Some(stop),
             }
@@ -281,7 +281,7 @@ impl Cache {
     }
 
     /// Sends one request with as many of `steps` as fit.
-    fn ask_batch(&mut self, steps: &[Step]) -> Result<Vec<Vec<(Value, Value)>>, Stop> {
+    fn query_batch(&mut self, steps: &[Step]) -> Result<Vec<Vec<(Value, Value)>>, Stop> {
         if self.time_left() == Some(Duration::ZERO) {
             return Err(Stop::Reached(Limit::Time));
         }

@@ -48,7 +48,7 @@ const SERVES_WITHIN: Duration = Duration::from_secs(60);
 const PREFIX: &str = "recall/";
 
 /// The acknowledged writes, by key.
-type Acknowledged = BTreeMap<String, u64>;
+type AcknowledgedWrites = BTreeMap<String, u64>;
 
 /// Checks that each majority alone has every acknowledged write.
 /// `dir` is the cluster's directory; its nodes are down afterwards.
@@ -59,13 +59,13 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
     let is_over = AtomicBool::new(false);
     let writers = join_all((0..WRITERS).map(|writer| write(&world, &nodes, writer, &is_over)));
     let faults = async {
-        let result = disturb(&mut target, &nodes).await;
+        let result = inject_faults(&mut target, &nodes).await;
         is_over.store(true, Ordering::SeqCst);
         result
     };
     let (written, disturbed) = join(writers, faults).await;
     disturbed?;
-    let written: Acknowledged = written.into_iter().flatten().collect();
+    let written: AcknowledgedWrites = written.into_iter().flatten().collect();
 
     let image = dir.join("image");
     for node in &nodes {
@@ -145,7 +145,7 @@ async fn write(world: &ProcessWorld<'_>, nodes: &[NodeId], writer: u32, is_over:
 }
 
 /// Kills the leader, pauses it, and cuts it off, one after the other. Then heals the cluster, and kills all nodes.
-async fn disturb(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
+async fn inject_faults(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
     ToolRuntime::sleep(FAULT).await;
     // With fewer nodes, a fault stops the whole cluster, and shows nothing.
     if nodes.len() > 2 {
@@ -187,7 +187,7 @@ async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()
 async fn verify(
     world: &ProcessWorld<'_>,
     majority: &[NodeId],
-    written: &Acknowledged,
+    written: &AcknowledgedWrites,
 ) -> Result<(), (Outcome, String)> {
     let names = majority.iter().join(", ");
     let begun = Instant::now();
@@ -226,7 +226,7 @@ async fn verify(
 }
 
 /// Returns all keys, by a linearizable read through a node.
-async fn read(world: &ProcessWorld<'_>, node: NodeId) -> Option<Acknowledged> {
+async fn read(world: &ProcessWorld<'_>, node: NodeId) -> Option<AcknowledgedWrites> {
     let mut client = world.pinned(node);
     client.connect(WITHIN).await.ok()?;
     let range = RangeRequest {

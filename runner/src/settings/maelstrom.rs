@@ -108,7 +108,7 @@ impl MaelstromSettings {
             None if self.nodes.is_empty() => (1..=5).map(NodeId).collect(),
             None => self.nodes.clone(),
         };
-        (cluster.program, cluster.arguments) = (found(&self.bin)?, self.arguments.clone());
+        (cluster.program, cluster.arguments) = (find_program(&self.bin)?, self.arguments.clone());
         (cluster.latency, cluster.distribution) = (self.latency, self.latency_dist);
         cluster.loss = self.loss / 100.0;
         cluster.topology = (self.workload == Kind::Broadcast).then_some(self.topology);
@@ -146,7 +146,7 @@ fn one_of<T: Copy + Send + Sync>(all: &'static [T], named: fn(T) -> PossibleValu
 }
 
 /// Returns the absolute path of the program: that of a file, or else of a name in `PATH`.
-fn found(program: &Path) -> anyhow::Result<PathBuf> {
+fn find_program(program: &Path) -> anyhow::Result<PathBuf> {
     let is_name = program.components().count() == 1 && !program.exists();
     let in_path = || {
         let directories = std::env::var_os("PATH").filter(|_| is_name)?;
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_program_is_found_and_what_is_none_is_named() {
-        let found = |path: &str| found(Path::new(path)).map_err(|error| error.to_string());
+        let found = |path: &str| find_program(Path::new(path)).map_err(|error| error.to_string());
         assert!(found("sh").expect("it is in PATH").is_absolute());
         assert!(
             found("/nosuch")

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{Event, Seq, SimulatedPlan};
 
-use super::Tried;
+use super::TrialRun;
 
 /// An operation that a client issued.
 #[derive(Clone, Debug)]
-pub(super) struct Issued {
+pub(super) struct IssuedOperation {
     pub client: u32,
     /// Its index in the sequence that the client would issue.
     pub index: u32,
@@ -17,7 +17,7 @@ pub(super) struct Issued {
 }
 
 /// Returns the operations of a run, in order.
-pub(super) fn issued(plan: &SimulatedPlan, tried: &Tried) -> Vec<Issued> {
+pub(super) fn issued(plan: &SimulatedPlan, tried: &TrialRun) -> Vec<IssuedOperation> {
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
     let mut issued = Vec::new();
     for event in &tried.events {
@@ -32,7 +32,7 @@ pub(super) fn issued(plan: &SimulatedPlan, tried: &Tried) -> Vec<Issued> {
             Some(kept) => kept.get(&client).and_then(|indexes| nth_index(indexes, nth)),
             None => u32::try_from(nth).ok(),
         };
-        issued.extend(index.map(|index| Issued {
+        issued.extend(index.map(|index| IssuedOperation {
             client,
             index,
             seq: invoked.seq,
@@ -49,7 +49,7 @@ fn nth_index(indexes: &[u32], nth: usize) -> Option<u32> {
     indexes.get(nth).copied().or(Some(indexes.last()? + again))
 }
 
-pub(super) fn kept<'a>(issued: impl Iterator<Item = &'a Issued>) -> BTreeMap<u32, Vec<u32>> {
+pub(super) fn kept<'a>(issued: impl Iterator<Item = &'a IssuedOperation>) -> BTreeMap<u32, Vec<u32>> {
     let mut kept: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for operation in issued {
         kept.entry(operation.client).or_default().insert(operation.index);

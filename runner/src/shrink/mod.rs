@@ -23,8 +23,8 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_checker::minimise::smallest;
 use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Report, SimulatedPlan};
 
-use self::cut::{cut, vary};
-use self::issued::{Issued, issued, kept};
+use self::cut::{random_part, vary_timing};
+use self::issued::{IssuedOperation, issued, kept};
 use crate::threads::{cores, find_first};
 use tribunal_world_simulation::swarm::calm;
 
@@ -43,7 +43,7 @@ const FAULT: usize = OPERATIONS_GOAL / FAULTS_GOAL;
 const CUTS: usize = 32;
 
 /// Number of times in a row that none of these fails before the search ends, for a run within the goals and for others.
-const IN_VAIN_MAX: [u32; 2] = [4, 40];
+const MISSES_MAX: [u32; 2] = [4, 40];
 
 /// Number of seeds under which a run is tried without a single fault or operation, its own included.
 const SEEDS: usize = 12;
@@ -56,7 +56,7 @@ const AFTER_FINDING_MS: u64 = 500;
 
 /// The result of a run, as far as shrinking needs it.
 #[derive(Clone, Debug)]
-pub struct Tried {
+pub struct TrialRun {
     /// The report.
     pub report: Report,
     /// The history.
@@ -64,6 +64,9 @@ pub struct Tried {
     /// The client of each process, by the process's number.
     pub clients: Vec<u32>,
 }
+
+#[doc(hidden)]
+pub use TrialRun as Tried;
 
 /// A way in which a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +83,7 @@ pub type Way<'a> = FailureMode<'a>;
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size {
+pub struct RunSize {
     /// Number of faults.
     pub faults: usize,
     /// Number of clients that issue operations.
@@ -89,20 +92,26 @@ pub struct Size {
     pub operations: usize,
 }
 
+#[doc(hidden)]
+pub use RunSize as Size;
+
 /// The result of shrinking.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The smaller plan.
     pub plan: SimulatedPlan,
     /// The property that is violated.
     pub property: String,
     /// The size of the original run.
-    pub before: Size,
+    pub before: RunSize,
     /// The size of the smaller run.
-    pub after: Size,
+    pub after: RunSize,
     /// Number of runs that it took.
     pub runs: u32,
 }
+
+#[doc(hidden)]
+pub use ShrinkResult as Shrunk;
 
 /// Returns every way in which a run fails, worst first.
 pub fn failure_modes(report: &Report) -> Vec<FailureMode<'_>> {
@@ -158,15 +167,15 @@ pub fn first_finding<'a>(report: &'a Report, property: &str) -> Option<&'a Findi
 /// depend on which of them is first. None if `first` does not fail.
 pub fn shrink(
     plan: &SimulatedPlan,
-    first: &Tried,
-    run: impl Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync,
-) -> Option<Shrunk> {
-    let whole = Failing::new(plan.clone(), first.clone());
+    first: &TrialRun,
+    run: impl Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync,
+) -> Option<ShrinkResult> {
+    let whole = FailingRun::new(plan.clone(), first.clone());
     let before = whole.size();
     let mut shrinker = Shrinker {
         run,
         property: chosen(&first.report)?.property.to_owned(),
-        dice: ChaCha8Rng::seed_from_u64(plan.seed),
+        rng: ChaCha8Rng::seed_from_u64(plan.seed),
         is_over: false,
         runs: 0,
         now: whole.clone(),
@@ -176,20 +185,20 @@ pub fn shrink(
     shrinker.whole = shrinker.now.clone();
     loop {
         let size = shrinker.now.size();
-        shrinker.cut_at_random();
+        shrinker.try_random_parts();
         shrinker.leave_out_each();
         shrinker.trim();
         if shrinker.is_over || shrinker.now.size() == size {
             break;
         }
     }
-    shrinker.calm_down();
+    shrinker.simplify_environment();
     let after = shrinker.now.size();
     let mut plan = shrinker.now.plan;
     // The kinds of faults that were not tried and the number of operations required concern the whole run.
     plan.schedule.not_tried.clear();
     plan.ok_min = 0;
-    Some(Shrunk {
+    Some(ShrinkResult {
         plan,
         property: shrinker.property,
         before,
@@ -200,21 +209,21 @@ pub fn shrink(
 
 /// A run that fails in the same way as the original one.
 #[derive(Clone)]
-struct Failing {
+struct FailingRun {
     plan: SimulatedPlan,
-    tried: Tried,
-    issued: Vec<Issued>,
+    tried: TrialRun,
+    issued: Vec<IssuedOperation>,
 }
 
-impl Failing {
-    fn new(plan: SimulatedPlan, tried: Tried) -> Self {
+impl FailingRun {
+    fn new(plan: SimulatedPlan, tried: TrialRun) -> Self {
         let issued = issued(&plan, &tried);
         Self { plan, tried, issued }
     }
 
-    fn size(&self) -> Size {
+    fn size(&self) -> RunSize {
         let clients: BTreeSet<u32> = self.issued.iter().map(|operation| operation.client).collect();
-        Size {
+        RunSize {
             faults: self.plan.schedule.steps.len(),
             clients: clients.len(),
             operations: self.issued.len(),
@@ -239,17 +248,17 @@ fn cost(faults: usize, operations: usize) -> usize {
 struct Shrinker<R> {
     run: R,
     property: String,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     is_over: bool,
     /// Number of runs so far.
     runs: u32,
     /// The original run, up to the finding.
-    whole: Failing,
+    whole: FailingRun,
     /// The smallest run so far.
-    now: Failing,
+    now: FailingRun,
 }
 
-impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
+impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     /// Continues with the first of these plans that fails in the same way, and returns whether there is one. There are
     /// as many runs at a time as cores, and no plan after a failing one is started, so the result does not depend on
     /// which run ends first.
@@ -271,14 +280,14 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
         self.runs += u32::try_from(runs).unwrap_or(u32::MAX);
         self.is_over = is_over.into_inner();
         let Some((nth, tried)) = found else { return false };
-        self.now = Failing::new(plans[nth].clone(), tried);
+        self.now = FailingRun::new(plans[nth].clone(), tried);
         true
     }
 
     /// Continues with this plan if it fails in the same way under one of a few seeds; none if the time is over.
     fn take(&mut self, plan: SimulatedPlan) -> Option<bool> {
         let mut plans = vec![plan; SEEDS];
-        plans[1..].iter_mut().for_each(|plan| vary(plan, &mut self.dice));
+        plans[1..].iter_mut().for_each(|plan| vary_timing(plan, &mut self.rng));
         let is_taken = self.take_first(&plans);
         (!self.is_over).then_some(is_taken)
     }
@@ -286,8 +295,8 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
     /// Leaves out everything after the finding, or else after the last
     /// fault and operation, and ends the run soon after it.
     fn trim(&mut self) {
-        let Failing { plan, issued, tried } = &self.now;
-        let issued_ms = |operation: &Issued| self.now.since_ms(operation.time_ns);
+        let FailingRun { plan, issued, tried } = &self.now;
+        let issued_ms = |operation: &IssuedOperation| self.now.since_ms(operation.time_ns);
         let found = first_finding(&tried.report, &self.property);
         let end_ms = found.map_or_else(
             || {
@@ -309,28 +318,28 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
     }
 
     /// Continues with random parts of the run that fail, until there was none for long.
-    fn cut_at_random(&mut self) {
-        let mut in_vain = 0;
+    fn try_random_parts(&mut self) {
+        let mut misses = 0;
         while !self.is_over {
-            let Size { faults, operations, .. } = self.now.size();
+            let RunSize { faults, operations, .. } = self.now.size();
             let is_small = faults <= FAULTS_GOAL && operations <= OPERATIONS_GOAL;
-            if in_vain >= IN_VAIN_MAX[usize::from(!is_small)] {
+            if misses >= MISSES_MAX[usize::from(!is_small)] {
                 return;
             }
-            let from = if in_vain % 2 == 0 { &self.now } else { &self.whole };
+            let from = if misses % 2 == 0 { &self.now } else { &self.whole };
             let finding = first_finding(&from.tried.report, &self.property);
             let cost_of = |plan: &SimulatedPlan| {
                 let operations = plan.kept.iter().flat_map(BTreeMap::values).map(Vec::len).sum();
                 cost(plan.schedule.steps.len(), operations)
             };
-            let mut cuts: Vec<SimulatedPlan> = (0..CUTS).map(|_| cut(from, finding, &mut self.dice)).collect();
+            let mut cuts: Vec<SimulatedPlan> = (0..CUTS).map(|_| random_part(from, finding, &mut self.rng)).collect();
             cuts.retain(|cut| cost_of(cut) < cost(faults, operations));
             cuts.sort_by_key(cost_of);
             if self.take_first(&cuts) {
                 self.trim();
-                in_vain = 0;
+                misses = 0;
             } else {
-                in_vain += 1;
+                misses += 1;
             }
         }
     }
@@ -352,7 +361,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<Tried> + Sync> Shrinker<R> {
     }
 
     /// Calms every part of the environment that does not matter to the failure.
-    fn calm_down(&mut self) {
+    fn simplify_environment(&mut self) {
         let rough = self.now.plan.clone();
         smallest(PARTS.to_vec(), |kept| {
             let mut plan = SimulatedPlan {

@@ -35,7 +35,7 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// The result of [`shrink`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// Number of faults in the original run.
     pub faults_before: usize,
     /// The faults that are left.
@@ -55,6 +55,9 @@ pub struct Shrunk {
     pub failure: Option<(String, PathBuf)>,
 }
 
+#[doc(hidden)]
+pub use ShrinkResult as Shrunk;
+
 /// Shrinks the faults of the failing run in `dir`. `system` replaces its system, as with `tribunal run --from`.
 /// Returns `None` if it was interrupted.
 ///
@@ -66,7 +69,7 @@ pub fn shrink(
     runs_dir: &Path,
     budget: Duration,
     runner: &mut dyn TestRunner,
-) -> anyhow::Result<Option<Shrunk>> {
+) -> anyhow::Result<Option<ShrinkResult>> {
     let report = Report::load_within(dir, "report.json")?;
     let steps = Schedule::load_within(dir, "schedule.json")?.steps;
     let Some(class) = report.findings.first().map(|finding| finding.class) else {
@@ -101,13 +104,13 @@ pub fn shrink(
     }
     let (mut confirmed, mut confirmations) = (0, 0);
     if let Some(failure) = &mut failure {
-        causes = shrinker.smaller(causes, failure)?;
+        causes = shrinker.remove_causes(causes, failure)?;
         // The remaining time is spent on measuring how reliably it fails.
         shrinker.deadline = began + budget;
         (confirmed, confirmations) = shrinker.confirm(&causes)?;
     }
     let (steps, triggers) = split(&causes);
-    Ok((!shrinker.is_interrupted).then_some(Shrunk {
+    Ok((!shrinker.is_interrupted).then_some(ShrinkResult {
         faults_before,
         steps,
         triggers_before,
@@ -179,7 +182,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
-    fn smaller(&mut self, causes: Vec<Cause>, failure: &mut Failure) -> anyhow::Result<Vec<Cause>> {
+    fn remove_causes(&mut self, causes: Vec<Cause>, failure: &mut Failure) -> anyhow::Result<Vec<Cause>> {
         let mut broken = Ok(());
         let causes = smallest(causes, |fewer| {
             if self.is_over() {

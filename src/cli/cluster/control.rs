@@ -7,7 +7,7 @@ use tribunal_runner::control;
 
 /// The commands for a running cluster.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Act {
+pub enum ClusterCommand {
     /// Kill nodes (SIGKILL); they stay down until `heal`
     Kill(Targets),
     /// Pause nodes (SIGSTOP) until `heal`
@@ -41,14 +41,14 @@ pub struct ClusterDir {
 }
 
 /// Sends a command to the cluster, and prints the response.
-pub fn send(act: &Act) -> anyhow::Result<()> {
+pub fn send(act: &ClusterCommand) -> anyhow::Result<()> {
     let (command, nodes, cluster) = match act {
-        Act::Kill(targets) => ("kill", &targets.nodes[..], &targets.cluster),
-        Act::Pause(targets) => ("pause", &targets.nodes[..], &targets.cluster),
-        Act::Isolate(targets) => ("isolate", &targets.nodes[..], &targets.cluster),
-        Act::Restart(targets) => ("restart", &targets.nodes[..], &targets.cluster),
-        Act::Heal(cluster) => ("heal", &[][..], cluster),
-        Act::Status(cluster) => ("status", &[][..], cluster),
+        ClusterCommand::Kill(targets) => ("kill", &targets.nodes[..], &targets.cluster),
+        ClusterCommand::Pause(targets) => ("pause", &targets.nodes[..], &targets.cluster),
+        ClusterCommand::Isolate(targets) => ("isolate", &targets.nodes[..], &targets.cluster),
+        ClusterCommand::Restart(targets) => ("restart", &targets.nodes[..], &targets.cluster),
+        ClusterCommand::Heal(cluster) => ("heal", &[][..], cluster),
+        ClusterCommand::Status(cluster) => ("status", &[][..], cluster),
     };
     answer!("{}", control::send(&cluster.dir, command, nodes)?);
     Ok(())

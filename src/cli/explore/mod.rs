@@ -20,11 +20,11 @@ use tribunal_runner::run_dir;
 #[command(arg_required_else_help = true)]
 pub struct ExploreArgs {
     #[command(subcommand)]
-    how: How,
+    how: ExploreCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum How {
+enum ExploreCommand {
     /// Visit every state within the bounds, and print the shortest trace to any violation
     Check(check::CheckArgs),
     /// Follow random traces in a model that is too large to check completely
@@ -114,11 +114,11 @@ pub fn run(args: ExploreArgs) -> Exit {
         Ok(())
     };
     let ended = match args.how {
-        How::Check(args) => begin(&args.report).and_then(|()| check::run(&args)),
-        How::Walk(args) => begin(&args.report).and_then(|()| walk::run(&args)),
-        How::Replay(args) => begin(&args.report).and_then(|()| replay::run(&args)),
-        How::Validate(args) => begin(&args.report).and_then(|()| validate::run(&args)),
-        How::Serve(args) => return serve::run(&args),
+        ExploreCommand::Check(args) => begin(&args.report).and_then(|()| check::run(&args)),
+        ExploreCommand::Walk(args) => begin(&args.report).and_then(|()| walk::run(&args)),
+        ExploreCommand::Replay(args) => begin(&args.report).and_then(|()| replay::run(&args)),
+        ExploreCommand::Validate(args) => begin(&args.report).and_then(|()| validate::run(&args)),
+        ExploreCommand::Serve(args) => return serve::run(&args),
     };
     ended.map_err(usage_unless_unwritable)
 }

@@ -8,7 +8,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
-use self::tally::Tally;
+use self::tally::OutcomeCounts;
 use super::exit::{Exit, usage};
 use super::{complain, interrupt, progress, results, terminal};
 
@@ -66,7 +66,7 @@ pub fn run(args: RunCommand) -> Exit {
         fail_on: args.fail_on.iter().copied().collect(),
         expect_fail: args.expect_fail,
     };
-    let (mut tally, mut to_open) = (Tally::default(), args.open);
+    let (mut tally, mut to_open) = (OutcomeCounts::default(), args.open);
     for round in 1..=args.repeat {
         let test = settings.test(&Registry::default()).map_err(usage)?;
         if args.trace.is_some() && !test.has_virtual_time() {
@@ -116,7 +116,7 @@ pub fn with_progress(
     trace: Option<&Path>,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let test = test.into();
-    let shown = progress::Shown::new(test.time_limit());
+    let shown = progress::ProgressDisplay::new(test.time_limit());
     let result = match test.has_virtual_time() {
         true => interrupt::flag().and_then(|interrupted| {
             let (report, dir, ended) = simulated::run_test(&test, policy, &shown, &interrupted, trace.is_some())?;

@@ -7,7 +7,7 @@ use tribunal_history::report::RunOutcome;
 
 /// Counted outcomes, and the exit code for all of them.
 #[derive(Default)]
-pub struct Tally {
+pub struct OutcomeCounts {
     outcomes: BTreeMap<&'static str, u32>,
     runs: u32,
     rank: u8,
@@ -16,7 +16,7 @@ pub struct Tally {
     pub code: u8,
 }
 
-impl Tally {
+impl OutcomeCounts {
     /// Counts an outcome. A violation determines the exit code first, then 4, 3, 2; an interruption only beats a pass.
     pub fn count(&mut self, outcome: RunOutcome, code: u8) {
         let (name, rank) = match outcome {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_violation_wins_in_a_tally() {
-        let mut tally = Tally::default();
+        let mut tally = OutcomeCounts::default();
         for (outcome, code) in [
             (RunOutcome::Pass, 0),
             (RunOutcome::Violation, 1),

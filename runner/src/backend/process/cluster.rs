@@ -19,15 +19,15 @@ use crate::holdings::NodeDumps;
 use crate::narrow::{self, MinimalRepro};
 use crate::nemesis::triggers::RunningTriggers;
 use crate::phases::Phases;
-use crate::run::unless;
+use crate::run::unless_stopped;
 use crate::spec::RunSpec;
 use crate::threads::blocking;
-use crate::verdict::Observed;
+use crate::verdict::Observations;
 use crate::{BoxClient, ClientContext, Node, Stage};
 
 /// Does everything between the start and the end of the cluster.
-pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observed {
-    let (spec, dir, mut seen) = (run.spec, run.dir.path(), Observed::default());
+pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
+    let (spec, dir, mut seen) = (run.spec, run.dir.path(), Observations::default());
     run.progress.stage(Stage::Start);
     let config = ClusterConfig {
         heartbeat: spec.cluster.heartbeat,
@@ -42,7 +42,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observed {
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
     let start = Cluster::start_on(config, spec.cluster.network, Arc::new(run.recorder.clone()));
-    let cluster = match unless(run.stop, start).await {
+    let cluster = match unless_stopped(run.stop, start).await {
         Some(Ok(cluster)) => cluster,
         Some(Err(error)) => {
             let error = format!("the system could not be started: {error}");
@@ -68,7 +68,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observed {
     seen
 }
 
-async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observed) {
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) {
     let mut world = TestWorld {
         spec: run.spec,
         cluster,
@@ -105,7 +105,7 @@ async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
 }
 
 /// Sends the requests of the run again, to find the one that made the replicas diverge.
-pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observed) -> Option<MinimalRepro> {
+pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observations) -> Option<MinimalRepro> {
     let (dir, agreement) = (run.dir.path(), seen.agreement.as_ref()?);
     let isolates_divergence = run.spec.clients.workload.profile().isolates_divergence;
     // The checks read the history next, and report it if that fails.

@@ -26,7 +26,7 @@ use crate::extensions::Extensions;
 use crate::narrow::MinimalRepro;
 use crate::settings::values::PerNode;
 use crate::spec::RunSpec;
-use crate::verdict::Observed;
+use crate::verdict::Observations;
 use crate::{Protocol, Registry, RunConfig, RunError, reproduce};
 
 /// The faults that every store must tolerate, and that need nothing but its processes and their links.
@@ -155,11 +155,11 @@ impl Driver for System {
         prepared.map_err(RunError::write(dir))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
         Box::pin(async move { (cluster::run(self, run).await, Vec::new()) })
     }
 
-    fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observed) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
+    fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
         Box::pin(cluster::narrow(self, run, seen))
     }
 
@@ -179,9 +179,9 @@ impl Driver for System {
     }
 
     /// Writes how to reproduce the first finding without Tribunal, if etcd and etcdctl are enough for that.
-    fn attach(&self, _spec: &RunSpec, dir: &Path, report: &Report, seen: &Observed) -> Result<(), RunError> {
+    fn attach(&self, _spec: &RunSpec, dir: &Path, report: &Report, seen: &Observations) -> Result<(), RunError> {
         let Self::Etcd(etcd) = self else { return Ok(()) };
-        let tested = reproduce::Tested {
+        let tested = reproduce::EtcdBinary {
             name: &format!("etcd {}", etcd.version),
             program: &etcd.binary,
         };

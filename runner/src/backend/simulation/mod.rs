@@ -25,7 +25,7 @@ use super::{
 use crate::outcome::ExitPolicy;
 use crate::settings::values::PerNode;
 use crate::spec::RunSpec;
-use crate::verdict::Observed;
+use crate::verdict::Observations;
 use crate::{Quiet, RunConfig, RunError, Test};
 
 /// The features that a simulation lacks, each with the error for requesting it.
@@ -153,10 +153,10 @@ impl Driver for Simulated {
         saved.map_err(RunError::write(path))
     }
 
-    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observed, Vec<Property>)> {
-        let seen = Observed {
+    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
+        let seen = Observations {
             harness_errors: vec!["a simulation does not run on processes; use `Test::run`".to_owned()],
-            ..Observed::default()
+            ..Observations::default()
         };
         Box::pin(async { (seen, Vec::new()) })
     }

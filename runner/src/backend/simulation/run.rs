@@ -18,8 +18,8 @@ use super::record;
 pub use crate::compat::simulated::*;
 use crate::outcome::ExitPolicy;
 use crate::phases::Phases;
-use crate::recorder::{Closed, Recorder};
-use crate::verdict::{Checked, FaultyCode, Observed};
+use crate::recorder::{ClosedRecording, Recorder};
+use crate::verdict::{CheckedHistory, FaultyCode, Observations};
 use crate::{Backend, Progress, Quiet, RunError, Stage, Test, files, nanos};
 use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 
@@ -33,7 +33,7 @@ const SLACK: Duration = Duration::from_secs(300);
 #[derive(Clone, Debug)]
 pub struct SimulationResult {
     /// Observations of the runner.
-    pub seen: Observed,
+    pub seen: Observations,
     /// The summary of its trace.
     pub summary: TraceSummary,
     /// The complete trace, if it was kept.
@@ -97,10 +97,10 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
     let clients = recorder.clients();
-    let Ok(Closed::Memory(events)) = recorder.close() else {
+    let Ok(ClosedRecording::Memory(events)) = recorder.close() else {
         panic!("a recorder in memory writes no file");
     };
-    let checked = Checked::of(&test.spec, &events);
+    let checked = CheckedHistory::of(&test.spec, &events);
     InMemoryRun {
         report: test.report(Path::new(""), &schedule, checked, &ended.seen, policy),
         events,
@@ -203,7 +203,7 @@ fn simulate(
     progress.stage(Stage::Start);
     let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), observer);
     let running = async {
-        let mut seen = Observed::default();
+        let mut seen = Observations::default();
         match world.ready().await {
             Ok(()) => {
                 seen.started = true;
@@ -246,9 +246,9 @@ fn simulate(
             stop.store(true, Ordering::SeqCst);
         }
         if until_violated.is_some_and(|property| world.has_found(property)) {
-            break Observed {
+            break Observations {
                 started: true,
-                ..Observed::default()
+                ..Observations::default()
             };
         }
         let error = match stopped {
@@ -259,10 +259,10 @@ fn simulate(
             Stopped::NotInTime { .. } => format!("the run did not finish within {} s of virtual time", limit.as_secs()),
             other => format!("the simulation stopped: {other}"),
         };
-        break Observed {
+        break Observations {
             started: true,
             harness_errors: vec![error],
-            ..Observed::default()
+            ..Observations::default()
         };
     };
     seen.unexpected_exits = world.unexpected_exits();

@@ -17,7 +17,7 @@ use tribunal_history::{Fault, NodeId, Record as _, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
 use tribunal_world_process::{Cluster, Harness};
 
-use self::engine::{Config, Engine};
+use self::engine::{TriggerConfig, TriggerEngine};
 use self::syntax::{Event, Trigger};
 use crate::RunError;
 use crate::backend::ActiveRun;
@@ -68,7 +68,7 @@ pub(crate) fn may_target(spec: &RunSpec, fault: &Fault, select: &Select) -> bool
 
 /// The triggers of a running test. They stop when this is dropped.
 pub(crate) struct RunningTriggers {
-    engine: Arc<Engine>,
+    engine: Arc<TriggerEngine>,
     /// Dropping it ends the thread that polls.
     _alive: Sender<()>,
 }
@@ -90,7 +90,7 @@ impl RunningTriggers {
         );
         let spares_leader = |trigger: &Trigger| !may_target(spec, &trigger.fault, &leader);
         let kill = Fault::Kill { select: Select::All };
-        let config = Config {
+        let config = TriggerConfig {
             triggers: set.triggers.clone(),
             steps: set.steps.clone(),
             seed: spec.seed,
@@ -104,7 +104,7 @@ impl RunningTriggers {
             failover: spec.cluster.election_timeout * 5,
             ok_min: spec.checks.ok_min,
         };
-        let engine = Arc::new(Engine::new(config, cluster.observer(), run.recorder.clone()));
+        let engine = Arc::new(TriggerEngine::new(config, cluster.observer(), run.recorder.clone()));
         let reader = Arc::downgrade(&engine);
         run.logs.subscribe(move |line| match reader.upgrade() {
             Some(engine) => {

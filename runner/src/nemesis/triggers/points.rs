@@ -32,7 +32,7 @@ pub(super) const LOG_EVERY: u64 = 4;
 
 /// The counts of one kind of point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Point {
+pub(crate) struct PointCounts {
     /// Number of times that any node passed it.
     pub seen: u64,
     /// Number of faults that started at it.
@@ -41,7 +41,7 @@ pub(crate) struct Point {
     pub tried_in_recovery: u64,
 }
 
-impl Point {
+impl PointCounts {
     fn tried_when_healthy(&self) -> u64 {
         self.tried.saturating_sub(self.tried_in_recovery)
     }
@@ -49,18 +49,18 @@ impl Point {
 
 /// The points of a run by name. A name is the event of a trigger that fires at that point.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Points(pub BTreeMap<String, Point>);
+pub(crate) struct CrashPointCounts(pub BTreeMap<String, PointCounts>);
 
 pub(super) fn is_log(name: &str) -> bool {
     name.starts_with(LOG_PREFIX)
 }
 
 /// Returns true if the point is a rename or a delete, which destroy the old state.
-pub(super) fn destroys(name: &str) -> bool {
+pub(super) fn is_destructive(name: &str) -> bool {
     matches!(name.split(' ').nth(1), Some("rename" | "delete"))
 }
 
-impl Points {
+impl CrashPointCounts {
     /// Counts a log line, and returns false if there are too many kinds already.
     pub(super) fn see_line(&mut self, name: &str) -> bool {
         if self.0.len() >= LOG_KINDS_MAX && !self.0.contains_key(name) {
@@ -74,7 +74,7 @@ impl Points {
     /// or `None` if none is armed. Points that have not been seen yet are armed first. `elapsed` is the time over which
     /// the points were counted.
     pub(super) fn unarmed(&self, of_logs: bool, waited: Duration, elapsed: Duration) -> Option<BTreeSet<String>> {
-        let crashes: u64 = self.0.values().map(Point::tried_when_healthy).sum();
+        let crashes: u64 = self.0.values().map(PointCounts::tried_when_healthy).sum();
         let has_files = self.0.keys().any(|name| !is_log(name));
         let has_turn = of_logs == (crashes % LOG_EVERY == LOG_EVERY - 1 || !has_files);
         let class = self.0.iter().filter(|(name, _)| is_log(name) == of_logs);
@@ -105,29 +105,33 @@ impl Points {
 
 /// Returns the order in which points are tried on a healthy cluster. Of those that are about equally rare, renames and
 /// deletes come first.
-fn priority(name: &str, point: &Point) -> (u64, u32, bool) {
-    (point.tried_when_healthy(), point.seen.max(1).ilog2(), !destroys(name))
+fn priority(name: &str, point: &PointCounts) -> (u64, u32, bool) {
+    (
+        point.tried_when_healthy(),
+        point.seen.max(1).ilog2(),
+        !is_destructive(name),
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn points(all: &[(&str, u64, u64, u64)]) -> Points {
+    fn points(all: &[(&str, u64, u64, u64)]) -> CrashPointCounts {
         let point = |&(name, seen, tried, tried_in_recovery): &(&str, _, _, _)| {
             (
                 name.to_owned(),
-                Point {
+                PointCounts {
                     seen,
                     tried,
                     tried_in_recovery,
                 },
             )
         };
-        Points(all.iter().map(point).collect())
+        CrashPointCounts(all.iter().map(point).collect())
     }
 
-    fn armed(points: &Points, waited: Duration) -> Vec<&str> {
+    fn armed(points: &CrashPointCounts, waited: Duration) -> Vec<&str> {
         let unarmed = |name: &str| points.unarmed(is_log(name), waited, Duration::from_secs(20));
         let names = points.0.keys().map(String::as_str);
         names

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_history::{NodeId, Outcome, Property, Record, Schedule};
 use tribunal_reports::plural;
 
-use super::points::{Points, is_log};
+use super::points::{CrashPointCounts, is_log};
 use crate::verdict::coverage;
 
 /// The name of the file in the run directory.
@@ -24,7 +24,7 @@ pub(crate) struct TriggerRecord {
     pub firings: Vec<FiringRecord>,
     /// True if file operations could be seen.
     pub sees_files: bool,
-    pub points: Points,
+    pub points: CrashPointCounts,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -9,12 +9,12 @@ use itertools::Itertools as _;
 use rand::Rng;
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
-use super::points::{LOG_EVERY, Points, destroys, is_log};
+use super::points::{CrashPointCounts, LOG_EVERY, is_destructive, is_log};
 use super::syntax::Target;
 
 /// The moment of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cue {
+pub(super) enum CrashTiming {
     /// A crash point.
     Point,
     /// The restart of a node, before it has caught up.
@@ -25,20 +25,20 @@ pub(super) enum Cue {
 
 /// One crash of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Crash {
-    pub cue: Cue,
+pub(super) struct ScenarioCrash {
+    pub cue: CrashTiming,
     pub target: Target,
     /// True if the nodes stay down until the others have moved on without them.
     pub is_long: bool,
 }
 
-const fn crash(cue: Cue, target: Target, is_long: bool) -> Crash {
-    Crash { cue, target, is_long }
+const fn crash(cue: CrashTiming, target: Target, is_long: bool) -> ScenarioCrash {
+    ScenarioCrash { cue, target, is_long }
 }
 
 /// The first crash of a scenario hits a healthy cluster, and each further one interrupts the recovery.
-const SCENARIOS: [&[Crash]; 5] = {
-    use Cue::{CatchUp, Point, Restart};
+const SCENARIOS: [&[ScenarioCrash]; 5] = {
+    use CrashTiming::{CatchUp, Point, Restart};
     use Target::{All, Node, Other};
     [
         &[crash(Point, Node, false), crash(Point, Node, false)],
@@ -76,11 +76,11 @@ const PREFERENCE: u64 = 3;
 const LOGS_ARMED: usize = 3;
 
 /// A point in a recovery: true if it is on a restarted node, and its name.
-pub(super) type Place = (bool, String);
+pub(super) type RecoveryPoint = (bool, String);
 
 /// The state of the search.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(super) struct CrashPointSearch {
     /// The indexes of the scenarios that this run uses.
     permitted: &'static [usize],
     /// The scenarios that remain of this cycle. The last one is the current one.
@@ -88,19 +88,19 @@ pub(super) struct Search {
     /// Number of recoveries of each scenario in which a point was awaited.
     recoveries: [u64; SCENARIOS.len()],
     /// Number of times that each point was tried, or awaited in vain, in the recoveries of each scenario.
-    turns: BTreeMap<(usize, Place), u64>,
-    awaited: Option<Awaited>,
+    turns: BTreeMap<(usize, RecoveryPoint), u64>,
+    awaited: Option<AwaitedPoints>,
 }
 
 /// The points at which the current recovery is interrupted. Points that were unknown when it began count too.
 #[derive(Debug)]
-struct Awaited {
+struct AwaitedPoints {
     of_logs: bool,
-    armed: BTreeSet<Place>,
+    armed: BTreeSet<RecoveryPoint>,
     known: Vec<String>,
 }
 
-impl Search {
+impl CrashPointSearch {
     /// Creates a search. If `may_kill_all` is false, only one node is down at a time.
     pub fn new(is_replicated: bool, may_kill_all: bool, rng: &mut impl Rng) -> Self {
         let mut search = Self {
@@ -123,7 +123,7 @@ impl Search {
     }
 
     /// Returns the crash that follows `count` earlier ones in the current scenario.
-    pub fn crash(&self, count: usize) -> Option<Crash> {
+    pub fn crash(&self, count: usize) -> Option<ScenarioCrash> {
         SCENARIOS[self.scenario()].get(count).copied()
     }
 
@@ -142,7 +142,7 @@ impl Search {
 
     /// Chooses the points at which to interrupt a recovery, unless they have been chosen. On nodes that have not
     /// restarted, only points that were seen at most `rare` times count: the others occur before the recovery has begun.
-    pub fn await_points(&mut self, points: &Points, rare: u64, rng: &mut impl Rng) {
+    pub fn await_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
         if self.awaited.is_some() {
             return;
         }
@@ -155,11 +155,11 @@ impl Search {
         let places = places.chain(elsewhere.map(|(name, _)| (false, name.clone())));
         let cheapest = places.min_set_by_key(|place| {
             let turns = self.turns.get(&(scenario, place.clone())).copied().unwrap_or(0);
-            let is_preferred = place.0 && place.1.starts_with("after ") && destroys(&place.1);
+            let is_preferred = place.0 && place.1.starts_with("after ") && is_destructive(&place.1);
             (turns + 1) * if is_preferred { 1 } else { PREFERENCE }
         });
         let count = if of_logs { LOGS_ARMED } else { cheapest.len() };
-        self.awaited = Some(Awaited {
+        self.awaited = Some(AwaitedPoints {
             of_logs,
             armed: cheapest.into_iter().sample(rng, count).into_iter().collect(),
             known: class.map(|(name, _)| name.clone()).collect(),
@@ -175,12 +175,12 @@ impl Search {
     }
 
     /// Notes that a crash at this place has interrupted the recovery.
-    pub fn tried(&mut self, place: Place) {
+    pub fn tried(&mut self, place: RecoveryPoint) {
         self.awaited = None;
         self.count_turn(place);
     }
 
-    fn count_turn(&mut self, place: Place) {
+    fn count_turn(&mut self, place: RecoveryPoint) {
         *self.turns.entry((self.scenario(), place)).or_default() += 1;
     }
 }
@@ -190,13 +190,13 @@ mod tests {
     use rand::SeedableRng as _;
     use rand_chacha::ChaCha8Rng;
 
-    use super::super::points::Point;
+    use super::super::points::PointCounts;
     use super::*;
 
     /// Returns the targets of each scenario of one cycle.
     fn cycle(is_replicated: bool, may_kill_all: bool) -> Vec<Vec<Target>> {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut search = Search::new(is_replicated, may_kill_all, &mut rng);
+        let mut search = CrashPointSearch::new(is_replicated, may_kill_all, &mut rng);
         let targets = |_| {
             let crashes = (0..).map_while(|count| search.crash(count));
             let targets = crashes.map(|crash| crash.target).collect();
@@ -222,13 +222,13 @@ mod tests {
         // A recovery passes the first three points in this order, and never the others.
         let passed = ["before write a", "after rename a", "after rename b"];
         let names = passed.iter().chain(&["after delete never", "on log-kind never"]);
-        let point = Point {
+        let point = PointCounts {
             seen: 1,
-            ..Point::default()
+            ..PointCounts::default()
         };
-        let points = Points(names.map(|name| ((*name).to_owned(), point)).collect());
+        let points = CrashPointCounts(names.map(|name| ((*name).to_owned(), point)).collect());
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut search = Search::new(false, true, &mut rng);
+        let mut search = CrashPointSearch::new(false, true, &mut rng);
         let mut recover = || {
             search.await_points(&points, 0, &mut rng);
             let unarmed = search.unarmed(false, true);

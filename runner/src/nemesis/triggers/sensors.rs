@@ -29,24 +29,24 @@ pub(super) enum Observation {
 
 /// The last known state of the cluster.
 #[derive(Debug, Default)]
-pub(super) struct Sensors {
+pub(super) struct EventDetector {
     incarnations: BTreeMap<NodeId, Incarnation>,
     leader: Option<(NodeId, Term)>,
-    lagging: BTreeMap<NodeId, Lag>,
+    lagging: BTreeMap<NodeId, LaggingNode>,
 }
 
 #[derive(Debug)]
-struct Lag {
+struct LaggingNode {
     until: Duration,
     /// The start of the current window, and the bytes received before it.
     window: (Duration, u64),
 }
 
-impl Sensors {
+impl EventDetector {
     /// Notes that a fault on `node` ends at `now`.
-    pub fn lags(&mut self, node: NodeId, received: u64, now: Duration) {
+    pub fn mark_lagging(&mut self, node: NodeId, received: u64, now: Duration) {
         let (until, window) = (now + LAGS_FOR, (now, received));
-        self.lagging.insert(node, Lag { until, window });
+        self.lagging.insert(node, LaggingNode { until, window });
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -85,7 +85,7 @@ impl Sensors {
     }
 }
 
-impl Lag {
+impl LaggingNode {
     /// Returns the size of the burst, if the node is receiving one.
     fn burst(&mut self, received: u64, now: Duration) -> Option<u64> {
         let (began, before) = self.window;
@@ -106,7 +106,7 @@ mod tests {
     fn a_burst_is_far_more_than_the_usual_traffic() {
         let at = Duration::from_millis;
         // The node has received 100 kB a second, which is 5 kB a window.
-        let mut lag = Lag {
+        let mut lag = LaggingNode {
             until: at(60_000),
             window: (at(10_000), 1_000_000),
         };

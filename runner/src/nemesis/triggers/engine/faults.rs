@@ -7,17 +7,17 @@ use rand::seq::IteratorRandom as _;
 use tribunal_history::{Fault, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::{Firing, Triggers};
 
-use super::{Engine, Episode, MARGIN, Pending, Phase, RESPONSE_MAX, State, step_name};
+use super::{ClusterHealth, EngineState, FaultBurst, MARGIN, PendingFault, RESPONSE_MAX, TriggerEngine, step_name};
 use crate::nemesis::triggers::record::FiringRecord;
-use crate::nemesis::triggers::search::Cue;
+use crate::nemesis::triggers::search::CrashTiming;
 use crate::nemesis::triggers::syntax::{Event, Target, Trigger};
 
 /// Duration of a short crash of the search.
 const SHORT_CRASH: Duration = Duration::from_millis(100);
 
-impl State {
+impl EngineState {
     /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
-    fn make_concrete(&self, trigger: &Trigger, pending: &Pending) -> Trigger {
+    fn make_concrete(&self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
         let mut concrete = trigger.clone();
         let is_kill = trigger.fault.kind() == FaultKind::Kill;
         let mut duration = if is_kill { MARGIN } else { self.config.failover };
@@ -28,7 +28,7 @@ impl State {
         {
             concrete.event = match (&pending.point, crash.cue) {
                 (Some(point), _) => point.parse().unwrap_or(Event::CrashPoints),
-                (None, Cue::CatchUp) => Event::CatchUp,
+                (None, CrashTiming::CatchUp) => Event::CatchUp,
                 (None, _) => Event::Restart,
             };
             concrete.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
@@ -76,7 +76,7 @@ impl State {
     }
 }
 
-impl Triggers for Engine {
+impl Triggers for TriggerEngine {
     fn open(&self, time_limit: Duration) {
         let mut state = self.lock();
         let now = state.now();
@@ -179,7 +179,7 @@ impl Triggers for Engine {
             state.skip();
         } else if let Some(pending) = state.pending.take() {
             let (taken, trigger) = pending.taken.unwrap_or_default();
-            let in_recovery = matches!(state.phase, Phase::Disturbed(_));
+            let in_recovery = matches!(state.phase, ClusterHealth::Disturbed(_));
             state.record.triggers[pending.index].fired += 1;
             if let Some(name) = pending.point {
                 let point = state.record.points.0.entry(name.clone()).or_default();
@@ -191,15 +191,15 @@ impl Triggers for Engine {
                 }
             }
             if trigger.is_some() {
-                let mut episode = match std::mem::replace(&mut state.phase, Phase::Healthy(taken)) {
-                    Phase::Healthy(_) => Episode::default(),
-                    Phase::Disturbed(episode) => episode,
+                let mut episode = match std::mem::replace(&mut state.phase, ClusterHealth::Healthy(taken)) {
+                    ClusterHealth::Healthy(_) => FaultBurst::default(),
+                    ClusterHealth::Disturbed(episode) => episode,
                 };
                 episode.fired.push(pending.index);
                 episode.active += 1;
                 episode.focus = pending.victims.iter().copied().min_by_key(|node| *node != pending.node);
                 episode.recovering.retain(|node| !pending.victims.contains(node));
-                (state.phase, state.last) = (Phase::Disturbed(episode), Some(pending.index));
+                (state.phase, state.last) = (ClusterHealth::Disturbed(episode), Some(pending.index));
             }
             state.record.firings.push(FiringRecord {
                 time_ns: taken.as_nanos() as u64,
@@ -217,9 +217,11 @@ impl Triggers for Engine {
         let state = &mut *self.lock();
         let since = state.now();
         for &node in nodes {
-            state.sensors.lags(node, state.observer.received_bytes(node), since);
+            state
+                .sensors
+                .mark_lagging(node, state.observer.received_bytes(node), since);
         }
-        if let (true, Phase::Disturbed(episode)) = (is_own, &mut state.phase) {
+        if let (true, ClusterHealth::Disturbed(episode)) = (is_own, &mut state.phase) {
             episode.active = episode.active.saturating_sub(1);
             episode.recovering.extend(nodes);
             (episode.since, episode.ok_before) = (since, state.recorder.counts().ok);

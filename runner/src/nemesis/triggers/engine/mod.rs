@@ -19,8 +19,8 @@ use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
 use super::points::LOG_PREFIX;
 use super::record::{TriggerCount, TriggerRecord};
-use super::search::{Cue, FAULTS_IN_A_ROW, Search};
-use super::sensors::{Observation, Sensors};
+use super::search::{CrashPointSearch, CrashTiming, FAULTS_IN_A_ROW};
+use super::sensors::{EventDetector, Observation};
 use super::syntax::{Event, Target, Trigger};
 use crate::recorder::Recorder;
 
@@ -51,9 +51,9 @@ const RECOVERY_MAX: Duration = Duration::from_secs(10);
 /// Interval at which the disks' counts of points are read.
 const POINTS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The settings of an [`Engine`].
+/// The settings of an [`TriggerEngine`].
 #[derive(Debug)]
-pub(super) struct Config {
+pub(super) struct TriggerConfig {
     pub triggers: Vec<Trigger>,
     /// The steps of a sequence that wait for an event.
     pub steps: Vec<(Step, Event)>,
@@ -76,25 +76,25 @@ pub(super) struct Config {
 }
 
 /// The triggers of a run.
-pub(super) struct Engine(Mutex<State>);
+pub(super) struct TriggerEngine(Mutex<EngineState>);
 
-struct State {
-    config: Config,
+struct EngineState {
+    config: TriggerConfig,
     observer: Observer,
     recorder: Recorder,
-    sensors: Sensors,
+    sensors: EventDetector,
     rng: ChaCha8Rng,
     /// The first and the last moment at which triggers fire; `None` while they are closed.
     span: Option<(Duration, Duration)>,
-    phase: Phase,
-    search: Search,
+    phase: ClusterHealth,
+    search: CrashPointSearch,
     /// The node that has the head start at crash points.
     favored: Option<NodeId>,
     /// The trigger that fired last.
     last: Option<usize>,
     /// The event that a step is waiting for, and its index in the record.
     awaited: Option<(Event, usize)>,
-    pending: Option<Pending>,
+    pending: Option<PendingFault>,
     /// The id of each armed trap by the index in the record. Arming a trap again gives it a new id.
     ids: BTreeMap<usize, u64>,
     last_id: u64,
@@ -105,16 +105,16 @@ struct State {
 }
 
 #[derive(Debug)]
-enum Phase {
+enum ClusterHealth {
     /// No triggered fault has been active since this time, which may be in the future.
     Healthy(Duration),
     /// A triggered fault has started, and the cluster has not recovered yet.
-    Disturbed(Episode),
+    Disturbed(FaultBurst),
 }
 
 /// Triggered faults that follow each other without a full recovery between them.
 #[derive(Debug, Default)]
-struct Episode {
+struct FaultBurst {
     /// The indexes of the triggers that have fired.
     fired: Vec<usize>,
     /// Number of those faults that have not ended.
@@ -129,7 +129,7 @@ struct Episode {
     ok_before: u64,
 }
 
-impl Episode {
+impl FaultBurst {
     /// Returns true if another fault may start.
     fn is_open(&self, may_overlap: bool) -> bool {
         self.fired.len() < FAULTS_IN_A_ROW && !self.recovering.is_empty() && (may_overlap || self.active == 0)
@@ -138,7 +138,7 @@ impl Episode {
 
 /// The state of the cluster, which decides which crash points are armed on a node.
 #[derive(Clone, Copy, Debug)]
-enum Moment {
+enum RecoveryState {
     /// The cluster has been healthy for this long.
     Healthy(Duration),
     /// Nodes are recovering. `is_restarted` is true if this node is one of them.
@@ -147,7 +147,7 @@ enum Moment {
 
 /// An event whose fault has not started yet.
 #[derive(Debug)]
-struct Pending {
+struct PendingFault {
     /// The index in the record.
     index: usize,
     node: NodeId,
@@ -165,8 +165,8 @@ struct Pending {
     victims: Vec<NodeId>,
 }
 
-impl Engine {
-    pub fn new(config: Config, observer: Observer, recorder: Recorder) -> Self {
+impl TriggerEngine {
+    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder) -> Self {
         let own = config.triggers.iter().map(ToString::to_string);
         let mut names: Vec<String> = own.collect();
         for name in config.steps.iter().map(|(step, event)| step_name(step, event)) {
@@ -188,16 +188,16 @@ impl Engine {
         };
         let mut searches = config.triggers.iter().filter(|trigger| trigger.is_search());
         let has_scenarios = config.nodes.len() > 1 && searches.all(chooses_kills);
-        Self(Mutex::new(State {
-            search: Search::new(has_scenarios, config.may_kill_all, &mut rng),
+        Self(Mutex::new(EngineState {
+            search: CrashPointSearch::new(has_scenarios, config.may_kill_all, &mut rng),
             favored: config.nodes.choose(&mut rng).copied(),
             rng,
             config,
             observer,
             recorder,
-            sensors: Sensors::default(),
+            sensors: EventDetector::default(),
             span: None,
-            phase: Phase::Healthy(Duration::ZERO),
+            phase: ClusterHealth::Healthy(Duration::ZERO),
             last: None,
             awaited: None,
             pending: None,
@@ -209,7 +209,7 @@ impl Engine {
         }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, EngineState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -255,13 +255,13 @@ fn step_name(step: &Step, event: &Event) -> String {
     format!("{} {event}", tribunal_nemesis::fault_name(&step.fault))
 }
 
-impl State {
+impl EngineState {
     fn now(&self) -> Duration {
         self.recorder.elapsed()
     }
 
     /// Returns the events that start a fault if they occur on `node` now, each with its index in the record.
-    fn armed(&self, node: NodeId) -> Vec<(usize, &Event, Moment)> {
+    fn armed(&self, node: NodeId) -> Vec<(usize, &Event, RecoveryState)> {
         let now = self.now();
         // One event is handled at a time, so that every fault can be attributed to its event.
         let Some((opened, _)) = self.span.filter(|(_, end)| now < *end && self.pending.is_none()) else {
@@ -270,7 +270,7 @@ impl State {
         let awaited = self
             .awaited
             .iter()
-            .map(|(event, index)| (*index, event, Moment::Healthy(Duration::MAX)));
+            .map(|(event, index)| (*index, event, RecoveryState::Healthy(Duration::MAX)));
         let own = self.config.triggers.iter().enumerate().filter_map(|(index, trigger)| {
             let fired = self.record.triggers[index].fired;
             let is_spared = !self.config.permitted[index].contains(&node)
@@ -280,8 +280,8 @@ impl State {
             }
             let (is_search, was_last) = (trigger.is_search(), self.last == Some(index));
             let moment = match self.phase {
-                Phase::Healthy(_) if trigger.is_in_recovery => return None,
-                Phase::Healthy(since) => {
+                ClusterHealth::Healthy(_) if trigger.is_in_recovery => return None,
+                ClusterHealth::Healthy(since) => {
                     // A trigger is armed only after three waits, so that frequent events do not crowd out rare ones:
                     // a rest if it fired last, a head start for each trigger that has fired less often, and for
                     // crash points a head start for the favored node.
@@ -297,22 +297,22 @@ impl State {
                     let learned = if is_search { opened + MARGIN } else { opened };
                     let node_delay = NODE_HEAD_START * u32::from(is_search && self.favored != Some(node));
                     let start = learned.max(since + rest + HEAD_START * less_fired as u32) + node_delay;
-                    Moment::Healthy(now.checked_sub(start)?)
+                    RecoveryState::Healthy(now.checked_sub(start)?)
                 }
-                Phase::Disturbed(ref episode) => {
+                ClusterHealth::Disturbed(ref episode) => {
                     // During a recovery, a search follows its scenario. Any other trigger fires at most once, or
                     // one that matches on every start would keep the cluster down.
                     let is_restarted = episode.recovering.contains(&node);
                     if !episode.is_open(self.config.may_kill_all) || !is_search && episode.fired.contains(&index) {
                         return None;
                     }
-                    let moment = Moment::Recovery { is_restarted };
+                    let moment = RecoveryState::Recovery { is_restarted };
                     let is_next = is_restarted && episode.focus == Some(node);
                     if is_search {
                         match self.search.crash(episode.fired.len())?.cue {
-                            Cue::Point => {}
-                            Cue::Restart => return is_next.then_some((index, &Event::Restart, moment)),
-                            Cue::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
+                            CrashTiming::Point => {}
+                            CrashTiming::Restart => return is_next.then_some((index, &Event::Restart, moment)),
+                            CrashTiming::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
                         }
                     }
                     let fits = if matches!(trigger.event, Event::Restart) {
@@ -332,10 +332,10 @@ impl State {
     }
 
     /// Returns the log lines or the file operations that are not armed as crash points, or `None` if none is armed.
-    fn unarmed(&self, of_logs: bool, moment: Moment) -> Option<BTreeSet<String>> {
+    fn unarmed(&self, of_logs: bool, moment: RecoveryState) -> Option<BTreeSet<String>> {
         match moment {
-            Moment::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now()),
-            Moment::Recovery { is_restarted } => self.search.unarmed(of_logs, is_restarted),
+            RecoveryState::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now()),
+            RecoveryState::Recovery { is_restarted } => self.search.unarmed(of_logs, is_restarted),
         }
     }
 
@@ -416,13 +416,13 @@ impl State {
     fn fire(&mut self, index: usize, node: NodeId, mut description: String, point: Option<String>, trap: Option<Trap>) {
         let trigger = self.config.triggers.get(index);
         let cue = self.search.crash(self.episode().0.len()).map(|crash| crash.cue);
-        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(Cue::CatchUp);
+        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(CrashTiming::CatchUp);
         let drawn = is_catch_up.then(|| Duration::from_millis(self.rng.random_range(CATCH_UP_DELAYS_MS)));
         let delay = trigger.and_then(|trigger| trigger.delay).or(drawn).unwrap_or_default();
         if !delay.is_zero() {
             description += &format!(", {} later", humantime::format_duration(delay));
         }
-        self.pending = Some(Pending {
+        self.pending = Some(PendingFault {
             index,
             node,
             description,
@@ -439,18 +439,18 @@ impl State {
         if let Some(pending) = self.pending.take() {
             self.record.triggers[pending.index].skipped += 1;
             self.ids.remove(&pending.index);
-            if let Phase::Healthy(_) = self.phase {
-                self.phase = Phase::Healthy(self.now() + BACKOFF);
+            if let ClusterHealth::Healthy(_) = self.phase {
+                self.phase = ClusterHealth::Healthy(self.now() + BACKOFF);
             }
         }
     }
 
     fn follow_recovery(&mut self, now: Duration, ok: u64) {
-        let (Phase::Disturbed(episode), Some((opened, end))) = (&mut self.phase, self.span) else {
+        let (ClusterHealth::Disturbed(episode), Some((opened, end))) = (&mut self.phase, self.span) else {
             return;
         };
         let next = self.search.crash(episode.fired.len());
-        if episode.is_open(self.config.may_kill_all) && next.is_some_and(|crash| crash.cue == Cue::Point) {
+        if episode.is_open(self.config.may_kill_all) && next.is_some_and(|crash| crash.cue == CrashTiming::Point) {
             let rare = ok / 50 + 3 * self.record.firings.len() as u64;
             self.search.await_points(&self.record.points, rare, &mut self.rng);
         }
@@ -466,7 +466,7 @@ impl State {
         let is_ahead = ok as f64 >= self.config.ok_min as f64 * progress * 1.5;
         let has_recovered = ok >= episode.ok_before + RECOVERY_OPERATIONS || now > episode.since + RECOVERY_MAX;
         if is_ahead && has_recovered && episode.active == 0 && self.pending.is_none() {
-            self.phase = Phase::Healthy(now);
+            self.phase = ClusterHealth::Healthy(now);
             self.search.advance(&mut self.rng);
             self.favored = self.config.nodes.choose(&mut self.rng).copied();
         }
@@ -525,8 +525,8 @@ impl State {
     /// Returns the triggers that have fired since the cluster was last healthy, and the nodes that are recovering.
     fn episode(&self) -> (&[usize], &[NodeId]) {
         match &self.phase {
-            Phase::Healthy(_) => (&[], &[]),
-            Phase::Disturbed(episode) => (&episode.fired, &episode.recovering),
+            ClusterHealth::Healthy(_) => (&[], &[]),
+            ClusterHealth::Disturbed(episode) => (&episode.fired, &episode.recovering),
         }
     }
 }

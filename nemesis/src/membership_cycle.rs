@@ -14,7 +14,7 @@ const REPLACED_OF_MIN: u16 = 3;
 
 /// Chooses the next membership change.
 #[derive(Clone, Debug)]
-pub(crate) struct Climb {
+pub(crate) struct MembershipCycle {
     kinds: BTreeSet<FaultKind>,
     /// Number of members if every change succeeds.
     members: u16,
@@ -25,7 +25,7 @@ pub(crate) struct Climb {
     has_moved: bool,
 }
 
-impl Climb {
+impl MembershipCycle {
     /// Creates a cycle that begins with the first members of `plan` and has its kinds of changes.
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
@@ -76,8 +76,8 @@ mod tests {
         plan.spares = spares;
         plan.climbs = true;
         plan.aims_at_spares = true;
-        let mut climb = Climb::new(&plan);
-        let signs = std::iter::from_fn(|| climb.next()).map(|kind| match kind {
+        let mut cycle = MembershipCycle::new(&plan);
+        let signs = std::iter::from_fn(|| cycle.next()).map(|kind| match kind {
             FaultKind::MemberGrow => '+',
             FaultKind::MemberShrink => '-',
             _ => '=',
