@@ -269,3 +269,32 @@ fn sessions_without_times_are_not_checked_against_real_time() {
     let (code, text) = printed(&["--consistency", "repeatable-read"], skew);
     assert!(code == 1 && text.contains("repeatable read violated"), "{text}");
 }
+
+#[test]
+fn the_mapping_in_an_error_can_be_edited_and_passed_back() {
+    let table = "client,op,key,value,start,end,status\n1,put,k,a,1,2,ok\n1,put,k,b,3,4,shed\n2,get,k,a,5,6,ok\n";
+    let (code, text) = printed(&[], table);
+    assert!(code == 64 && text.contains("history:3:1: it is unclear"), "{text}");
+    let template = &text[text.find("[fields]").expect("a mapping")..];
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("mapping.toml");
+    for (meaning, expected) in [("\"?\"", 64), ("\"ok\"", 1), ("\"fail\"", 0)] {
+        std::fs::write(&file, template.replace("\"?\"", meaning)).expect("writes");
+        let (code, text) = printed(&["--mapping", file.to_str().expect("UTF-8")], table);
+        assert_eq!(code, expected, "{meaning}: {text}");
+    }
+    let (code, text) = printed(&["--mapping", "fields.stauts='ignore'"], table);
+    assert!(code == 64 && text.contains("did you mean \"status\""), "{text}");
+}
+
+#[test]
+fn a_finding_has_the_times_and_lines_of_the_file() {
+    let table = "client,op,value,start,end\n1,write,7,10,20\n1,write,8,30,40\n2,read,7,55,60\n";
+    let (_, text) = printed(&[], table);
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for expected in ["at time 55", "15 time units", "lines 2, 3 and 4"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+    let (_, text) = printed(&[], "r(1,0,0,0)\nw(2,1,0,0)\nr(2,0,1,1)\nw(1,1,1,1)\n");
+    assert!(text.contains("line 3"), "{text}");
+}

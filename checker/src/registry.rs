@@ -125,7 +125,10 @@ static ALL: &[Specification] = &[
     guarantee::<GCounter>(),
     guarantee::<GSet>(),
     guarantee::<Kafka>(),
-    specification::<Kv>(),
+    Specification {
+        judge: check_kv,
+        ..specification::<Kv>()
+    },
     Specification {
         sensitivity: leases::sensitivity,
         ..offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::check)
@@ -274,6 +277,19 @@ pub fn sensitivity(
     match specifications().iter().find(|known| known.name == specification) {
         Some(known) => (known.sensitivity)(events, each, options),
         None => Ok(None),
+    }
+}
+
+/// Checks a history of `kv`. With a compare-and-set, which its public types cannot express, the keys are registers.
+fn check_kv(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+    let has = |function| {
+        events
+            .iter()
+            .any(|event| matches!(event, Event::Invoke(call) if call.function == function))
+    };
+    match has("cas") && !has("append") {
+        true => judge_as::<CasRegister>(events, options),
+        false => judge_as::<Kv>(events, options),
     }
 }
 

@@ -59,10 +59,11 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
                 "write,k,6,504",
                 "read,k,5,200",
                 "read,q,,200",
-                "read,k,,404",
+                "read,k,,503",
             ],
             Pass,
         ),
+        (&["write,k,5,200", "read,k,5,200", "read,k,,404"], Fail),
         (&["write,k,5,HTTP 201", "write,k,6,200", "read,k,5,200"], Fail),
         (&["write,k,5,acked", "write,k,6,DONE", "read,k,5,done"], Fail),
         // Here the column has what a read returned, and what a write returned is its version or its value.
@@ -73,7 +74,7 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
     }
     let unclear = error(&table(&["write,k,a,ok", "read,k,,hiccup", "read,k,a,ok"]));
     assert!(
-        unclear.starts_with("x:3:1:") && unclear.contains("rename it to \"status\""),
+        unclear.starts_with("x:3:1:") && unclear.contains("result = \"?\""),
         "{unclear}"
     );
 }
@@ -84,7 +85,7 @@ fn an_unknown_outcome_is_named() {
     assert!(unknown.starts_with("x:2:1: unknown outcome \"gut\""), "{unknown}");
     let stream = open(&table(&["write,k,1,ok", "write,k,2,hiccup", "read,k,1,ok"])).unwrap();
     assert!(
-        stream.notes()[0].ends_with("indeterminate (\"hiccup\")"),
+        stream.notes()[0].ends_with("what \"hiccup\" means for write, so it is read as info"),
         "{:?}",
         stream.notes()
     );

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 use std::path::Path;
 
-use tribunal_history::import::{ImportError, Stream};
+use tribunal_history::import::{ImportError, ReadOptions, Stream};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, NemesisAction};
 
@@ -18,7 +18,11 @@ fn read(text: &str) -> Vec<Event> {
 
 /// Returns function, input, ending and output of each operation.
 fn described(text: &str) -> Vec<String> {
-    let operations = pair(&read(text)).expect("importers pair");
+    described_events(&read(text))
+}
+
+fn described_events(events: &[Event]) -> Vec<String> {
+    let operations = pair(events).expect("importers pair");
     let described = operations.iter().map(|one| match one.ending {
         Ending::Ok => format!("{} {} → {}", one.function, one.input, one.output),
         ending => format!("{} {} {ending:?}", one.function, one.input),
@@ -37,8 +41,16 @@ fn what_is_left_out_is_said() {
         stream.notes(),
         [
             "ignored 2 rows that are not operations, the first on line 1",
-            "the operation on line 3 has no outcome (ok, fail or info), so it is treated as indeterminate (\"HTTP 503\")",
             "ignored unknown fields: \"region\"",
+        ]
+    );
+    assert_eq!(
+        stream.summary(),
+        [
+            "read as JSON, with 2 operations: 1 succeeded, 0 failed, 1 indeterminate",
+            "fields: client = client, op = function, value = value, start = start, end = end, status = outcome, \
+             region = ignore",
+            "outcomes: \"HTTP 503\" = info (1), ok = ok (1)",
         ]
     );
     assert_eq!(described(text), ["write {value 1} Info", "read nil → 1"]);
@@ -178,7 +190,7 @@ fn what_cannot_be_understood_is_refused_with_the_way_out() {
         ),
         (
             whole(r#","start":"yesterday at 10","end":1"#),
-            "x:1:1: expected :invoke, :ok, :fail or :info as :type",
+            "x:1:1: the operation has no start time",
         ),
         (whole(r#","start":"1st of May","end":1"#), "x:1:1: expected nanoseconds or a date"),
         (
@@ -209,4 +221,52 @@ fn what_cannot_be_understood_is_refused_with_the_way_out() {
         let error = open(&text).map(|_| ()).expect_err(&text).to_string();
         assert!(error.starts_with(expected), "{error}");
     }
+}
+
+#[test]
+fn a_model_gets_operations_as_they_were_recorded() {
+    let for_model = |text: &str| {
+        let mut options = ReadOptions::default();
+        options.is_for_model = true;
+        let stream = Stream::with_options(Path::new("x"), Cursor::new(text.as_bytes().to_vec()), &options);
+        described_events(&stream.and_then(|mut stream| stream.read_all()).expect(text))
+    };
+    let stack = ["push {value 5} → nil", "pop nil → 5"];
+    for text in [
+        "client,op,value,start,end\n1,push,5,1,2\n1,pop,5,3,4",
+        "client,op,input,output,start,end\n1,push,5,,1,2\n1,pop,,5,3,4",
+        "[0 :invoke :push 5] [0 :ok :push 5] [0 :invoke :pop nil] [0 :ok :pop 5]",
+        "{:process 0, :type :ok, :f :push, :value 5} {:process 0, :type :ok, :f :pop, :value 5}",
+        r#"{"ClientId":0,"Input":{"Op":"push","Value":5},"Call":1,"Output":{"Value":0},"Return":2}
+           {"ClientId":0,"Input":{"Op":"pop","Value":0},"Call":3,"Output":{"Value":5},"Return":4}"#,
+    ] {
+        assert_eq!(for_model(text)[..1], stack[..1], "{text}");
+        assert!(for_model(text)[1].ends_with("→ 5"), "{text}");
+    }
+    assert_eq!(
+        for_model("client,op,input,output,start,end\n1,add,5,5,1,2\n1,add,3,8,3,4\n1,SET,1,8,5,6"),
+        ["add {value 5} → 5", "add {value 3} → 8", "SET {value 1} → 8"]
+    );
+}
+
+#[test]
+fn ordinary_variations_are_read() {
+    let long = "x".repeat(100_000);
+    for (text, operations) in [
+        ("client,op,value,start,end\n1,write,1,1,2\nTotal,,1,1,2\n".to_owned(), 1),
+        ("[x:=1]\r---\r[x==1]\r".to_owned(), 2),
+        ("// sessions\r[x:=1]\r".to_owned(), 1),
+        (
+            format!(
+                r#"[{{"ClientId":0,"Input":{{"Op":"put","Key":"k","Value":"{long}"}},"Call":1,"Output":{{}},"Return":2}}]"#
+            ),
+            1,
+        ),
+    ] {
+        assert_eq!(described(&text).len(), operations);
+    }
+    assert_eq!(
+        described(r#"{"client":1,"op":"put","key":"k","args":{"value":"a"},"call_ns":1,"return_ns":2,"response":{}}"#),
+        ["put {key k, value a} → nil"]
+    );
 }

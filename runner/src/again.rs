@@ -111,7 +111,9 @@ fn write_report(
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
     // has no watch or lock that worked.
     let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
-    let is_required = source.manifest.is_some() || is_service || durability::is_part_of(source.specification);
+    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter"].contains(&source.specification);
+    let is_required =
+        source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
     let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // Warn about few successful operations only if there were none.

@@ -1,7 +1,7 @@
 //! `tribunal check`: checks recorded histories.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,12 +11,12 @@ use std::{env, io};
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{Consistency, ConsistencyModel, Judgement, online, watches};
+use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, online, watches};
 use tribunal_history::import::guess::guess_own;
-use tribunal_history::import::{self, Format, Guess, Stream};
+use tribunal_history::import::{self, Format, Guess, Interpretation, Mapping, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Event, Finding, Manifest, ProcessId, Record as _, Report, Seq, Value, file};
+use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
 use tribunal_workload::{Workload, maelstrom};
 
 use super::exit::{Exit, Fatal, usage};
@@ -36,7 +36,11 @@ use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Stream
 use tribunal_runner::verdict::{counted, grouped};
 
 mod foreign;
+mod mapping;
 mod model;
+
+use foreign::Origin;
+use mapping::Reading;
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
@@ -56,6 +60,10 @@ pub struct CheckArgs {
     /// example
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["spec", "initial", "consistency", "follow", "export"])]
     model: Option<String>,
+    /// Meanings of the fields, function numbers and error words in another tool's history: a TOML file, or entries such
+    /// as 'functions.2="delete"'
+    #[arg(long, value_parser = mapping::parse, value_name = "FILE", conflicts_with = "follow")]
+    mapping: Option<Mapping>,
     /// Initial value of each register, key or counter; for etcd-kv, the store's initial revision
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
@@ -94,6 +102,27 @@ pub struct CheckArgs {
     after: Option<(usize, (u8, u8))>,
 }
 
+impl CheckArgs {
+    fn read_options(&self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        options.mapping = self.mapping.clone().unwrap_or_default();
+        options.is_for_model = self.model.is_some();
+        // An export keeps the times as numbers.
+        options.has_labels = self.export.format().is_none();
+        options
+    }
+
+    fn checker_options(&self, limits: &Limits, model: Option<ConsistencyModel>) -> tribunal_checker::Options {
+        tribunal_checker::Options {
+            time: Some(limits.time_left()),
+            memory_bytes: limits.memory_left(),
+            steps: self.check_steps,
+            consistency: model.and_then(ConsistencyModel::basic),
+            ..Default::default()
+        }
+    }
+}
+
 /// Parses the name of a consistency model.
 fn model(text: &str) -> Result<ConsistencyModel, String> {
     let known = ConsistencyModel::all().map(ConsistencyModel::name);
@@ -109,7 +138,9 @@ pub fn run(args: CheckArgs) -> Exit {
         .map_err(usage)?;
     if let Some(format) = args.export.format() {
         let (history, _) = only(&args, "--export").map_err(usage)?;
-        args.export.write(format, &history).map_err(usage)?;
+        args.export
+            .write(format, &history, &args.read_options())
+            .map_err(usage)?;
         return Ok(0);
     }
     let policy = ExitPolicy::new(args.expect_fail);
@@ -192,16 +223,42 @@ fn only(args: &CheckArgs, flag: &str) -> anyhow::Result<(PathBuf, Option<Manifes
     }
 }
 
+/// Opens the history at `path`, and says how it was read.
+pub(super) fn open(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
+    let stream = open_quietly(path, options)?;
+    say_how_read(&stream, path);
+    Ok(stream)
+}
+
 /// Opens the history at `path`: a file, standard input, or a directory with reports of etcd's robustness tests.
-pub(super) fn open(path: &Path) -> anyhow::Result<Stream> {
+fn open_quietly(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
     let stream = if path == Path::new("-") {
-        Stream::new(path, io::stdin())
+        Stream::with_options(path, io::stdin(), options)?
     } else if path.is_dir() {
-        Stream::of_reports(path)
+        Stream::of_reports(path)?
     } else {
-        Stream::open(path)
+        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+        Stream::with_options(path, file, options)?
     };
-    Ok(stream?)
+    if !options.mapping.is_empty() && stream.interpretation().is_none() {
+        bail!(
+            "{}: its format has a fixed meaning; --mapping is for tables, and for operations in JSON or EDN",
+            path.display()
+        );
+    }
+    Ok(stream)
+}
+
+fn say_how_read(stream: &Stream, path: &Path) {
+    if let Some((first, details)) = stream.summary().split_first() {
+        status!("{}: {first}", path.display());
+        for line in details {
+            status!("  {line}");
+        }
+    }
+    for note in stream.notes() {
+        status!("{}: {note}", path.display());
+    }
 }
 
 /// Returns the rank of an outcome: a violation is worst, then an input that cannot be read, then an exhausted budget.
@@ -241,12 +298,13 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     let Subject {
         specification,
         model,
-        origins,
+        origin,
+        interpretation,
     } = subject;
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
     let is_loaded = matches!(read, Read::Loaded(..));
-    let mut sample = None;
+    let (mut sample, mut inserted) = (None, 0);
     let (events, counted, mut judgement) = match read {
         Read::Judged(streamed, first) => {
             sample = first;
@@ -256,27 +314,12 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
             if initial.is_none() && writes(&specification).is_some() {
                 initial = before_finding(&history);
             }
-            let grown = match &initial {
-                Some(value) => put_first(&mut events, &specification, value).map_err(usage)?,
-                None => 0,
-            };
-            let options = tribunal_checker::Options {
-                time: Some(limits.time_left()),
-                memory_bytes: limits.memory_left(),
-                steps: args.check_steps,
-                consistency: model.and_then(ConsistencyModel::basic),
-                ..Default::default()
-            };
-            let judged = match model {
-                Some(model) => tribunal_checker::judge_under(&specification, model, &events, &options),
-                None => tribunal_checker::judge(&specification, &events, &options),
-            };
-            let mut judgement = judged.map_err(|error| {
-                let seq = error.event().and_then(|seq| seq.0.checked_sub(grown));
-                let position = seq.and_then(|seq| import::position(&history, Seq(seq)));
-                let position = position.map_or_else(String::new, |position| format!(":{position}"));
-                usage(anyhow!(error).context(format!("{}{position}: cannot be checked", history.display())))
-            })?;
+            if let Some(value) = &initial {
+                inserted = put_first(&mut events, &specification, value).map_err(usage)?;
+            }
+            let options = args.checker_options(&limits, model);
+            let judged = check_events(&specification, model, &events, &options);
+            let mut judgement = judged.map_err(|error| usage(origin.locate(error, inserted)))?;
             if args.spec.is_none() && manifest.is_none() {
                 foreign::require_one_lock(&judgement, &events, &options, &history).map_err(usage)?;
             }
@@ -293,7 +336,17 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
             (events, counted, judgement)
         }
     };
-    foreign::name_clients(&mut judgement, &origins);
+    if let Some(interpretation) = &interpretation {
+        let (history, options) = (history.as_path(), &args.read_options());
+        let check_other = |stream| outcome_of(args, stream, (&specification, model), &limits);
+        let reading = Reading {
+            history,
+            options,
+            interpretation,
+        };
+        reading.require_certain(judgement.outcome, check_other).map_err(usage)?;
+    }
+    origin.annotate(&mut judgement, inserted);
     let mut beside = Vec::from_iter(judge_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
         let options = tribunal_checker::Options {
@@ -340,6 +393,37 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
+fn check_events(
+    specification: &str,
+    model: Option<ConsistencyModel>,
+    events: &[Event],
+    options: &tribunal_checker::Options,
+) -> Result<Judgement, JudgeError> {
+    match model {
+        Some(model) => tribunal_checker::judge_under(specification, model, events, options),
+        None => tribunal_checker::judge(specification, events, options),
+    }
+}
+
+/// Returns the outcome of another reading of a history; `None` if that reading cannot be checked.
+fn outcome_of(
+    args: &CheckArgs,
+    mut stream: Stream,
+    (specification, model): (&str, Option<ConsistencyModel>),
+    limits: &Limits,
+) -> Option<Outcome> {
+    let inferred = stream.specification().filter(|_| args.spec.is_none());
+    let (specification, mut events) = (inferred.unwrap_or(specification), stream.read_all().ok()?);
+    if let Some(value) = &args.initial {
+        put_first(&mut events, specification, value).ok()?;
+    }
+    let options = tribunal_checker::Options {
+        findings_max: 0,
+        ..args.checker_options(limits, model)
+    };
+    Some(check_events(specification, model, &events, &options).ok()?.outcome)
+}
+
 /// Checks the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
 /// reports, or if a specification or a model is requested.
 fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<Judgement>, Fatal> {
@@ -368,11 +452,11 @@ enum Read {
 }
 
 /// What a history is checked against.
-struct Subject {
+struct Subject<'a> {
     specification: String,
     model: Option<ConsistencyModel>,
-    /// See [`Stream::origins`].
-    origins: BTreeMap<ProcessId, ProcessId>,
+    origin: Origin<'a>,
+    interpretation: Option<Interpretation>,
 }
 
 /// Number of events at the beginning of a long history that errors are injected into.
@@ -436,23 +520,23 @@ fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
 
 /// Reads a history, and checks it while it is read if it is long and valid. Also returns its specification, and the
 /// watch on its limits.
-fn read(
+fn read<'a>(
     args: &CheckArgs,
-    history: &Path,
+    history: &'a Path,
     manifest: Option<&Manifest>,
     needs_events: bool,
     watch: &dyn Fn(String) -> Watched,
-) -> anyhow::Result<(Read, Subject, Watched)> {
+) -> anyhow::Result<(Read, Subject<'a>, Watched)> {
     let mut watched = watch(String::new());
-    let mut stream = open(history)?;
-    for note in stream.notes() {
-        status!("{}: {note}", history.display());
-    }
-    let (model, origins) = (foreign::model(args.consistency, &stream, history)?, stream.origins());
+    let options = args.read_options();
+    let mut stream = open(history, &options)?;
+    let model = foreign::model(args.consistency, &stream, history)?;
+    let (origin, interpretation) = (Origin::of(&stream, history), stream.interpretation().cloned());
     let subject = |specification| Subject {
         specification,
         model,
-        origins,
+        origin,
+        interpretation,
     };
     let named = args
         .spec
@@ -480,7 +564,7 @@ fn read(
     let is_etcd = |specification: &str| specification == "etcd-kv" && args.consistency.is_none();
     let mut can_stream = !needs_events && args.initial.is_none() && (!stream.format().is_own() || history.is_file());
     // A history from another tool was read to its end, and is not read again.
-    let again = |stream: &Stream| stream.again().map_or_else(|| open(history), Ok);
+    let again = |stream: &Stream| stream.again().map_or_else(|| open_quietly(history, &options), Ok);
     // A history that is known to be too long to hold is not loaded beyond the sample that errors are injected into.
     let is_long = stream.length().is_some_and(|length| length > EVENTS_HELD_MAX);
     let held_max = if is_long { SAMPLE_EVENTS } else { EVENTS_HELD_MAX };
@@ -624,7 +708,8 @@ fn infer(guess: Guess, events: &[Event], history: &Path) -> anyhow::Result<Strin
     };
     match could.as_slice() {
         [] => bail!(
-            "{}: cannot infer the specification; pass --spec (see `{} list specifications`)",
+            "{}: cannot infer the specification; pass --spec (see `{} list specifications`) or --model, or rename the \
+             functions with --mapping",
             history.display(),
             program()
         ),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use tribunal_history::binary::{self, Compression};
-use tribunal_history::import::Stream;
+use tribunal_history::import::{ReadOptions, Stream};
 use tribunal_history::output::OutputFile;
 use tribunal_history::{export, jsonl};
 
@@ -45,11 +45,11 @@ impl ExportArgs {
 
     /// Writes the history in `from` in another format. Tribunal's own formats are converted while they are read, so a
     /// history of any length needs little memory.
-    pub fn write(&self, format: ExportFormat, from: &Path) -> anyhow::Result<()> {
+    pub fn write(&self, format: ExportFormat, from: &Path, options: &ReadOptions) -> anyhow::Result<()> {
         if self.key.is_some() && format != ExportFormat::Edn {
             bail!("--key requires --export edn");
         }
-        let mut stream = super::check::open(from)?;
+        let mut stream = super::check::open(from, options)?;
         let to = self.out.as_deref().unwrap_or(Path::new("-"));
         let cannot_convert = || format!("cannot convert {} to {}", from.display(), to.display());
         if to == Path::new("-") {

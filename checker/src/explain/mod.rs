@@ -183,7 +183,7 @@ pub fn labelled(operation: &Operation, label: String) -> DrawnOperation {
 }
 
 /// Returns the longest legal order by index into `ids`, and the reason why each required operation that is not in it
-/// does not fit at its end.
+/// does not fit.
 fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Linearized>, Vec<Blocked>) {
     let entries = &case.minimal.entries;
     if entries.len() > WALK_OPERATIONS_MAX {
@@ -199,11 +199,13 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
             .expect("every entry of the counterexample is drawn")
     };
     let mut state = start.clone();
+    let mut states = vec![start.clone()];
     let linearized: Vec<Linearized> = order
         .iter()
         .map(|&at| {
             let legal = entries[at].step(&mut state);
             assert!(legal, "the longest legal order is legal");
+            states.push(state.clone());
             Linearized {
                 operation: index_of(&entries[at]),
                 state: state.value(),
@@ -215,6 +217,12 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
         .map(|at| &entries[at])
         .filter(|entry| entry.is_required())
         .collect();
+    // The order may end with operations that overlap a blocked one, or that never responded. It did not have to see
+    // those, so it is explained against the state after the last operation that completed before it started.
+    let last_due = |entry: &Entry| {
+        let last = order.iter().rposition(|&at| entries[at].precedes(entry));
+        &states[last.map_or(0, |last| last + 1)]
+    };
     let mut blocked: Vec<Blocked> = left
         .iter()
         .filter_map(|entry| {
@@ -227,6 +235,7 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
                 (None, Some(ret)) => story
                     .refusal(entry.id, &state.value())
                     .or_else(|| held_then(start, entries, entry))
+                    .or_else(|| case.reader.refusal(last_due(entry), &entry.op, ret))
                     .or_else(|| case.reader.refusal(&state, &entry.op, ret))?,
                 (None, None) => return None,
             };

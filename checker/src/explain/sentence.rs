@@ -2,7 +2,7 @@
 
 use itertools::Itertools;
 use tribunal_history::text::{grouped, plural};
-use tribunal_history::time::events_between;
+use tribunal_history::time::distance;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
 use super::story::{Fate, Story};
@@ -14,7 +14,7 @@ use crate::spec::{Class, Erased, Spec};
 /// Maximum number of operations that a sentence lists.
 const LISTED_MAX: usize = 6;
 
-/// Returns the sentence for a story. For [`Story::Other`] it says why the first of the `blocked` operations does not
+/// Returns the sentence for a story. For [`Story::Other`] it says why one of the `blocked` operations does not
 /// fit; their indexes are those in `ids`.
 pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usize]) -> String {
     let key = case.key();
@@ -127,7 +127,11 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             let key = case.partition.key.as_ref();
             let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
             let no_order = format!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
-            match blocked.first() {
+            // The operation that ended first is the one that cannot be placed. The others may only wait for it.
+            match blocked
+                .iter()
+                .min_by_key(|blocked| case.operations[ids[blocked.operation]].completed)
+            {
                 Some(Blocked { operation, why }) => {
                     let operation = &case.operations[ids[*operation]];
                     let (label, when) = (case.reader.label(operation), seconds(operation.invoked_ns));
@@ -311,11 +315,11 @@ fn class_of(case: &Facts<'_>, id: usize) -> Option<Class> {
 }
 
 /// Formats the time between the end of one operation and the beginning of another: `2.4 s`, `213 ms`, `0.350 ms`. If
-/// the history has no times, it counts events.
+/// the history has no times, it counts what stands in for them.
 fn gap(early: &Operation, late: &Operation) -> String {
     let end = early.completed_ns.unwrap_or(early.invoked_ns);
-    if let Some(events) = events_between(end, late.invoked_ns) {
-        return plural(events, "event");
+    if let Some(distance) = distance(end, late.invoked_ns) {
+        return distance;
     }
     match late.invoked_ns.saturating_sub(end) {
         ns if ns >= 1_000_000_000 => format!("{:.1} s", ns as f64 / 1e9),

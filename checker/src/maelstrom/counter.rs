@@ -32,6 +32,7 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
         false => "an eventually consistent counter that only grows: add, read",
     };
     const PROPERTY: (&'static str, &'static str) = ("counter", "Every node counts all acknowledged additions");
+    const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         let (mut acknowledged, mut indeterminate) = (Vec::new(), Vec::new());
@@ -75,8 +76,8 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
             };
             found.add(class, &[read], || {
                 format!(
-                    "The final read on {} returned {value}, but the additions sum to {sums}.",
-                    read.node
+                    "The {} returned {value}, but the additions sum to {sums}.",
+                    history.final_read(read)
                 )
             });
         }

@@ -3,7 +3,8 @@
 //!
 //! An eventually consistent object may be stale until its *final reads*, which are the reads after the phase event
 //! [`Phase::FinalReads`]. The last final read of each client must show every acknowledged write. If a history has no
-//! phase events at all, its last read is final, provided that it began after all writes had completed.
+//! phase events at all, its last read is final, provided that it began after all writes had completed. If the
+//! operations on sets or counters have keys, each key is an object with its own final reads.
 //!
 //! Source: `doc/workloads.md` of <https://github.com/jepsen-io/maelstrom>.
 
@@ -11,14 +12,15 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Phase, ProcessId, Seq};
+use tribunal_history::text::plural;
+use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, Phase, ProcessId, Seq};
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, labelled};
+use crate::explain::{Anomaly, capital, client, labelled};
 use crate::sensitivity::{Caught, Mutation, Sensitivity};
 use crate::spec::ParseOperation;
-use crate::spec::fields::label;
+use crate::spec::fields::{key, key_in_sentence, label};
 use crate::verdict::{JudgeError, Judgement, Options, only};
 
 mod counter;
@@ -36,6 +38,8 @@ pub(crate) use set::{Broadcast, GSet};
 /// Most findings of one class.
 const FINDINGS_OF_CLASS_MAX: usize = 3;
 
+const NO_WRITES: &str = "no write was acknowledged";
+
 /// The guarantee of one workload.
 pub(crate) trait Guarantee {
     /// The name of the specification in flags and files.
@@ -44,6 +48,8 @@ pub(crate) trait Guarantee {
     const SUMMARY: &'static str;
     /// The id and the title of its property in reports.
     const PROPERTY: (&'static str, &'static str);
+    /// True if each key is an independent object.
+    const IS_PER_KEY: bool = false;
 
     /// Adds the violations in `history` to `found`. Returns the outcome and its reason in case there are none.
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation>;
@@ -54,8 +60,11 @@ pub(crate) trait Guarantee {
     }
 }
 
-/// The operations of a history.
+/// The operations on one object.
 pub(crate) struct History<'a> {
+    /// The key of the object; empty if there is only one.
+    key: &'a str,
+    has_nodes: bool,
     /// The operations in order of invocation.
     operations: Vec<&'a Operation>,
     /// The event after which reads are final; `None` if there are no final reads.
@@ -70,32 +79,57 @@ struct FinalRead<'a> {
 }
 
 impl<'a> History<'a> {
-    fn new(events: &[Event], operations: &'a [Operation]) -> Self {
+    /// Returns the history of each object, or one of everything unless `is_per_key`.
+    fn split(events: &[Event], operations: &'a [Operation], is_per_key: bool) -> Vec<Self> {
         let phases = events.iter().filter_map(|event| match event {
             Event::Phase(event) => Some((event.phase, event.seq)),
             _ => None,
         });
         let phases = phases.collect_vec();
-        let is_read = |operation: &&Operation| matches!(operation.function.as_str(), "read" | "poll");
-        let last_read = || {
-            let read = operations
-                .iter()
-                .filter(is_read)
-                .rfind(|read| read.ending == Ending::Ok)?;
-            let mut writes = operations
-                .iter()
-                .filter(|other| !is_read(other) && other.ending == Ending::Ok);
-            let is_after_writes = writes.all(|write| write.completed < Some(read.invoked));
-            is_after_writes.then(|| Seq(read.invoked.0.saturating_sub(1)))
-        };
-        Self {
-            operations: operations.iter().collect(),
-            finals_after: match phases.iter().find(|(phase, _)| *phase == Phase::FinalReads) {
-                Some((_, seq)) => Some(*seq),
-                None if phases.is_empty() => last_read(),
-                None => None,
-            },
+        // Maelstrom's first node has the number of an unknown one, but only Tribunal's own runs record earlier phases.
+        let has_nodes = phases.first().is_some_and(|(phase, _)| *phase != Phase::FinalReads)
+            || operations.iter().any(|operation| operation.node != NodeId::UNKNOWN);
+        let mut objects: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
+        for operation in operations {
+            let key = if is_per_key { key(operation) } else { "" };
+            objects.entry(key).or_default().push(operation);
         }
+        if objects.is_empty() {
+            objects.insert("", Vec::new());
+        }
+        let history = |(key, operations): (_, Vec<_>)| Self {
+            key,
+            has_nodes,
+            finals_after: finals_after(&phases, &operations),
+            operations,
+        };
+        objects.into_iter().map(history).collect()
+    }
+
+    /// Names the node of an operation, or its client if the history does not record nodes.
+    fn actor(&self, operation: &Operation) -> String {
+        match self.has_nodes {
+            true => operation.node.to_string(),
+            false => client(operation),
+        }
+    }
+
+    /// Like [`actor`](Self::actor), for the start of a sentence.
+    fn subject(&self, operation: &Operation) -> String {
+        match self.has_nodes {
+            true => self.actor(operation),
+            false => capital(&self.actor(operation)),
+        }
+    }
+
+    /// Describes a final read: `final read on n2`, `final read of key 7 by client 3`.
+    fn final_read(&self, read: &Operation) -> String {
+        let of = match self.key {
+            "" => String::new(),
+            key => format!(" of {}", key_in_sentence(key)),
+        };
+        let by = if self.has_nodes { "on" } else { "by" };
+        format!("final read{of} {by} {}", self.actor(read))
     }
 
     fn of(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
@@ -136,6 +170,7 @@ impl<'a> History<'a> {
         match silent.map(|(node, _)| node).join(", ") {
             _ if has_responded.is_empty() => Some("the history has no final reads".to_owned()),
             silent if silent.is_empty() => None,
+            _ if !self.has_nodes => Some("no final read succeeded".to_owned()),
             silent => Some(format!("no final read succeeded on {silent}")),
         }
     }
@@ -144,17 +179,71 @@ impl<'a> History<'a> {
     /// were still changing.
     fn converged(&self, acknowledged: usize, behind: &[&Operation], passed: String) -> (Outcome, String) {
         if acknowledged == 0 {
-            (Outcome::Vacuous, "no write was acknowledged".to_owned())
+            (Outcome::Vacuous, NO_WRITES.to_owned())
         } else if let Some(reason) = self.missing_final_reads("read") {
             (Outcome::Vacuous, reason)
         } else if behind.is_empty() {
             (Outcome::Pass, passed)
         } else {
-            let nodes = behind.iter().map(|read| read.node).sorted().dedup().join(", ");
+            let nodes = behind
+                .iter()
+                .sorted_by_key(|read| read.node)
+                .map(|read| self.actor(read));
+            let nodes = nodes.unique().join(", ");
             let reason = format!("{nodes} had not converged yet; raise --recovery-time");
             (Outcome::Unknown, reason)
         }
     }
+}
+
+/// Returns the event after which the reads among an object's `operations` are final.
+fn finals_after(phases: &[(Phase, Seq)], operations: &[&Operation]) -> Option<Seq> {
+    if phases.is_empty() {
+        let is_read = |operation: &Operation| matches!(operation.function.as_str(), "read" | "poll");
+        let mut successful = operations.iter().filter(|operation| operation.ending == Ending::Ok);
+        let read = successful.clone().rfind(|operation| is_read(operation))?;
+        let is_after_writes = successful.all(|other| is_read(other) || other.completed < Some(read.invoked));
+        return is_after_writes.then(|| Seq(read.invoked.0.saturating_sub(1)));
+    }
+    // The phase of final reads can end and begin again, if keys are tested one after another.
+    operations.iter().find_map(|operation| {
+        let earlier = &phases[..phases.partition_point(|(_, seq)| *seq < operation.invoked)];
+        let last = earlier.iter().rfind(|(phase, _)| *phase != Phase::End);
+        last.filter(|(phase, _)| *phase == Phase::FinalReads)
+            .map(|(_, seq)| *seq)
+    })
+}
+
+/// Checks each object. Returns the worst outcome and its reason in case there are no violations.
+fn check_objects<'a, G: Guarantee>(
+    objects: &[History<'a>],
+    found: &mut Violations<'a>,
+) -> Result<(Outcome, String), ParseOperation> {
+    let mut results = Vec::new();
+    for object in objects {
+        let (outcome, detail) = G::check(object, found)?;
+        let rank = match outcome {
+            // A key without acknowledged writes cannot have lost any.
+            Outcome::Vacuous if detail == NO_WRITES => 0,
+            Outcome::Pass => 1,
+            Outcome::Vacuous => 2,
+            _ => 3,
+        };
+        results.push((rank, outcome, detail, object.key));
+    }
+    let worst = results.into_iter().rev().max_by_key(|(rank, ..)| *rank);
+    let (_, outcome, detail, key) = worst.expect("there is at least one object");
+    Ok(match (objects.len(), outcome) {
+        (1, _) => (outcome, detail),
+        (keys, Outcome::Pass) => (
+            outcome,
+            format!(
+                "the final reads of {} have all acknowledged writes",
+                plural(keys, "key")
+            ),
+        ),
+        _ => (outcome, format!("{}: {detail}", key_in_sentence(key))),
+    })
 }
 
 /// The violations in a history.
@@ -180,7 +269,8 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
     only(&[Consistency::Invariant], G::NAME, options)?;
     let operations = pair(events)?;
     let mut found = Violations::default();
-    let (mut outcome, mut detail) = G::check(&History::new(events, &operations), &mut found)?;
+    let objects = History::split(events, &operations, G::IS_PER_KEY);
+    let (mut outcome, mut detail) = check_objects::<G>(&objects, &mut found)?;
     if !found.counts.is_empty() {
         let mut counts = found.counts.iter().map(|(class, count)| format!("{count} × {class}"));
         (outcome, detail) = (Outcome::Fail, counts.join(", "));
@@ -190,20 +280,36 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
     let findings = shown.map(|(class, shown, sentence)| {
         let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
         let draw = |id| labelled(&operations[id], label(&operations[id]));
-        Anomaly::new(class, shown.iter().map(index), sentence).finding(G::PROPERTY.0, events, operations.len(), draw)
+        let key = shown
+            .first()
+            .map(|one| key(one))
+            .filter(|key| G::IS_PER_KEY && !key.is_empty());
+        Anomaly::new(class, shown.iter().map(index), sentence).on(key).finding(
+            G::PROPERTY.0,
+            events,
+            operations.len(),
+            draw,
+        )
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
+    let counted = Judgement::counted(G::NAME, Consistency::Invariant, &operations);
     Ok(Judgement {
         outcome,
         detail,
         reads: operations.iter().filter(has_result).count(),
         engine: "invariant".to_owned(),
         findings: findings.collect(),
-        ..Judgement::counted(G::NAME, Consistency::Invariant, &operations)
+        partitions: if objects.len() > 1 {
+            objects.len()
+        } else {
+            counted.partitions
+        },
+        ..counted
     })
 }
 
-/// Injects up to `each` lost writes and as many false failures, and counts those that the final reads reveal.
+/// Injects up to `each` lost writes and as many false failures, and counts those that the final reads reveal. Of
+/// several objects, it takes the one with the most operations.
 pub(crate) fn sensitivity<G: Guarantee>(
     events: &[Event],
     each: usize,
@@ -211,9 +317,12 @@ pub(crate) fn sensitivity<G: Guarantee>(
 ) -> Result<Option<Sensitivity>, JudgeError> {
     let budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
-    let mut history = History::new(events, &operations);
+    let objects = History::split(events, &operations, G::IS_PER_KEY).into_iter();
+    let Some(mut history) = objects.max_by_key(|object| object.operations.len()) else {
+        return Ok(None);
+    };
     let is_needed = |operation: &&Operation| history.is_final(operation) || G::lost_twin(operation).is_some();
-    history.operations = operations.iter().filter(is_needed).collect();
+    history.operations = history.operations.iter().copied().filter(is_needed).collect();
     let writes = history.operations.iter().enumerate();
     let writes = writes.filter(|(_, write)| write.ending == Ending::Ok);
     let writes = writes.filter_map(|(index, write)| Some((index, G::lost_twin(write)?)));

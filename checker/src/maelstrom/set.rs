@@ -26,6 +26,7 @@ impl Guarantee for Broadcast {
     const NAME: &'static str = "broadcast";
     const SUMMARY: &'static str = "messages that eventually reach every node: broadcast, read";
     const PROPERTY: (&'static str, &'static str) = ("broadcast", "Acknowledged messages reach every node");
+    const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         check(
@@ -46,6 +47,7 @@ impl Guarantee for GSet {
     const NAME: &'static str = "g-set";
     const SUMMARY: &'static str = "an eventually consistent set that only grows: add, read";
     const PROPERTY: (&'static str, &'static str) = ("g-set", "Acknowledged elements stay in the set");
+    const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         check(history, found, Self::NAME, ("add", "add or read"), "element")
@@ -107,7 +109,7 @@ fn check<'a>(
         }
     }
     for read in history.successful("read") {
-        check_read(read, &mut added, found, noun);
+        check_read(history, read, &mut added, found, noun);
     }
 
     let acknowledged = added.iter();
@@ -126,11 +128,11 @@ fn check<'a>(
             Some(_) if is_changing => behind.push(read),
             Some(&(value, add)) => found.add(AnomalyClass::LostWrite, &[add, read], || {
                 format!(
-                    "{} acknowledged {noun} {}, but the final read on {} does not contain it. That read is \
+                    "{} acknowledged {noun} {}, but the {} does not contain it. That read is \
                      missing {} of {} acknowledged {noun}s.",
-                    add.node,
+                    history.subject(add),
                     brief(value),
-                    read.node,
+                    history.final_read(read),
                     grouped(1 + lost.count()),
                     grouped(acknowledged.len())
                 )
@@ -148,6 +150,7 @@ fn check<'a>(
 
 /// Reports the elements that a read has twice, or that cannot have been added before it ended.
 fn check_read<'a>(
+    history: &History<'a>,
     read: &'a Operation,
     added: &mut BTreeMap<&'a Value, Element<'a>>,
     found: &mut Violations<'a>,
@@ -170,7 +173,7 @@ fn check_read<'a>(
         };
         element.is_reported = true;
         let shown = element.attempt.into_iter().chain([read]).collect_vec();
-        let sentence = || format!("{} returned {noun} {}{why}.", read.node, brief(value));
+        let sentence = || format!("{} returned {noun} {}{why}.", history.subject(read), brief(value));
         found.add(class, &shown, sentence);
     }
 }

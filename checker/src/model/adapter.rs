@@ -142,7 +142,7 @@ fn alternatives(descriptions: impl Iterator<Item = String>) -> String {
 }
 
 /// Shortens a description to its end, where states that grow differ.
-fn shortened(text: String) -> String {
+pub(super) fn shortened(text: String) -> String {
     let text = Value::Text(text);
     match (brief(&text), text) {
         (short, Value::Text(text)) if !short.starts_with('…') => text,

@@ -17,6 +17,8 @@ pub struct History<Op, Ret> {
     pub(super) operations: Vec<Operation>,
     /// The typed form of each operation. Only successful ones have a result.
     pub(super) calls: Vec<(Op, Option<Ret>)>,
+    /// True if the results were converted from a file, so that they may not have the model's shape.
+    pub(super) is_parsed: bool,
 }
 
 impl<Op, Ret> History<Op, Ret> {
@@ -48,6 +50,7 @@ impl<Op, Ret> History<Op, Ret> {
             calls: calls.collect::<Result<_, _>>()?,
             events,
             operations,
+            is_parsed: true,
         })
     }
 

@@ -114,7 +114,11 @@ impl<Op, Ret> Recorder<Op, Ret> {
             }
         });
         let mut calls = log.calls.iter().cloned();
-        History::parse(events.collect(), |_| calls.next()).expect("a client has one open call at a time")
+        let history = History::parse(events.collect(), |_| calls.next());
+        History {
+            is_parsed: false,
+            ..history.expect("a client has one open call at a time")
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Log<Op, Ret>> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tribunal_history::finding::Linearized;
 use tribunal_history::{AnomalyClass, Finding, Outcome};
 
-use super::adapter::ModelReader;
+use super::adapter::{ModelReader, shortened};
 use super::decide::decide;
 use super::excerpt::excerpt;
 use super::{History, Model};
@@ -52,7 +52,7 @@ pub fn check_with<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options
 fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: &Budget) -> Verdict {
     let History { events, operations, .. } = reader.history;
     let entries = read(reader, operations).expect("the operations of a history are already parsed");
-    let mut samples = Vec::new();
+    let (mut samples, mut hint) = (Vec::new(), None);
     let decide_and_sample = |partitions: &[Partition<'_>], budget: &mut Budget| {
         let decided = decide::<M>(partitions, budget);
         let orders = partitions.iter().zip(&decided.decisions);
@@ -61,6 +61,10 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
             _ => None,
         });
         samples.extend(sampled.take(SAMPLES_MAX));
+        let is_illegal = |decision: &Decision| matches!(decision, Decision::NotLinearizable);
+        if reader.history.is_parsed && decided.decisions.iter().all(is_illegal) {
+            hint = shape_hint(reader, partitions);
+        }
         decided
     };
     let judged = ObjectDecisions::new(&entries, |_, _| true, decide_and_sample, budget.clone());
@@ -85,6 +89,9 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
             finding.state_before = start;
         }
     }
+    if let Some((finding, hint)) = judgement.findings.first_mut().zip(hint) {
+        finding.sentence += &hint;
+    }
     if judgement.outcome == Outcome::Vacuous {
         judgement.detail = format!(
             "no operation succeeded, so there is nothing to check; {}",
@@ -92,6 +99,40 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         );
     }
     Verdict { judgement, samples }
+}
+
+/// Returns a hint if no key has a successful operation that the model accepts as the first. A store is rarely that
+/// broken, so the history and the model probably write the same result in different ways.
+fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>]) -> Option<String> {
+    let first_rejected = |partition: &Partition<'_>| {
+        let first = *partition
+            .entries
+            .iter()
+            .filter(|entry| entry.is_required())
+            .min_by_key(|entry| entry.end)?;
+        let start: Erased = initial(&partition.entries);
+        let mut candidates = partition
+            .entries
+            .iter()
+            .filter(|entry| entry.is_required() && !first.precedes(entry));
+        if candidates.any(|entry| entry.step(&mut start.clone())) {
+            return None;
+        }
+        let operation = &reader.history.operations[first.id];
+        let recorded = reader.history.call(operation).1.as_ref()?;
+        let refusal = reader.refusal(&start, &first.op, first.ret.as_ref()?)?;
+        let (function, recorded) = (&operation.function, shortened(format!("{recorded:?}")));
+        Some(format!(
+            "the recorded output of {function} is {recorded}, but {refusal}"
+        ))
+    };
+    let rejected: Vec<String> = partitions.iter().map(first_rejected).collect::<Option<_>>()?;
+    let of = if partitions.len() > 1 { " of every key" } else { "" };
+    Some(format!(
+        " The model rejects even the first operation{of}: {}. Check that the history and the model give outputs the \
+         same shape, and that they start from the same state.",
+        rejected.first()?
+    ))
 }
 
 /// Returns the first operations of a linearization, with the state after each.

@@ -7,6 +7,8 @@
 //! | `write` | `{"value":3}` | null |
 //! | `cas` | `{"expect":3,"value":4}` | `{"swapped":true}`, `{"swapped":false}` or `{"swapped":false,"actual":9}` |
 //!
+//! `get` and `put` are other names for `read` and `write`, and `delete` writes nil.
+//!
 //! Each input may have a `key`. A failed compare that did not return the value still tells that the register did not
 //! hold the expected one. If it is recorded as a definite failure, as Jepsen's tests do, it is ignored like any other.
 //!
@@ -197,9 +199,9 @@ impl Recorded for CasRegister {
         };
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
-            "read" if done => format!("read{key} → {}", operation.output),
-            "write" if key.is_empty() => format!("write {}", field("value")),
-            "write" => format!("write{key} = {}", field("value")),
+            read @ ("read" | "get") if done => format!("{read}{key} → {}", operation.output),
+            write @ ("write" | "put") if key.is_empty() => format!("{write} {}", field("value")),
+            write @ ("write" | "put") => format!("{write}{key} = {}", field("value")),
             "cas" => {
                 let request = format!("cas{key} {} → {}", field("expect"), field("value"));
                 match (operation.output.get("swapped"), operation.output.get("actual")) {
@@ -247,8 +249,12 @@ impl Words for CasRegister {
             None => None,
         };
         let request = match function {
-            "read" => Request::Read,
-            "write" => Request::Write(of(input.get("value").ok_or(Wrong::Input("an input with \"value\""))?)),
+            "read" | "get" => Request::Read,
+            "delete" => Request::Write(of(ValueView::Null)),
+            "write" | "put" => match input.get("value") {
+                None if function == "put" => Request::Write(of(ValueView::Null)),
+                value => Request::Write(of(value.ok_or(Wrong::Input("an input with \"value\""))?)),
+            },
             "cas" => match (input.get("expect"), input.get("value")) {
                 (Some(expect), Some(value)) => Request::Cas {
                     expect: of(expect),

@@ -7,6 +7,8 @@
 //! | `cas` | `{"key":"k3","expect":5,"value":17}`, `expect` null for *absent* | `{"swapped":true}`, or `{"swapped":false,"actual":9}` |
 //! | `delete` | `{"key":"k3"}` | `{"deleted":true}`, or `{"deleted":false}` if absent |
 //!
+//! `get` and `put` are other names for `read` and `write`.
+//!
 //! A value is a whole number or a string; a register holds null before it is written and after it is deleted. A failed
 //! compare is an operation that ended ok and read `actual`.
 //!
@@ -222,9 +224,8 @@ impl Recorded for Register {
         let (key, value) = (key(operation), field("value"));
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
-            "read" if done => format!("read {key} → {}", operation.output),
-            "read" => format!("read {key}"),
-            "write" => format!("write {key} = {value}"),
+            read @ ("read" | "get") if done => format!("{read} {key} → {}", operation.output),
+            write @ ("write" | "put") => format!("{write} {key} = {value}"),
             "cas" => {
                 let expect = field("expect");
                 match operation.output.get("actual").filter(|_| done) {
@@ -272,8 +273,8 @@ impl Words for Register {
         let key = input.get("key").and_then(ValueView::as_text);
         let key = key.ok_or(Wrong::Input("an input with \"key\", a string"))?;
         let request = match function {
-            "read" => Request::Read,
-            "write" => Request::Write(of(new_value(input)?)),
+            "read" | "get" => Request::Read,
+            "write" | "put" => Request::Write(of(new_value(input)?)),
             "cas" => {
                 let expect = input
                     .get("expect")

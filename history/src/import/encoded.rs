@@ -4,9 +4,12 @@ use std::io::{self, Cursor};
 use std::path::Path;
 use std::sync::Arc;
 
+use super::edn::Position;
 use super::guess::Shape;
+use crate::binary::bytes::{self, put_number, put_signed};
 use crate::binary::{BinaryError, Compression, Reader, Writer};
 use crate::event::Event;
+use crate::id::Seq;
 
 /// Events in memory that can be read repeatedly.
 #[derive(Clone)]
@@ -14,6 +17,34 @@ pub(super) struct EncodedEvents {
     bytes: Arc<Vec<u8>>,
     /// The number of events.
     pub count: u64,
+    pub outcomes: OutcomeCounts,
+    pub positions: EventPositions,
+}
+
+/// The numbers of operations, by outcome.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct OutcomeCounts {
+    pub all: u64,
+    pub ok: u64,
+    pub failed: u64,
+}
+
+/// The position of each event's row in a history from another tool, in about two bytes each.
+#[derive(Clone, Debug, Default)]
+pub struct EventPositions(Arc<Vec<u8>>);
+
+impl EventPositions {
+    /// Returns the sequence number and the position of each event, in order. It is empty if events have no rows.
+    pub fn iter(&self) -> impl Iterator<Item = (Seq, Position)> {
+        let (mut cursor, mut line) = (bytes::Cursor::new(&self.0), 0_usize);
+        (0..).map_while(move |seq| {
+            (cursor.left() > 0).then(|| {
+                line = line.wrapping_add_signed(cursor.signed() as isize);
+                let column = cursor.number() as usize;
+                (Seq(seq), Position { line, column })
+            })
+        })
+    }
 }
 
 impl AsRef<[u8]> for EncodedEvents {
@@ -34,6 +65,9 @@ pub(super) struct Encoder {
     writer: Writer<Vec<u8>>,
     shape: Shape,
     count: u64,
+    outcomes: OutcomeCounts,
+    positions: Vec<u8>,
+    last_line: usize,
 }
 
 impl Encoder {
@@ -43,6 +77,9 @@ impl Encoder {
             writer: Writer::new(Vec::new(), Compression::None)?,
             shape: Shape::default(),
             count: 0,
+            outcomes: OutcomeCounts::default(),
+            positions: Vec::new(),
+            last_line: 0,
         })
     }
 
@@ -50,7 +87,21 @@ impl Encoder {
     pub fn put(&mut self, event: &Event) -> Result<(), String> {
         self.shape.event(event);
         self.count += 1;
+        match event {
+            Event::Invoke(_) => self.outcomes.all += 1,
+            Event::Ok(_) => self.outcomes.ok += 1,
+            Event::Fail(_) => self.outcomes.failed += 1,
+            _ => {}
+        }
         self.writer.write(event).map_err(|error| error.to_string())
+    }
+
+    /// Like [`put`](Self::put), for an event that comes from a row.
+    pub fn put_at(&mut self, event: &Event, at: Position) -> Result<(), String> {
+        put_signed(&mut self.positions, at.line as i64 - self.last_line as i64);
+        put_number(&mut self.positions, at.column as u64);
+        self.last_line = at.line;
+        self.put(event)
     }
 
     /// Returns all events, and what they say about their specification.
@@ -60,6 +111,8 @@ impl Encoder {
             EncodedEvents {
                 bytes: Arc::new(bytes),
                 count: self.count,
+                outcomes: self.outcomes,
+                positions: EventPositions(Arc::new(self.positions)),
             },
             self.shape,
         ))

@@ -163,6 +163,10 @@ impl Shape {
         !self.functions.is_empty() && self.functions.iter().all(|function| known.contains(&function.as_str()))
     }
 
+    fn has_key_value_names(&self) -> bool {
+        self.functions.contains("get") || self.functions.contains("put")
+    }
+
     /// Guesses the specification from all events so far.
     pub fn guess(&self) -> Guess {
         use Guess::{Ask, Certain};
@@ -194,6 +198,12 @@ impl Shape {
         if self.is_of(&["get", "put", "append", "delete"]) {
             return match self.reads_lists || self.reads_maps || self.writes_lists {
                 false => Certain("kv"),
+                true => Ask(Vec::new()),
+            };
+        }
+        if self.is_of(&["read", "get", "write", "put", "cas", "delete"]) && self.has_key_value_names() {
+            return match (self.reads_lists || self.reads_maps) && !self.writes_lists {
+                false => Certain("cas-register"),
                 true => Ask(Vec::new()),
             };
         }

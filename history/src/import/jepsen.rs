@@ -11,8 +11,10 @@
 use std::io::BufRead;
 
 use super::edn::{Edn, EdnError, Position, Reader};
+use super::interpretation::Interpretation;
+use super::mapping::ReadOptions;
 use super::reading::wrong;
-use super::row::{Taken, Taker};
+use super::row::{ParsedRow, RowParser};
 use crate::event::Ending;
 
 #[expect(deprecated, reason = "programs written against earlier versions find them here")]
@@ -33,25 +35,31 @@ pub enum RowsError {
 /// Reads all rows of a file.
 pub fn rows(reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
     let mut rows = Vec::new();
-    each_row(reader, |taken| rows.extend(taken.rows.into_iter().map(|(row, _)| row)))?;
+    each_row(reader, &ReadOptions::default(), |parsed| {
+        rows.extend(parsed.rows.into_iter().map(|(row, _)| row))
+    })?;
     Ok(rows)
 }
 
-/// Passes on each row, and returns notes for the user.
+/// Passes on each row. Returns how the rows were read, and notes for the user.
 pub(super) fn each_row(
     mut reader: Reader<impl BufRead>,
-    mut each: impl FnMut(Taken),
-) -> Result<Vec<String>, RowsError> {
-    let mut taker = Taker::default();
+    options: &ReadOptions,
+    mut each: impl FnMut(ParsedRow),
+) -> Result<(Interpretation, Vec<String>), RowsError> {
+    let mut parser = RowParser::new(options);
     while let Some((at, row)) = reader.next_row()? {
-        each(taker.take(at, row)?);
+        each(parser.parse(at, row)?);
     }
-    Ok(taker.finish(reader.logged())?)
+    Ok(parser.finish(reader.logged())?)
 }
 
 /// Reads one row.
 pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
-    let mut rows = Taker::default().take(at, row)?.rows;
+    let options = ReadOptions::default();
+    let mut parser = RowParser::new(&options);
+    let mut rows = parser.parse(at, row)?.rows;
+    parser.require_answers()?;
     match (rows.pop(), rows.is_empty()) {
         (Some((row, _)), true) => Ok(row),
         (Some(_), false) => wrong(at, "expected an invocation or a completion, found both in one row"),

@@ -7,6 +7,9 @@
 //! of rows does not depend on the format ([`reading`]). A file is read as a stream, so one that is not a history costs
 //! no memory, however large it is. [`Stream`] returns the events of Tribunal's own formats one by one, without holding
 //! them.
+//!
+//! The meaning of fields, function names and outcome words is inferred, unless a [`Mapping`] states it.
+//! [`Stream::interpretation`] returns what was applied, with the guesses that a verdict may depend on.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -21,26 +24,32 @@ mod earlier;
 pub mod edn;
 mod encoded;
 pub mod etcd;
+mod fields;
+mod functions;
 pub mod guess;
 pub mod initial;
+mod interpretation;
 pub mod jepsen;
 pub mod log;
-mod members;
+mod mapping;
 mod outcome;
-mod porcupine;
 pub mod reading;
 mod row;
 mod sessions;
 mod stream;
 mod table;
 mod text;
+mod vocabulary;
 
+pub use encoded::EventPositions;
 pub use guess::Guess;
+pub use interpretation::{Ambiguity, Interpretation};
+pub use mapping::{Mapping, MappingError, ReadOptions};
 pub use stream::Stream;
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;
-use reading::{Each, Remarks, RowError, Rows};
+use reading::{EventSink, Metadata, RowError, Rows};
 use sessions::Notation;
 
 /// Number of bytes from which the format is detected: enough for what a logger writes before the first operation.
@@ -108,7 +117,7 @@ pub enum ImportError {
          {{\"format\":\"tribunal-history\",…}}) or binary format, Jepsen operations in EDN or JSON such as \
          {{:process 0, :type :invoke, :f :read, :value nil}}, a Jepsen log, operations.json from etcd's \
          robustness tests, a Porcupine, Plume or dbcop history, or a table with the columns client, operation, \
-         key, value, start, end and result",
+         key, value, start, end and result (if its columns have other names, state them with --mapping)",
         path = path.display()
     )]
     Unknown {
@@ -142,12 +151,20 @@ impl ImportError {
 
 /// Returns the format of a file that begins with `head`; `None` if it is unknown.
 pub fn recognise(head: &[u8]) -> Option<Format> {
+    detect_format(head, &Mapping::default())
+}
+
+/// Like [`recognise`], for a file whose fields may have the names in `mapping`.
+fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if head.starts_with(&binary::MAGIC) {
         return Some(Format::Binary);
     }
     let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head);
     // The reader of the format reports bytes that are not UTF-8.
-    let text = String::from_utf8_lossy(text);
+    let mut text = String::from_utf8_lossy(text);
+    if !text.contains('\n') {
+        text = text.replace('\r', "\n").into();
+    }
     if text.lines().any(log::is_operation) {
         return Some(Format::JepsenLog);
     }
@@ -162,7 +179,7 @@ pub fn recognise(head: &[u8]) -> Option<Format> {
     loop {
         rest = rest.trim_start_matches(|char: char| char.is_ascii_whitespace() || char == ',');
         let line = rest.lines().next()?;
-        if table::is_header(line) {
+        if table::is_header(line, mapping) {
             return Some(Format::Table);
         }
         if !is_comment(line) {
@@ -215,9 +232,11 @@ const ETCD_MEMBERS: [&str; 6] = ["Txn", "Range", "LeaseGrant", "LeaseRevoke", "C
 fn of_json(object: &str) -> Option<Format> {
     let first = object.split('"').nth(1)?;
     let has = |name: &str| object.contains(&format!("\"{name}\""));
+    // A long value may push the rest of the first operation out of the part that is examined.
+    let is_porcupine = has("Call") || has("Output") || object.len() > HEAD_BYTES / 2;
     Some(match first {
         // etcd's reports are operations of Porcupine too, with requests of their own.
-        "ClientId" | "Input" if has("Call") && !ETCD_MEMBERS.into_iter().any(has) => Format::Json,
+        "ClientId" | "Input" if is_porcupine && !ETCD_MEMBERS.into_iter().any(has) => Format::Json,
         "ClientId" | "Request" | "Input" | "Responses" => Format::Etcd,
         "format" => Format::JsonLines,
         // Tribunal's lines without their header; the reader reports that.
@@ -240,7 +259,7 @@ pub fn read_any(path: &Path) -> Result<Imported, ImportError> {
 /// Returns the position of an event in the file at `path`, for messages; reads the file again. `None` if events have no
 /// lines of their own there.
 pub fn position(path: &Path, seq: Seq) -> Option<Position> {
-    let (format, source) = stream::opened(path, File::open(path).ok()?).ok()?;
+    let (format, source) = stream::opened(path, File::open(path).ok()?, &Mapping::default()).ok()?;
     if format == Format::JsonLines {
         let mut reader = jsonl::Reader::new(path, source).ok()?;
         while reader.next_event().ok()??.seq() != seq {}
@@ -254,34 +273,48 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
         }
         Ok(())
     };
-    each_event(format, source, &mut look).ok()?;
+    each_event(format, source, &ReadOptions::default(), &mut look).ok()?;
     found
 }
 
 /// Passes on the events of a foreign history. Other formats have no rows.
-fn each_event(format: Format, source: impl BufRead, each: &mut Each<'_>) -> Result<Remarks, RowsError> {
+fn each_event(
+    format: Format,
+    source: impl BufRead,
+    options: &ReadOptions,
+    each: &mut EventSink<'_>,
+) -> Result<Metadata, RowsError> {
     // Parsers look at each byte, which is slow through a trait object.
     let mut source = BufReader::with_capacity(HEAD_BYTES, source);
     let notation = Notation::of(&String::from_utf8_lossy(source.fill_buf().map_err(EdnError::from)?));
     let mut rows = Rows::default();
-    let notes = match format {
+    let parsed = match format {
         _ if let Some(notation) = notation => {
             sessions::each_row(notation, source, |row| rows.push(&row))?;
-            Vec::new()
+            None
         }
-        Format::Edn => jepsen::each_row(edn::Reader::new(source), |taken| rows.take(taken))?,
-        Format::Json => jepsen::each_row(edn::Reader::json(source), |taken| rows.take(taken))?,
+        Format::Edn => Some(jepsen::each_row(edn::Reader::new(source), options, |row| {
+            rows.extend(row)
+        })?),
+        Format::Json => Some(jepsen::each_row(edn::Reader::json(source), options, |row| {
+            rows.extend(row)
+        })?),
         Format::JepsenLog => {
             log::each_row(source, |row| rows.push(&row))?;
-            Vec::new()
+            None
         }
-        Format::Table => table::each_row(source, |taken| rows.take(taken))?,
-        Format::JsonLines | Format::Binary | Format::Etcd => Vec::new(),
+        Format::Table => Some(table::each_row(source, options, |row| rows.extend(row))?),
+        Format::JsonLines | Format::Binary | Format::Etcd => None,
     };
-    let mut remarks = reading::each_event(rows, each)?;
-    remarks.notes.splice(..0, notes);
-    remarks.is_sessions = notation.is_some();
-    Ok(remarks)
+    let (interpretation, notes) = parsed.unzip();
+    let mut metadata = Metadata {
+        notes: notes.unwrap_or_default(),
+        is_sessions: notation.is_some(),
+        interpretation,
+        ..Metadata::default()
+    };
+    reading::each_event(rows, options, &mut metadata, each)?;
+    Ok(metadata)
 }
 
 impl RowsError {
@@ -530,11 +563,11 @@ mod tests {
             ),
             (
                 "{:process 0, :type :ok, :f 3}".to_owned(),
-                "x:1:1: expected a keyword as :f, found 3",
+                "x:1:1: the function 3 has no name",
             ),
             (
-                "{:type :ok, :f :read}".to_owned(),
-                "x:1:1: the operation has no :process",
+                format!("{invoke}{{:type :ok, :f :read}}"),
+                "x:2:1: the operation has no :process",
             ),
             (
                 "[{:process 0, :type :invoke, :f :cas, :value 3}]".to_owned(),
@@ -557,11 +590,8 @@ mod tests {
                 "x:1:18: expected a value after :read",
             ),
         ] {
-            assert_eq!(
-                imported(text.as_bytes()).map(|_| ()),
-                Err(expected.to_owned()),
-                "{text}"
-            );
+            let error = imported(text.as_bytes()).expect_err(&text);
+            assert_eq!(error.lines().next(), Some(expected), "{text}");
         }
         assert!(
             imported(b"hello")

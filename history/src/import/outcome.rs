@@ -1,165 +1,580 @@
-//! Outcomes of operations, in the words and status codes of many tools.
+//! Outcomes of operations, in the words, flags and status codes of many tools.
 //!
-//! Only Jepsen's `fail` and a few synonyms mean that an operation certainly did not happen. Any other error leaves the
-//! outcome unknown. A word that is neither a known success nor an error never decides a verdict silently: see
-//! [`Doubts`].
+//! A row may have several [`Signal`]s: a type, a status, an error, boolean flags. Each has a [`Meaning`], from the
+//! user's mapping or from the words below, and the one with the greatest [`Weight`] decides. Only Jepsen's `fail` and a
+//! few synonyms mean that an operation certainly did not happen. Any other error leaves the outcome unknown. A signal
+//! that could mean something else is recorded as an [`Ambiguity`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::edn::{Edn, Position};
-use super::reading::{RowError, shortened, wrong};
-use crate::event::Ending;
-use crate::text::grouped;
+use super::fields::{Field, FieldId, FieldTable, Scope};
+use super::functions::Function;
+use super::interpretation::{Ambiguity, Entry};
+use super::mapping::{Mapping, Section};
+use super::reading::{is_write, word};
+use super::vocabulary::normalized;
 
-/// Meaning of a word for an operation.
+/// The meaning of a word for an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Says {
-    Begins,
-    /// It ended, with an unknown outcome.
-    Ends,
-    Ended(Ending),
+pub(super) enum Meaning {
+    Ok,
+    Fail,
+    Info,
+    /// The key does not exist: a read succeeded and returned nothing.
+    Absent,
+    /// The row is an invocation.
+    Invoke,
+    /// The row is a completion, and other fields have the outcome.
+    Return,
 }
 
-/// Returns the meaning of a word that is recognized in any member.
-pub(super) fn says(said: &Edn) -> Option<Says> {
+impl Meaning {
+    pub const ALL: [Self; 6] = [
+        Self::Ok,
+        Self::Fail,
+        Self::Info,
+        Self::Absent,
+        Self::Invoke,
+        Self::Return,
+    ];
+
+    /// Returns its name in a mapping.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Fail => "fail",
+            Self::Info => "info",
+            Self::Absent => "absent",
+            Self::Invoke => "invoke",
+            Self::Return => "return",
+        }
+    }
+}
+
+/// The kind of field that a signal comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Type,
+    Outcome,
+    Error,
+    /// A boolean field without a role.
+    Flag,
+}
+
+/// A value that may say how an operation ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Signal {
+    pub field: FieldId,
+    pub source: Source,
+    pub word: Edn,
+}
+
+/// The precedence of a signal over the others in its row, from lowest to highest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Weight {
+    /// No error, or a word such as `done`. The operation succeeded if it has an end.
+    NoError,
+    /// A flag such as `Found: false`, which Go also writes for a call that failed.
+    AbsentFlag,
+    /// An error message, or an unknown word.
+    Message,
+    Success,
+    /// `Ok: false`, which does not say why.
+    False,
+    /// A word such as `timeout` or `fail`.
+    Failure,
+    /// A word that the mapping declares a definite failure.
+    StatedFailure,
+    /// "Not found", which explains a generic failure next to it.
+    NotFound,
+}
+
+/// Returns the meaning of a word that is recognized in any field.
+pub(super) fn known_word(said: &Edn) -> Option<Meaning> {
     let meaning = |word: &str| {
         Some(match word {
-            "invoke" | "invocation" | "call" | "begin" | "start" | "request" => Says::Begins,
-            "return" | "complete" | "completed" | "end" | "finish" | "response" => Says::Ends,
-            "ok" | "success" | "succeeded" | "true" => Says::Ended(Ending::Ok),
-            "fail" | "refused" | "rejected" | "aborted" => Says::Ended(Ending::Fail),
+            "invoke" | "invocation" | "call" | "begin" | "start" | "request" => Meaning::Invoke,
+            "return" | "complete" | "completed" | "end" | "finish" | "response" => Meaning::Return,
+            "ok" | "success" | "succeeded" | "true" => Meaning::Ok,
+            "fail" | "refused" | "rejected" | "aborted" => Meaning::Fail,
             "info" | "unknown" | "indeterminate" | "maybe" | "timeout" | "timed-out" | "timed_out" | "failed"
-            | "failure" | "error" | "exception" | "lost" | "false" => Says::Ended(Ending::Info),
+            | "failure" | "error" | "exception" | "lost" | "false" => Meaning::Info,
             _ => return None,
         })
     };
     match said {
-        Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&plain(word))),
-        Edn::Bool(true) => Some(Says::Ended(Ending::Ok)),
-        Edn::Bool(false) => Some(Says::Ended(Ending::Info)),
+        Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&trimmed(word))),
+        Edn::Bool(true) => Some(Meaning::Ok),
+        Edn::Bool(false) => Some(Meaning::Info),
         _ => None,
     }
 }
 
-fn plain(word: &str) -> String {
+fn trimmed(word: &str) -> String {
     word.trim_matches(|char: char| !char.is_alphanumeric())
         .to_ascii_lowercase()
 }
 
 /// Words for success that could also be values, so they count only where an outcome is expected.
 const SUCCESSES: &str =
-    "done finished complete completed successful ack acked acknowledged committed applied stored written";
+    "done finished complete completed successful ack acked acknowledged committed applied stored written found";
+
+/// The content of an error field if there was no error, besides the empty string.
+const NO_ERRORS: &str = "nil null none false 0 ok success noerror noerr errnone";
 
 /// Parts of the usual error messages.
 const ERRORS: &str = "err fail exception timeout timed deadline exceeded unavailable unreachable refuse reset closed \
-                      broken abort cancel denied conflict busy overload leader quorum conn";
+                      broken abort cancel denied conflict busy overload leader quorum conn eof retry network partition \
+                      crash kill stop shutdown down internal throttl interrupt unknown indeterminate maybe";
+
+/// The words for a key that does not exist, after any of [`NOT_FOUND_PREFIXES`].
+const NOT_FOUND: &str = "notfound nokey missing absent doesnotexist notexist notexists enoent redisnil";
+const NOT_FOUND_PREFIXES: [&str; 6] = ["error", "err", "status", "the", "key", "value"];
+
+/// Phrases for a key that does not exist, anywhere in a message.
+const NOT_FOUND_PHRASES: &str = "keynotfound nosuchkey keydoesnotexist keynotexist errnokey codenotfound";
+
+/// Parts of messages that may say that the key does not exist, unless they name one of [`INFRASTRUCTURE`].
+const MAYBE_NOT_FOUND: &str = "notfound exist missing nosuch nokey novalue empty absent gone deleted unknownkey";
+const INFRASTRUCTURE: &str = "leader host node route member peer server session shard region conn";
 
 /// HTTP status codes of errors.
 const HTTP_ERRORS: [i64; 13] = [400, 401, 403, 404, 408, 409, 412, 429, 499, 500, 502, 503, 504];
 
-/// Returns the code in a lowercase status line such as `http 503` or `200 ok`.
-fn status(text: &str) -> Option<Edn> {
-    let code = text.split(' ').find(|word| !word.starts_with("http"))?;
-    code.parse().ok().map(Edn::Int)
+fn is_one_of(words: &str, text: &str) -> bool {
+    words.split(' ').any(|word| word == text)
 }
 
-/// Returns true if a value is a word for success, or a successful HTTP status code.
-pub(super) fn is_success(said: &Edn) -> bool {
+fn contains_any(parts: &str, text: &str) -> bool {
+    parts.split(' ').any(|part| text.contains(part))
+}
+
+/// Returns a number, or the code in a status line such as `HTTP 503` or `200 OK`.
+fn status_code(said: &Edn) -> Option<i64> {
     match said {
-        Edn::Int(code) => (200..=204).contains(code),
-        Edn::Keyword(word) | Edn::Text(word) => {
-            let word = plain(word);
-            status(&word).is_some_and(|code| is_success(&code)) || SUCCESSES.split(' ').any(|known| known == word)
+        Edn::Int(code) => Some(*code),
+        Edn::Keyword(text) | Edn::Text(text) => {
+            let text = trimmed(text);
+            text.split([' ', ':'])
+                .find(|word| !word.starts_with("http"))?
+                .parse()
+                .ok()
         }
-        _ => false,
+        _ => None,
     }
+}
+
+fn is_success(said: &Edn) -> bool {
+    status_code(said).is_some_and(|code| (200..=204).contains(&code)) || is_one_of(SUCCESSES, &trimmed(&word(said)))
 }
 
 /// Returns true if a value looks like an error message or an error code.
 pub(super) fn is_error(said: &Edn) -> bool {
-    match said {
-        Edn::Int(code) => *code < 0 || HTTP_ERRORS.contains(code),
-        Edn::Keyword(word) | Edn::Text(word) => {
-            let word = plain(word);
-            status(&word).is_some_and(|code| is_error(&code)) || ERRORS.split(' ').any(|part| word.contains(part))
+    status_code(said).is_some_and(|code| code < 0 || HTTP_ERRORS.contains(&code))
+        || contains_any(ERRORS, &word(said).to_ascii_lowercase())
+}
+
+/// Returns true if a value says that the key does not exist.
+pub(super) fn is_not_found(said: &Edn) -> bool {
+    let text = normalized(&word(said));
+    let rest = NOT_FOUND_PREFIXES
+        .iter()
+        .fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
+    status_code(said) == Some(404) || is_one_of(NOT_FOUND, rest) || contains_any(NOT_FOUND_PHRASES, &text)
+}
+
+fn may_be_not_found(said: &Edn) -> bool {
+    let text = normalized(&word(said));
+    contains_any(MAYBE_NOT_FOUND, &text) && !contains_any(INFRASTRUCTURE, &text)
+}
+
+/// Returns the meaning of a flag with a known name: the value that says something, and what it says.
+fn known_flag(field: &Field) -> Option<(bool, Meaning)> {
+    Some(match field.normalized.as_str() {
+        "found" | "exists" | "exist" | "present" | "hasvalue" => (false, Meaning::Absent),
+        "notfound" | "missing" | "absent" | "empty" | "isnil" => (true, Meaning::Absent),
+        "unknown" | "timeout" | "timedout" | "failed" | "indeterminate" | "ambiguous" => (true, Meaning::Info),
+        "swapped" => (false, Meaning::Info),
+        _ => return None,
+    })
+}
+
+/// A signal's meaning for one function.
+#[derive(Clone, Copy, Debug)]
+struct WeightedMeaning {
+    meaning: Meaning,
+    weight: Weight,
+    is_stated: bool,
+}
+
+impl Signal {
+    /// Returns the meaning that the mapping gives the signal.
+    pub fn stated(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<Meaning> {
+        mapping.names(Section::Outcomes).next()?;
+        mapping.outcome(function, &fields[self.field].path, &word(&self.word))
+    }
+
+    /// Returns its meaning for a function; `None` if it says nothing about the outcome.
+    fn weigh(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
+        let stated = self.stated(&function.name, fields, mapping);
+        let known = || known_word(&self.word).filter(|_| self.source <= Source::Outcome);
+        let (meaning, weight) = match (stated.or_else(known), self.source) {
+            (Some(Meaning::Invoke | Meaning::Return), _) => return None,
+            (Some(Meaning::Ok), Source::Type | Source::Outcome) if known_word(&self.word).is_some() => {
+                (Meaning::Ok, Weight::Success)
+            }
+            (Some(Meaning::Ok), _) => (Meaning::Ok, Weight::NoError),
+            (Some(Meaning::Absent), Source::Flag) => (Meaning::Absent, Weight::AbsentFlag),
+            (Some(Meaning::Absent), _) => (Meaning::Absent, Weight::NotFound),
+            (Some(Meaning::Fail), _) if stated.is_some() => (Meaning::Fail, Weight::StatedFailure),
+            (Some(meaning), _) if self.word == Edn::Bool(false) => (meaning, Weight::False),
+            (Some(meaning), _) => (meaning, Weight::Failure),
+            (None, Source::Flag) => match known_flag(&fields[self.field])? {
+                (value, _) if self.word != Edn::Bool(value) => (Meaning::Ok, Weight::NoError),
+                (_, Meaning::Absent) => (Meaning::Absent, Weight::AbsentFlag),
+                (true, meaning) => (meaning, Weight::Failure),
+                (false, meaning) if function.usual == "cas" => (meaning, Weight::False),
+                (false, _) => return None,
+            },
+            (None, _) if is_not_found(&self.word) => (Meaning::Absent, Weight::NotFound),
+            (None, Source::Type) => return None,
+            (None, Source::Outcome) if is_success(&self.word) => (Meaning::Ok, Weight::NoError),
+            (None, Source::Error) if self.is_no_error() => (Meaning::Ok, Weight::NoError),
+            (None, _) => (Meaning::Info, Weight::Message),
+        };
+        let (meaning, weight) = match meaning {
+            // Go writes the flag for every function, but only reads set it.
+            Meaning::Absent if weight == Weight::AbsentFlag && is_write(function.usual) => return None,
+            // Only for a delete is it clear what a missing key leaves behind.
+            Meaning::Absent if is_write(function.usual) && function.usual != "delete" || function.usual == "txn" => {
+                (Meaning::Info, Weight::Message)
+            }
+            _ => (meaning, weight),
+        };
+        let is_stated = stated.is_some();
+        Some(WeightedMeaning {
+            meaning,
+            weight,
+            is_stated,
+        })
+    }
+
+    fn is_no_error(&self) -> bool {
+        let text = normalized(&word(&self.word));
+        text.is_empty() && !matches!(self.word, Edn::Map(_)) || is_one_of(NO_ERRORS, &text)
+    }
+
+    /// Returns the name of its entry in a mapping. Booleans, numbers and empty cells mean nothing without their field.
+    fn entry_name(&self, fields: &FieldTable) -> String {
+        match word(&self.word) {
+            word if matches!(self.word, Edn::Text(_) | Edn::Keyword(_)) && !word.is_empty() => word,
+            word => format!("{}={word}", fields[self.field].path),
         }
-        _ => false,
     }
 }
 
-/// Most functions and words that are remembered.
-const KEPT_MAX: usize = 64;
+/// Most combinations of a function and its signals that are recorded.
+const CASES_MAX: usize = 64;
 
-/// Most words that a note shows.
-const SHOWN_MAX: usize = 5;
+/// A combination of a function and signals, which always has the same outcome.
+#[derive(Debug)]
+struct Case {
+    function: Function,
+    signals: Vec<Signal>,
+    meanings: Vec<Option<WeightedMeaning>>,
+    /// The index of the signal that decides, if one says something.
+    decisive: Option<usize>,
+    first: Position,
+    count: usize,
+    /// True if such an operation returned nothing, or a zero value.
+    has_empty_output: bool,
+}
 
-/// The operations that count as indeterminate because their outcome is not one of the known words.
-///
-/// They are named in a note. If no operation of the same function succeeded, the unknown word may be the file's word
-/// for success, and a pass would mean nothing: that is an error.
+/// The outcome of an operation.
+pub(super) struct Resolved {
+    pub meaning: Meaning,
+    /// False if the row only reports no error, so that it also needs an end to have succeeded.
+    pub is_explicit: bool,
+    /// The word that best explains an outcome other than success.
+    pub cause: Option<Edn>,
+}
+
+/// Determines the outcomes of a file's operations, and records how it did.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
-    /// Number of such operations, and the position of the first.
-    count: Option<(usize, Position)>,
-    words: BTreeSet<String>,
-    /// By function, the first word that does not look like an error.
-    unknown: BTreeMap<String, (Position, String)>,
+pub(super) struct OutcomeTable {
+    cases: Vec<Case>,
+    /// The functions that succeeded at least once.
     succeeded: BTreeSet<String>,
 }
 
-impl Doubts {
-    /// Records an operation that succeeded.
-    pub fn succeeded(&mut self, function: &str) {
-        if !self.succeeded.contains(function) && self.succeeded.len() < KEPT_MAX {
-            self.succeeded.insert(function.to_owned());
-        }
-    }
-
-    /// Records an operation whose outcome is `said`.
-    pub fn add(&mut self, at: Position, function: &str, said: &Edn) {
-        self.count.get_or_insert((0, at)).0 += 1;
-        if *said == Edn::Nil {
-            return;
-        }
-        if self.words.len() < SHOWN_MAX {
-            self.words.insert(shortened(said));
-        }
-        if !is_error(said) && self.unknown.len() < KEPT_MAX {
-            let first = self.unknown.entry(function.to_owned());
-            first.or_insert_with(|| (at, shortened(said)));
-        }
-    }
-
-    /// Returns the note, if there are such operations.
-    pub fn finish(self) -> Result<Option<String>, RowError> {
-        let unexplained = self.unknown.iter();
-        let unexplained = unexplained.filter(|(function, _)| !self.succeeded.contains(*function));
-        if let Some((function, (at, word))) = unexplained.min_by_key(|(_, (at, _))| at.line) {
-            return wrong(
-                *at,
-                format!(
-                    "unknown outcome {word}, and no {function} is known to have succeeded: replace it with ok if \
-                     the operation succeeded, fail if it definitely had no effect, or info if the outcome is \
-                     unknown"
-                ),
-            );
-        }
-        let words = match self.words.is_empty() {
-            true => String::new(),
-            false => format!(" ({})", Vec::from_iter(self.words).join(", ")),
+impl OutcomeTable {
+    /// Returns the outcome of an operation with these signals.
+    pub fn resolve(
+        &mut self,
+        at: Position,
+        (function, has_empty_output): (&Function, bool),
+        signals: Vec<Signal>,
+        fields: &FieldTable,
+        mapping: &Mapping,
+    ) -> Resolved {
+        let is_it = |case: &Case| case.signals == signals && case.function.name == function.name;
+        let index = self.cases.iter().position(is_it).unwrap_or_else(|| {
+            let case = Case::new(at, function, signals, fields, mapping);
+            // Messages may contain addresses or IDs. If they fill the table, keep the cases that raise questions.
+            if self.cases.len() >= CASES_MAX {
+                let is_plain = |case: &Case| case.count == 1 && case.alternatives(fields, true, true).is_empty();
+                let rarest = || (0..self.cases.len()).min_by_key(|index| self.cases[*index].count);
+                let index = self.cases.iter().rposition(is_plain).or_else(rarest);
+                self.cases.remove(index.unwrap_or_default());
+            }
+            if case.meaning() == Meaning::Ok && self.succeeded.len() < CASES_MAX {
+                self.succeeded.insert(function.name.clone());
+            }
+            self.cases.push(case);
+            self.cases.len() - 1
+        });
+        let case = &mut self.cases[index];
+        case.count += 1;
+        case.has_empty_output |= has_empty_output;
+        let weight = case
+            .decisive
+            .and_then(|index| case.meanings[index])
+            .map(|weighted| weighted.weight);
+        let is_cause = |(signal, weighted): &(&Signal, &Option<WeightedMeaning>)| {
+            signal.word != Edn::Nil && weighted.is_some_and(|weighted| weighted.meaning != Meaning::Ok)
         };
-        Ok(self.count.map(|(count, first)| match count {
-            1 => format!(
-                "the operation on line {} has no outcome (ok, fail or info), so it is treated as \
-                 indeterminate{words}",
-                first.line
-            ),
-            _ => format!(
-                "{count} operations have no outcome (ok, fail or info), the first on line {}; they are treated \
-                 as indeterminate{words}",
-                first.line,
-                count = grouped(count)
-            ),
-        }))
+        let causes = case.signals.iter().zip(&case.meanings).filter(is_cause);
+        // A word such as "fail" only repeats the outcome.
+        let cause = causes.filter(|(signal, _)| signal.source >= Source::Error || known_word(&signal.word).is_none());
+        let cause = cause.min_by_key(|(signal, _)| signal.source != Source::Error);
+        Resolved {
+            meaning: case.meaning(),
+            is_explicit: weight > Some(Weight::AbsentFlag),
+            cause: cause.map(|(signal, _)| match signal.word {
+                Edn::Bool(_) => Edn::Other(signal.entry_name(fields)),
+                _ => signal.word.clone(),
+            }),
+        }
+    }
+
+    /// Returns the words that decided outcomes, each with the number of its operations.
+    pub fn entries(&self, fields: &FieldTable) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = Vec::new();
+        for case in &self.cases {
+            let Some(signal) = case.decisive.map(|index| &case.signals[index]) else {
+                continue;
+            };
+            let (mut name, meaning) = (signal.entry_name(fields), case.meaning().name());
+            let differs = |other: &Case| {
+                let is_same_word = |index: usize| other.signals[index].entry_name(fields) == name;
+                other.meaning() != case.meaning() && other.decisive.is_some_and(is_same_word)
+            };
+            if self.cases.iter().any(differs) {
+                name = format!("{}: {name}", case.function.name);
+            }
+            match entries.iter_mut().find(|entry| entry.name == name) {
+                Some(entry) => entry.count += case.count,
+                None => entries.push(Entry {
+                    section: Section::Outcomes,
+                    name,
+                    meaning: meaning.to_owned(),
+                    count: case.count,
+                }),
+            }
+        }
+        entries
+    }
+
+    /// Returns the flags that occurred, and whether their meaning is known.
+    pub fn flags(&self) -> impl Iterator<Item = (FieldId, Position, bool)> {
+        self.cases.iter().flat_map(|case| {
+            let signals = case.signals.iter().zip(&case.meanings);
+            let flags = signals.filter(|(signal, _)| signal.source == Source::Flag);
+            flags.map(|(signal, weighted)| (signal.field, case.first, weighted.is_some()))
+        })
+    }
+
+    /// Returns the signals whose meaning is a guess.
+    pub fn ambiguities(&self, fields: &FieldTable) -> Vec<Ambiguity> {
+        let mut ambiguities: Vec<Ambiguity> = Vec::new();
+        for case in &self.cases {
+            let function = &case.function.name;
+            let has_succeeded = self.succeeded.contains(function);
+            let mut found = case.alternatives(fields, has_succeeded, case.has_empty_output);
+            found.extend(
+                self.varying_flags(case, fields)
+                    .map(|signal| (signal, vec![Meaning::Info])),
+            );
+            for (signal, alternatives) in found {
+                let word = signal.entry_name(fields);
+                let name = format!("{function}: {word}");
+                if ambiguities.iter().any(|other| other.name == name) {
+                    continue;
+                }
+                // The word may be the file's word for success, and then there is nothing left to check.
+                let is_unknown = signal.source == Source::Outcome && !matches!(signal.word, Edn::Bool(_) | Edn::Nil);
+                let is_open = is_unknown && !has_succeeded && alternatives.contains(&Meaning::Ok);
+                ambiguities.push(Ambiguity {
+                    at: case.first,
+                    section: Section::Outcomes,
+                    name,
+                    guess: (!is_open).then(|| case.meaning().name()),
+                    alternatives: alternatives.into_iter().map(Meaning::name).collect(),
+                    problem: match is_open {
+                        true => format!("unknown outcome {word:?}, and no {function} is known to have succeeded"),
+                        false => format!("it is unclear what {word:?} means for {function}"),
+                    },
+                });
+            }
+        }
+        ambiguities
+    }
+
+    /// Returns the unknown flags of a successful operation that may say that it did not succeed.
+    fn varying_flags<'a>(&'a self, case: &'a Case, fields: &'a FieldTable) -> impl Iterator<Item = &'a Signal> {
+        let is_write = is_write(case.function.usual);
+        let varies = move |flag: &Signal| {
+            let others = self
+                .cases
+                .iter()
+                .filter(|other| !is_write || other.function.name == case.function.name);
+            let mut signals = others.flat_map(|other| &other.signals);
+            signals.any(|other| other.field == flag.field && other.word != flag.word)
+        };
+        // A read that returned a value did succeed.
+        let is_doubtful = case.meaning() == Meaning::Ok && (is_write || case.has_empty_output);
+        let signals = case.signals.iter().zip(&case.meanings);
+        let unknown = signals.filter(move |(signal, weighted)| {
+            is_doubtful
+                && signal.source == Source::Flag
+                && weighted.is_none()
+                && known_flag(&fields[signal.field]).is_none()
+        });
+        unknown.map(|(signal, _)| signal).filter(move |signal| varies(signal))
+    }
+}
+
+impl Case {
+    fn new(first: Position, function: &Function, signals: Vec<Signal>, fields: &FieldTable, mapping: &Mapping) -> Self {
+        let meanings: Vec<_> = signals
+            .iter()
+            .map(|signal| signal.weigh(function, fields, mapping))
+            .collect();
+        let weighed = || {
+            (0..)
+                .zip(&meanings)
+                .filter_map(|(index, weighted)| Some((index, (*weighted)?)))
+        };
+        // Of equal weights the first counts, and `max_by_key` returns the last.
+        let heaviest = weighed().max_by_key(|(index, weighted)| (weighted.weight, std::cmp::Reverse(*index)));
+        let absent = weighed().find(|(_, weighted)| weighted.weight == Weight::AbsentFlag);
+        let decisive = match heaviest {
+            Some((_, weighted)) if weighted.meaning == Meaning::Ok => absent.or(heaviest),
+            _ => heaviest,
+        };
+        Self {
+            function: function.clone(),
+            decisive: decisive.map(|(index, _)| index),
+            signals,
+            meanings,
+            first,
+            count: 0,
+            has_empty_output: false,
+        }
+    }
+
+    fn meaning(&self) -> Meaning {
+        let weighted = self.decisive.and_then(|index| self.meanings[index]);
+        weighted.map_or(Meaning::Ok, |weighted| weighted.meaning)
+    }
+
+    /// Returns the signals of an unsuccessful operation that may mean something else, each with the other meanings.
+    fn alternatives(
+        &self,
+        fields: &FieldTable,
+        has_succeeded: bool,
+        has_empty_output: bool,
+    ) -> Vec<(&Signal, Vec<Meaning>)> {
+        let Some((signal, weighted)) = self
+            .decisive
+            .and_then(|index| Some((&self.signals[index], self.meanings[index]?)))
+        else {
+            return Vec::new();
+        };
+        if !matches!(weighted.meaning, Meaning::Info | Meaning::Fail) {
+            return Vec::new();
+        }
+        let is_read = !is_write(self.function.usual) && self.function.usual != "txn";
+        let others = self.signals.iter().zip(&self.meanings);
+        let mut guessed = others
+            .clone()
+            .filter(|(_, weighted)| weighted.is_some_and(|weighted| !weighted.is_stated));
+        if is_read && let Some((signal, _)) = guessed.find(|(signal, _)| may_be_not_found(&signal.word)) {
+            return vec![(signal, vec![Meaning::Absent])];
+        }
+        let field = &fields[signal.field];
+        let (may_be_ok, may_be_absent, may_be_fail) = match (weighted.weight, &signal.word) {
+            _ if weighted.is_stated => (false, false, false),
+            (Weight::False, _) => {
+                // Go's `ok` has many meanings, and is false wherever it was not set.
+                let is_go = field.scope == Scope::Output || ["ok", "swapped"].contains(&field.normalized.as_str());
+                let mut weights = others.filter_map(|(_, weighted)| weighted.map(|weighted| weighted.weight));
+                let is_unexplained = is_go && !weights.clone().any(|weight| weight == Weight::Message);
+                let has_absent_flag = weights.any(|weight| weight == Weight::AbsentFlag);
+                let is_cas = self.function.usual == "cas";
+                let may_be_absent = has_empty_output && !(has_absent_flag && has_succeeded);
+                (
+                    is_unexplained && !is_cas && !has_succeeded,
+                    is_unexplained && may_be_absent,
+                    is_unexplained && is_cas,
+                )
+            }
+            (Weight::Message, Edn::Nil) => (!has_succeeded, false, false),
+            (Weight::Message, word) if !is_error(word) && !is_not_found(word) => match signal.source {
+                Source::Error => (
+                    matches!(word, Edn::Int(_)) && !has_succeeded,
+                    *word != Edn::Bool(true),
+                    false,
+                ),
+                _ => (true, true, false),
+            },
+            _ => (false, false, false),
+        };
+        let all = [
+            (may_be_ok, Meaning::Ok),
+            (may_be_absent && is_read, Meaning::Absent),
+            (may_be_fail, Meaning::Fail),
+        ];
+        let others: Vec<Meaning> = all
+            .into_iter()
+            .filter_map(|(may_be, meaning)| may_be.then_some(meaning))
+            .collect();
+        Vec::from_iter((!others.is_empty()).then_some((signal, others)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_key_counts_as_not_found() {
+        let text = |text: &str| Edn::Text(text.to_owned());
+        for said in [
+            "404",
+            "HTTP 404 Not Found",
+            "not_found",
+            "ErrNoKey",
+            "ErrNotFound",
+            "etcd: key not found",
+            "KEY_MISSING",
+        ] {
+            assert!(is_not_found(&text(said)), "{said}");
+        }
+        for said in ["leader not found", "no such host", "503", "timeout", "found"] {
+            assert!(!is_not_found(&text(said)) && !may_be_not_found(&text(said)), "{said}");
+        }
+        assert!(may_be_not_found(&text("object x was not found")));
     }
 }

@@ -1,24 +1,36 @@
 //! Interprets a row of any tool as an operation.
 //!
 //! A row is the invocation or the completion of an operation, as in Jepsen's files, or a whole operation with both
-//! times, or no operation at all: a phase, a marker, a log line. Members are identified by their names
-//! ([`members`](super::members)), Jepsen's own first. If a row lacks something that the verdict depends on and has an
-//! unknown member, the error names that member.
+//! times, or no operation at all: a phase, a marker, a log line. Three tables give it meaning, each from the user's
+//! mapping first and from the usual words second: [`super::fields`], [`super::functions`] and [`super::outcome`].
 
-use super::clock::{Clock, Moment, time};
+use super::clock::{Clock, Moment};
 use super::edn::{Edn, Position};
-use super::members::{Named, Names, Role, Unread};
-use super::outcome::{Doubts, Says, is_error, is_success, says};
-use super::porcupine;
+use super::fields::{Cells, FieldId, FieldTable, Scope, is_zero};
+use super::functions::{Function, FunctionTable, is_function};
+use super::interpretation::{Ambiguity, Interpretation};
+use super::mapping::{ReadOptions, Section};
+use super::outcome::{Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, known_word};
 use super::reading::{
-    Row, RowError, Who, carries, gives, has_key, is_transaction, of_json, request, shortened, with_whole_steps, wrong,
+    Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, shortened, with_whole_steps, word,
+    wrong,
 };
+use super::vocabulary::{Role, normalized};
 use crate::event::Ending;
 use crate::text::grouped;
 
-/// Content of a file's row.
+/// An end time from this one on means that the operation never returned, as with Go's `math.MaxInt64`.
+const NEVER: i64 = 1 << 62;
+
+/// Number of facts that the row of an operation has at least, among the function, the client, and a start or an end.
+const FACTS_MIN: usize = 2;
+
+/// The words with which a spreadsheet's summary row begins.
+const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average", "mean", "count"];
+
+/// The content of a file's row.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct ParsedRow {
     /// The invocation or the completion of an operation, or both, or an action of the nemesis; empty if it is no
     /// operation.
     pub rows: Vec<(Row, Clock)>,
@@ -26,34 +38,39 @@ pub(super) struct Taken {
     pub is_whole: bool,
     /// True if it is marked as a final read.
     pub is_final: bool,
+    /// True if it is a whole operation with one value, which may be its input or its output.
+    pub has_one_value: bool,
 }
 
-/// Reads the rows of one file, and counts what is skipped.
-#[derive(Debug, Default)]
-pub(super) struct Taker {
-    names: Names,
-    unread: Unread,
+/// Reads the rows of one file, and records how it read them.
+#[derive(Debug)]
+pub(super) struct RowParser<'a> {
+    options: &'a ReadOptions,
+    fields: FieldTable,
+    functions: FunctionTable,
+    outcomes: OutcomeTable,
+    /// The fields whose role must be stated before the file can be read.
+    questions: Vec<Ambiguity>,
     has_keys: bool,
     operations: usize,
     /// Number of rows that are not operations, and the position of the first.
-    nothing: Option<(usize, Position)>,
-    doubts: Doubts,
+    skipped: Option<(usize, Position)>,
+    /// The unknown fields of the first such row.
+    first_unknown: Vec<(FieldId, Edn)>,
     /// The first read that has a value of its own and its outcome as `result`.
-    result_is_outcome: Option<Position>,
+    result_as_outcome: Option<Position>,
     /// The first read whose `result` was taken for its value, although it has an empty `value`.
-    result_is_value: Option<Position>,
-    /// True if functions are given by Porcupine's numbers.
-    is_numbered: bool,
+    result_as_value: Option<(Position, FieldId)>,
     /// The first row that is a part of an operation, and the first that is a whole one.
-    part: Option<Position>,
-    whole: Option<Position>,
-    pairs: Pairs,
+    first_part: Option<Position>,
+    first_whole: Option<Position>,
+    pairs: PairValues,
 }
 
 /// Values of whole operations. Among separate rows, a read of `[key nil]` shows that values contain keys; the row of a
 /// whole operation has only the result.
 #[derive(Debug, Default)]
-struct Pairs {
+struct PairValues {
     /// True if there is a value that is not a pair.
     has_others: bool,
     /// The first part of the first pair, and the position of a pair with another first part.
@@ -61,247 +78,471 @@ struct Pairs {
     other: Option<Position>,
 }
 
-/// The members of a row.
-#[derive(Default)]
-struct Members {
-    client: Option<Edn>,
-    function: Option<Edn>,
-    /// Jepsen's `:type` first, then other members that may give the type of the row.
-    kinds: Vec<Edn>,
-    outcome: Option<Edn>,
-    value: Option<Edn>,
-    input: Option<Edn>,
-    output: Option<Edn>,
-    result: Option<Edn>,
-    expected: Option<Edn>,
-    key: Option<Edn>,
-    index: Option<Edn>,
-    time: Option<Moment>,
-    begin: Option<Moment>,
-    end: Option<Moment>,
-    node: Option<Edn>,
-    error: Option<Edn>,
-    is_final: bool,
-    unread: Vec<(String, Edn)>,
-    /// A member with a list of operations, in a row that is not an operation.
-    around: Option<String>,
-}
+impl<'a> RowParser<'a> {
+    pub fn new(options: &'a ReadOptions) -> Self {
+        Self {
+            options,
+            fields: FieldTable::default(),
+            functions: FunctionTable::default(),
+            outcomes: OutcomeTable::default(),
+            questions: Vec::new(),
+            has_keys: false,
+            operations: 0,
+            skipped: None,
+            first_unknown: Vec::new(),
+            result_as_outcome: None,
+            result_as_value: None,
+            first_part: None,
+            first_whole: None,
+            pairs: PairValues::default(),
+        }
+    }
 
-/// Number of facts that the row of an operation has at least: the function, the client, and its beginning or end.
-const SAID_MIN: usize = 2;
-
-impl Taker {
     /// Reads a row.
-    pub fn take(&mut self, at: Position, row: Edn) -> Result<Taken, RowError> {
-        let pairs = match row {
-            Edn::Map(pairs) if porcupine::is_nested(&pairs) => {
-                let (flat, is_numbered) = porcupine::flatten(at, pairs, &mut self.names)?;
-                self.is_numbered |= is_numbered;
-                flat
-            }
-            Edn::Map(pairs) => pairs,
-            Edn::List(parts) if parts.len() >= 4 && says(&parts[1]).is_some() => {
-                let names = ["process", "type", "f", "value", "error"];
-                let names = names.map(|name| Edn::Keyword(name.to_owned()));
-                names.into_iter().zip(parts).collect()
-            }
-            other => {
-                return wrong(
-                    at,
-                    format!(
-                        "expected an operation such as {{:process 0, :type :invoke, :f :read, :value nil}}, found {}",
-                        shortened(&other)
-                    ),
-                );
-            }
+    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
+        let mut cells = self.fields.cells(at, pairs_of(at, row)?, self.options)?;
+        let who = match cells.get(Role::Client) {
+            None => Who::Nobody,
+            Some(client) => Who::of(client).ok_or_else(|| RowError {
+                at,
+                what: format!("expected a number or a name as :process, found {}", shortened(client)),
+            })?,
         };
-        let mut members = Members::of(at, pairs, &mut self.names)?;
-        let who = members.who(at)?;
-        let has_result = members.result.as_ref().is_some_and(|result| *result != Edn::Nil);
-        let found = members.says();
-        let is_whole = found != Some(Says::Begins) && members.begin.is_some();
-        if !members.is_operation(&who, found, is_whole) {
-            if let Some(around) = members.around {
-                return wrong(
-                    at,
-                    format!("the operations are nested under {around}: save that list as a separate file and check it"),
-                );
-            }
-            self.nothing.get_or_insert((0, at)).0 += 1;
-            return Ok(Taken::default());
+        let row_type = self.row_type(&cells);
+        let is_whole = row_type != Some(Meaning::Invoke) && cells.start.is_some();
+        if !self.is_operation(&mut cells, &who, row_type, is_whole) {
+            return self.skip(at, &cells);
         }
-        let function = members.function(at, &who)?;
-        if has_result && !gives(&function) && members.has_own_value() {
-            self.result_is_outcome.get_or_insert(at);
-        }
+        self.operations += 1;
+        let Some(function) = self.function(at, &mut cells, &who)? else {
+            return Ok(ParsedRow::default());
+        };
         let mut row = Row {
             at,
             who,
             ending: None,
-            function,
+            function: String::new(),
             value: Edn::Nil,
-            key: members.key.take().filter(|key| *key != Edn::Nil),
-            index: members.index.as_ref().and_then(whole_number),
+            key: cells.take(Role::Key),
+            index: cells.get(Role::Index).and_then(whole_number),
             time_ns: None,
-            node: match &members.node {
+            node: match cells.get(Role::Node) {
                 Some(Edn::Text(name) | Edn::Keyword(name)) => name.parse().ok(),
                 _ => None,
             },
-            error: members.error.as_ref().map(shortened),
+            error: None,
         };
-        let taken = match is_whole {
-            true => self.whole(row, &mut members, found)?,
-            false => {
-                row.ending = match found {
-                    Some(Says::Begins) => None,
-                    Some(Says::Ended(ending)) => Some(ending),
-                    Some(Says::Ends) => Some(self.ending(&mut row, &mut members, true)),
-                    None => {
-                        let found = members.kinds.first().map_or_else(|| "none".to_owned(), shortened);
-                        return wrong(
-                            at,
-                            format!("expected :invoke, :ok, :fail or :info as :type, found {found}"),
-                        );
-                    }
-                };
-                let value = match row.ending.is_some() && !gives(&row.function) {
-                    false => members.carried(&row)?,
-                    true => members.returned(),
-                };
-                let needs_value = match row.ending {
-                    None => carries(&row.function),
-                    Some(ending) => ending == Ending::Ok && !gives(&row.function),
-                };
-                members.has_value(&row, value.is_some() || !needs_value)?;
-                row.value = with_whole_steps(value.unwrap_or(Edn::Nil));
-                let moment = members.time.or(members.begin).or(members.end);
-                row.time_ns = moment.map(|moment| moment.ns);
-                Taken {
+        let parsed = match (cells.start.filter(|_| is_whole), row_type) {
+            (Some(start), _) => self.whole(row, function, start, &mut cells)?,
+            (None, Some(row_type)) => {
+                self.part(&mut row, &function, row_type, &mut cells)?;
+                let moment = cells.time.or(cells.start).or(cells.end);
+                (row.function, row.time_ns) = (function.name, moment.map(|moment| moment.ns));
+                ParsedRow {
                     rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
-                    is_whole: false,
-                    is_final: members.is_final,
+                    is_final: cells.is_final,
+                    ..ParsedRow::default()
                 }
             }
+            (None, None) if cells.end.is_some() => return self.reject(at, &cells, "the operation has no start time"),
+            (None, None) => {
+                let found = cells.signals.iter().find(|signal| signal.source == Source::Type);
+                let found = found.map_or_else(|| "none".to_owned(), |signal| shortened(&signal.word));
+                let expected = "expected :invoke, :ok, :fail or :info as :type";
+                return self.reject(at, &cells, &format!("{expected}, found {found}"));
+            }
         };
-        self.count(at, &taken, members)?;
-        Ok(taken)
+        self.record(at, &parsed, &cells)?;
+        Ok(parsed)
+    }
+
+    /// Returns whether the row is an invocation or a completion, if a word in it says so.
+    fn row_type(&self, cells: &Cells) -> Option<Meaning> {
+        let meaning = |signal: &Signal| {
+            let stated = signal.stated("", &self.fields, &self.options.mapping);
+            stated.or_else(|| known_word(&signal.word))
+        };
+        let signals = cells.signals.iter().filter(|signal| signal.source <= Source::Outcome);
+        let in_result = || cells.get(Role::Result).and_then(outcome_word);
+        let mut meanings = signals.filter_map(meaning);
+        match meanings.next() {
+            Some(Meaning::Return) => meanings.next().or_else(in_result).or(Some(Meaning::Return)),
+            first => first.or_else(in_result),
+        }
+    }
+
+    /// Returns true if the row belongs to an operation, or to an action of the nemesis.
+    fn is_operation(&mut self, cells: &mut Cells, who: &Who, row_type: Option<Meaning>, is_whole: bool) -> bool {
+        let has_ends = row_type.is_some() || is_whole;
+        if cells.get(Role::Function).is_none() {
+            // The type may be the function: {"client": 1, "type": "read", "start": 5, "end": 6}.
+            let is_function = |signal: &Signal| {
+                let is_stated = || {
+                    self.options
+                        .mapping
+                        .get(Section::Functions, &word(&signal.word))
+                        .is_some()
+                };
+                let is_nested = self.fields[signal.field].scope == Scope::Input;
+                signal.source == Source::Type && (is_nested || has_ends && (is_function(&signal.word) || is_stated()))
+            };
+            if let Some(index) = cells.signals.iter().position(is_function) {
+                let signal = cells.signals.remove(index);
+                self.fields.use_as(signal.field, Role::Function);
+                cells.set(Role::Function, signal.field, signal.word);
+            }
+        }
+        let value = cells.get(Role::Value);
+        let has_function = cells.get(Role::Function).is_some() || value.is_some_and(is_transaction);
+        let is_summary = |role| {
+            let is_word = |text: &str| SUMMARIES.contains(&normalized(text).as_str());
+            matches!(cells.get(role), Some(Edn::Text(text)) if is_word(text))
+        };
+        if !has_function && [Role::Client, Role::Key, Role::Index].into_iter().any(is_summary) {
+            return false;
+        }
+        let facts = [has_function, cells.get(Role::Client).is_some(), has_ends];
+        let has_content = *who == Who::Nemesis || has_function || value.is_some() || row_type != Some(Meaning::Info);
+        has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
+    }
+
+    fn skip(&mut self, at: Position, cells: &Cells) -> Result<ParsedRow, RowError> {
+        if let Some(list) = cells.list {
+            let name = &self.fields[list].path;
+            return wrong(
+                at,
+                format!("the operations are nested under {name}: save that list as a separate file and check it"),
+            );
+        }
+        // If no row turns out to be an operation, the error lists the fields of the first one.
+        if self.skipped.is_none() && self.operations == 0 {
+            self.first_unknown = cells.unknown.clone();
+        }
+        self.skipped.get_or_insert((0, at)).0 += 1;
+        Ok(ParsedRow::default())
+    }
+
+    /// Returns the function of a row; `None` if it is a number that the mapping has to name.
+    fn function(&mut self, at: Position, cells: &mut Cells, who: &Who) -> Result<Option<Function>, RowError> {
+        let recorded = match cells.take(Role::Function) {
+            Some(recorded) => recorded,
+            None if cells.get(Role::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
+            // The nemesis may report something without acting.
+            None if *who == Who::Nemesis => Edn::Keyword("nothing".to_owned()),
+            None => return self.reject(at, cells, "the operation has no function"),
+        };
+        let is_input = |id: FieldId| self.fields[id].scope == Scope::Input;
+        let is_key_value = cells.field(Role::Key).is_some_and(is_input)
+            && cells.get(Role::Expected).is_none()
+            && !cells.unknown.iter().any(|(id, _)| is_input(*id));
+        let porcupine_value = match cells.get(Role::Input) {
+            Some(Edn::Text(value)) if is_key_value => Some(value.as_str()),
+            None if is_key_value => Some(""),
+            _ => None,
+        };
+        Ok(self.functions.resolve(at, recorded, porcupine_value, self.options))
+    }
+
+    /// Reads a row that is an invocation or a completion.
+    fn part(
+        &mut self,
+        row: &mut Row,
+        function: &Function,
+        row_type: Meaning,
+        cells: &mut Cells,
+    ) -> Result<(), RowError> {
+        let meaning = match row_type {
+            Meaning::Invoke => row_type,
+            _ => self.outcome(row, function, cells, true),
+        };
+        let is_write = is_write(function.usual);
+        let (value, is_needed) = match row.ending {
+            None => (self.input(row, function, cells)?, needs_input(function.usual)),
+            Some(_) if meaning == Meaning::Absent && !is_write => (None, false),
+            Some(_) if self.options.is_for_model => {
+                (self.recorded_output(function, cells).or_else(|| output(cells)), false)
+            }
+            Some(_) if is_write => (self.input(row, function, cells)?, false),
+            Some(ending) => (output(cells), ending == Ending::Ok),
+        };
+        if is_needed && value.is_none() {
+            self.ask_for_value(row, cells);
+        }
+        row.value = with_whole_steps(value.unwrap_or(Edn::Nil));
+        Ok(())
     }
 
     /// Reads a row with the invocation of an operation, and with its completion if there is one.
-    fn whole(&mut self, mut begin: Row, members: &mut Members, found: Option<Says>) -> Result<Taken, RowError> {
+    fn whole(
+        &mut self,
+        mut begin: Row,
+        function: Function,
+        start: Moment,
+        cells: &mut Cells,
+    ) -> Result<ParsedRow, RowError> {
         let at = begin.at;
-        let ending = match found {
-            Some(Says::Ended(ending)) => ending,
-            _ => self.ending(&mut begin, members, members.end.is_some()),
-        };
-        let mut end = Row {
-            ending: Some(ending),
-            ..begin.clone()
-        };
-        begin.error = None;
-        if gives(&begin.function) {
-            let carried = members.carried(&begin)?;
-            members.has_value(&begin, carried.is_some() || !carries(&begin.function))?;
-            begin.value = carried.unwrap_or(Edn::Nil);
-            end.value = begin.value.clone();
-        } else {
-            let returned = members.returned();
-            members.has_value(&begin, returned.is_some() || ending != Ending::Ok)?;
-            end.value = with_whole_steps(returned.unwrap_or(Edn::Nil));
-            if is_transaction(&end.value) {
-                begin.value = request(&end.value);
-            } else {
-                begin.value = members.carried(&begin)?.unwrap_or(Edn::Nil);
-            }
-        }
+        (begin.function, begin.time_ns) = (function.name.clone(), Some(start.ns));
+        let mut end = begin.clone();
+        let is_unset = |end: &Moment| end.clock == Clock::Bare && (end.ns >= NEVER || end.ns <= 0 && start.ns > 0);
+        let finish = cells.end.filter(|end| !is_unset(end));
+        let meaning = self.outcome(&mut end, &function, cells, finish.is_some());
+        let has_one_value = self.values(&mut begin, &mut end, (&function, meaning), cells)?;
         self.look_at_pair(&end);
-        let Some(begun) = members.begin else {
-            return wrong(at, "the operation has no start time");
-        };
-        begin.time_ns = Some(begun.ns);
-        let end = match (members.end, ending) {
-            (Some(ended), _) if ended.clock == begun.clock && ended.ns < begun.ns => {
+        let end = match (
+            finish.or(cells.end.filter(|end| end.ns > 0 && meaning == Meaning::Ok)),
+            end.ending,
+        ) {
+            (Some(finish), _) if finish.clock == start.clock && finish.ns < start.ns => {
                 return wrong(at, "the operation ends before it starts");
             }
-            (Some(ended), _) => {
-                end.time_ns = Some(ended.ns);
-                Some((end, ended.clock))
+            (Some(finish), _) => {
+                end.time_ns = Some(finish.ns);
+                Some((end, finish.clock))
             }
-            (None, Ending::Ok) => {
+            (None, Some(Ending::Ok)) => {
                 return wrong(
                     at,
                     "the operation succeeded, but has no end time: add an \"end\" field next to \"start\"",
                 );
             }
-            (None, Ending::Fail) => {
-                end.time_ns = begin.time_ns;
-                Some((end, begun.clock))
-            }
-            (None, Ending::Info) => None,
+            (None, Some(Ending::Fail)) => Some((end, start.clock)),
+            (None, _) => None,
         };
-        let begin = (begin, begun.clock);
+        let begin = (begin, start.clock);
         if begin.0.who != Who::Nemesis {
-            return Ok(Taken {
+            return Ok(ParsedRow {
                 rows: [begin].into_iter().chain(end).collect(),
                 is_whole: true,
-                is_final: members.is_final,
+                is_final: cells.is_final,
+                has_one_value,
             });
         }
-        // A fault was active from its beginning to its end.
+        // A fault was active from its start to its end.
         let stop = end.map(|(mut end, clock)| {
             end.function.insert_str(0, "stop-");
             (end, clock)
         });
-        Ok(Taken {
+        Ok(ParsedRow {
             rows: [begin.clone(), begin].into_iter().chain(stop).collect(),
-            ..Taken::default()
+            ..ParsedRow::default()
         })
     }
 
-    /// Returns the ending of an operation that does not give it in a word that [`says`] knows.
-    fn ending(&mut self, row: &mut Row, members: &mut Members, has_end: bool) -> Ending {
-        let said = members.outcome.take().or_else(|| self.outcome_in_result(row, members));
-        match said.filter(|said| !is_success(said)) {
-            Some(said) => {
-                self.doubts.add(row.at, &row.function, &said);
-                if said != Edn::Nil {
-                    row.error.get_or_insert_with(|| shortened(&said));
-                }
-                Ending::Info
-            }
-            None if has_end && row.error.is_none() => Ending::Ok,
-            None => Ending::Info,
+    /// Sets the values of a whole operation. Returns true if it has only one, and it is up to a model whether that is
+    /// the input or the output.
+    fn values(
+        &mut self,
+        begin: &mut Row,
+        end: &mut Row,
+        (function, meaning): (&Function, Meaning),
+        cells: &mut Cells,
+    ) -> Result<bool, RowError> {
+        let (is_write, is_for_model) = (is_write(function.usual), self.options.is_for_model);
+        let recorded = is_for_model.then(|| self.recorded_output(function, cells)).flatten();
+        let has_one_value = is_for_model && recorded.is_none() && cells.get(Role::Input).is_none();
+        let returned = match recorded {
+            _ if has_one_value => cells.get(Role::Value).cloned(),
+            None if !is_write => output(cells),
+            recorded => recorded,
+        };
+        let is_missing = !is_write && returned.is_none() && meaning == Meaning::Ok && !is_for_model;
+        end.value = with_whole_steps(returned.filter(|_| meaning != Meaning::Absent).unwrap_or(Edn::Nil));
+        if is_transaction(&end.value) {
+            begin.value = request(&end.value);
+            return Ok(false);
         }
+        let input = self.input(begin, function, cells)?;
+        let is_pair = matches!(&input, Some(Edn::List(pair)) if pair.len() == 2);
+        if is_missing
+            || input.is_none() && needs_input(function.usual)
+            || function.usual == "cas" && !is_pair && !is_for_model
+        {
+            self.ask_for_value(begin, cells);
+        }
+        begin.value = input.unwrap_or(Edn::Nil);
+        if is_write && !is_for_model {
+            end.value = begin.value.clone();
+        }
+        Ok(has_one_value)
     }
 
-    /// Takes the member `result` if it is the outcome of the operation, and not a value.
-    fn outcome_in_result(&mut self, row: &Row, members: &mut Members) -> Option<Edn> {
-        let result = members.result.as_ref()?;
-        let has_column = members.value.is_some() || members.output.is_some();
+    /// Sets the ending and the error of a completion, and returns the meaning of its signals.
+    fn outcome(&mut self, row: &mut Row, function: &Function, cells: &mut Cells, has_end: bool) -> Meaning {
+        let mapping = &self.options.mapping;
+        let is_stated = |signal: &Signal| signal.stated(&function.name, &self.fields, mapping).is_some();
+        // Jepsen's `:type` is the outcome, whatever the error says.
+        let jepsen_type = cells
+            .signals
+            .first()
+            .filter(|first| self.fields[first.field].is_jepsen && first.source == Source::Type);
+        let jepsen_type = jepsen_type.filter(|_| !cells.signals.iter().any(is_stated));
+        let (meaning, cause) = match jepsen_type.and_then(|signal| outcome_word(&signal.word)) {
+            Some(meaning) => {
+                let error = cells.signals.iter().find(|signal| signal.source == Source::Error);
+                (meaning, error.map(|signal| shortened(&signal.word)))
+            }
+            None => {
+                self.take_result_as_outcome(row.at, function, cells);
+                let outputs = [Role::Value, Role::Output, Role::Result];
+                let has_empty_output = outputs.into_iter().filter_map(|role| cells.get(role)).all(is_zero);
+                let signals = std::mem::take(&mut cells.signals);
+                let mapping = &self.options.mapping;
+                let resolved =
+                    self.outcomes
+                        .resolve(row.at, (function, has_empty_output), signals, &self.fields, mapping);
+                match has_end || resolved.is_explicit {
+                    true => (resolved.meaning, resolved.cause.as_ref().map(shortened)),
+                    false => (Meaning::Info, None),
+                }
+            }
+        };
+        row.error = cause.filter(|_| meaning != Meaning::Absent);
+        row.ending = Some(match meaning {
+            Meaning::Ok | Meaning::Absent => Ending::Ok,
+            Meaning::Fail => Ending::Fail,
+            Meaning::Info | Meaning::Invoke | Meaning::Return => Ending::Info,
+        });
+        meaning
+    }
+
+    /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
+    fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut Cells) {
+        let (Some(field), Some(result)) = (cells.field(Role::Result), cells.get(Role::Result)) else {
+            return;
+        };
+        let is_write = is_write(function.usual);
+        let values = || {
+            [Role::Value, Role::Output]
+                .into_iter()
+                .filter_map(|role| cells.get(role))
+        };
+        let has_column = values().next().is_some();
+        let has_own_value = values().any(|value| *value != Edn::Nil && !is_transaction(value) && value != result);
+        if *result != Edn::Nil && !is_write && has_own_value && !self.options.is_for_model {
+            self.result_as_outcome.get_or_insert(at);
+        }
+        let has_outcome = cells.signals.iter().any(|signal| {
+            signal.source == Source::Outcome || signal.source == Source::Type && outcome_word(&signal.word).is_some()
+        });
+        let signal = Signal {
+            field,
+            source: Source::Outcome,
+            word: result.clone(),
+        };
         let is_outcome = match result {
-            _ if Some(result) == members.value.as_ref() => false,
+            _ if signal
+                .stated(&function.name, &self.fields, &self.options.mapping)
+                .is_some() =>
+            {
+                true
+            }
+            Edn::Bool(_) if self.options.is_for_model && (has_outcome || !is_write) => false,
+            _ if outcome_word(result).is_some() => true,
+            _ if Some(result) == cells.get(Role::Value) => false,
+            Edn::Text(_) if is_not_found(result) && (has_column || !has_outcome) => true,
+            _ if has_outcome => return,
             // The response to a write is not a value of the object, but it may be a number such as a version.
-            Edn::Text(_) if gives(&row.function) => true,
-            Edn::Int(number) if gives(&row.function) => is_error(result) || *number == 0 && row.function == "cas",
-            Edn::Text(_) | Edn::Int(_) if has_column && self.result_is_outcome.is_some() => true,
+            Edn::Text(_) if is_write => true,
+            Edn::Int(number) if is_write => is_error(result) || *number == 0 && function.usual == "cas",
+            Edn::Text(_) | Edn::Int(_) if has_column && self.result_as_outcome.is_some() => true,
             Edn::Text(text) => text.contains(' ') || has_column && is_error(result),
             _ => false,
         };
-        if !is_outcome && has_column && *result != Edn::Nil && !gives(&row.function) && !members.has_own_value() {
-            self.result_is_value.get_or_insert(row.at);
+        if is_outcome {
+            cells.take(Role::Result);
+            cells.signals.push(signal);
+        } else if has_column && *result != Edn::Nil && !is_write && !has_own_value {
+            self.result_as_value.get_or_insert((at, field));
         }
-        members.result.take_if(|_| is_outcome)
     }
 
-    /// Counts a row of an operation, and its unread members.
-    fn count(&mut self, at: Position, taken: &Taken, members: Members) -> Result<(), RowError> {
-        self.operations += 1;
-        let Some((row, _)) = taken.rows.first().filter(|(row, _)| row.who != Who::Nemesis) else {
+    /// Takes the value that the operation sent to the store; `None` if no field has it.
+    fn input(&mut self, row: &Row, function: &Function, cells: &mut Cells) -> Result<Option<Edn>, RowError> {
+        let is_nested = cells
+            .field(Role::Input)
+            .is_some_and(|id| self.fields[id].scope == Scope::Input);
+        // Go writes every field of a struct, including those that a function does not use.
+        let is_unused = |input: &Edn| {
+            let is_unset = !self.options.is_for_model || *input == Edn::Text(String::new());
+            *input == Edn::Nil || is_nested && !is_write(function.usual) && is_unset
+        };
+        let input = cells.take(Role::Input).filter(|input| !is_unused(input));
+        if let ("read" | "get", Some(input), None) = (function.usual, &input, &row.key)
+            && !is_transaction(input)
+            && !self.options.is_for_model
+        {
+            let what = format!(
+                "the read has the argument {}: if that names the object, put it in a \"key\" field",
+                shortened(input)
+            );
+            return self.reject(row.at, cells, &what);
+        }
+        let value = input.or_else(|| cells.take(Role::Value));
+        let value = value.or_else(|| self.gather(cells, Scope::Input));
+        Ok(match cells.take(Role::Expected) {
+            Some(expected) if function.usual == "cas" => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
+            _ => value,
+        })
+    }
+
+    /// Takes the output for a model, if the row has a field for it.
+    fn recorded_output(&mut self, function: &Function, cells: &mut Cells) -> Option<Edn> {
+        let outputs = [Role::Output, Role::Result].map(|role| cells.take(role));
+        let output = outputs.into_iter().flatten().min_by_key(|output| *output == Edn::Nil);
+        match output.or_else(|| self.gather(cells, Scope::Output)) {
+            // The value of a read is its output, even next to an empty column.
+            Some(Edn::Nil) if matches!(function.usual, "read" | "get" | "dequeue") => None,
+            output => output,
+        }
+    }
+
+    /// For a model, takes the unknown fields of a nested input or output as one map.
+    fn gather(&mut self, cells: &mut Cells, scope: Scope) -> Option<Edn> {
+        if !self.options.is_for_model {
+            return None;
+        }
+        let gathered = cells.unknown.extract_if(.., |(id, _)| self.fields[*id].scope == scope);
+        let name = |id: FieldId| Edn::Text(self.fields[id].path.rsplit('.').next().unwrap_or_default().to_owned());
+        let pairs: Vec<(Edn, Edn)> = gathered.map(|(id, value)| (name(id), value)).collect();
+        (!pairs.is_empty()).then_some(Edn::Map(pairs))
+    }
+
+    /// Asks for the role of the unknown fields in a row that lacks a value.
+    fn ask_for_value(&mut self, row: &Row, cells: &Cells) {
+        for (id, _) in cells.unknown.iter().filter(|_| row.who != Who::Nemesis) {
+            let name = &self.fields[*id].path;
+            if self.questions.iter().all(|question| question.name != *name) {
+                self.questions.push(Ambiguity {
+                    at: row.at,
+                    section: Section::Fields,
+                    name: name.clone(),
+                    guess: None,
+                    alternatives: [Role::Value, Role::Expected, Role::Ignore].map(Role::name).to_vec(),
+                    problem: format!("the operation has no value, but has the unknown field {name:?}"),
+                });
+            }
+        }
+    }
+
+    /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
+    fn reject<T>(&mut self, at: Position, cells: &Cells, what: &str) -> Result<T, RowError> {
+        for (id, value) in &cells.unknown {
+            self.fields.ignore(at, *id, value, false);
+        }
+        match self.fields.is_jepsen() && cells.unknown.is_empty() {
+            true => wrong(at, what),
+            false => wrong(at, format!("{what}\n{}", self.interpretation().template())),
+        }
+    }
+
+    /// Records the form of a client's row, and its unknown fields.
+    fn record(&mut self, at: Position, parsed: &ParsedRow, cells: &Cells) -> Result<(), RowError> {
+        let Some((row, _)) = parsed.rows.first().filter(|(row, _)| row.who != Who::Nemesis) else {
             return Ok(());
         };
-        let (same, other) = match taken.is_whole {
-            true => (&mut self.whole, self.part),
-            false => (&mut self.part, self.whole),
+        let (same, other) = match parsed.is_whole {
+            true => (&mut self.first_whole, self.first_part),
+            false => (&mut self.first_part, self.first_whole),
         };
         same.get_or_insert(at);
         if let Some(other) = other {
@@ -314,13 +555,12 @@ impl Taker {
                 ),
             );
         }
-        if taken.rows.iter().any(|(row, _)| row.ending == Some(Ending::Ok)) {
-            self.doubts.succeeded(&row.function);
-        }
-        let begins = row.ending.is_none();
-        self.has_keys = self.has_keys || begins && has_key(row);
-        for (name, value) in &members.unread {
-            self.unread.add(at, name, value, begins);
+        let is_invocation = row.ending.is_none();
+        self.has_keys = self.has_keys || is_invocation && has_key(row);
+        let flags = cells.signals.iter().filter(|signal| signal.source == Source::Flag);
+        let flags = flags.map(|signal| (signal.field, &signal.word));
+        for (id, value) in cells.unknown.iter().map(|(id, value)| (*id, value)).chain(flags) {
+            self.fields.ignore(at, id, value, is_invocation);
         }
         Ok(())
     }
@@ -328,7 +568,7 @@ impl Taker {
     /// Records the value of a whole operation.
     fn look_at_pair(&mut self, row: &Row) {
         match &row.value {
-            _ if row.function == "cas" => {}
+            _ if row.function == "cas" || self.options.is_for_model => {}
             Edn::Nil => {}
             Edn::List(pair) if pair.len() == 2 && row.key.is_none() && !is_transaction(&row.value) => {
                 let first = self.pairs.first.get_or_insert_with(|| pair[0].clone());
@@ -340,23 +580,66 @@ impl Taker {
         }
     }
 
-    /// Returns notes on the rows for the user, one sentence each; `logged` has the number of log lines between them,
-    /// and the position of the first.
-    pub fn finish(self, logged: Option<(usize, Position)>) -> Result<Vec<String>, RowError> {
-        let left_out = match (self.nothing, logged) {
+    /// Returns how the rows so far were read.
+    fn interpretation(&mut self) -> Interpretation {
+        for (id, at, is_known) in self.outcomes.flags() {
+            match is_known {
+                true => self.fields.use_as(id, Role::Flag),
+                false => self.fields.ignore(at, id, &Edn::Nil, false),
+            }
+        }
+        let mut ambiguities = self.questions.clone();
+        if let (Some((at, field)), Some(other)) = (self.result_as_value, self.result_as_outcome) {
+            let name = self.fields[field].path.clone();
+            ambiguities.push(Ambiguity {
+                at,
+                section: Section::Fields,
+                problem: format!(
+                    "{name:?} is ambiguous: it could be the value that this read returned, but on line {} it is the \
+                     outcome",
+                    other.line
+                ),
+                name,
+                guess: None,
+                alternatives: vec![Role::Outcome.name(), Role::Output.name()],
+            });
+        }
+        let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
+        ambiguities.extend(self.fields.possible_keys().filter(is_new));
+        ambiguities.extend(self.functions.ambiguities());
+        ambiguities.extend(self.outcomes.ambiguities(&self.fields));
+        let entries = self.fields.entries().chain(self.functions.entries());
+        Interpretation {
+            entries: entries.chain(self.outcomes.entries(&self.fields)).collect(),
+            ambiguities,
+            is_jepsen: self.fields.is_jepsen(),
+            usual_names: self.functions.usual_names(&self.options.mapping),
+        }
+    }
+
+    /// Returns an error if the rows so far cannot be read without a mapping.
+    pub fn require_answers(&mut self) -> Result<(), RowError> {
+        self.interpretation().require_guesses()
+    }
+
+    /// Returns how the file was read, and notes for the user, one sentence each. `logged` has the number of log lines
+    /// between the rows, and the position of the first.
+    pub fn finish(mut self, logged: Option<(usize, Position)>) -> Result<(Interpretation, Vec<String>), RowError> {
+        self.fields.check_spelling(&self.options.mapping)?;
+        let skipped = match (self.skipped, logged) {
             (Some((rows, first)), Some((lines, other))) => {
                 Some((rows + lines, if first.line < other.line { first } else { other }))
             }
             (one, other) => one.or(other),
         };
-        if let Some((_, first)) = left_out.filter(|_| self.operations == 0) {
-            return wrong(
-                first,
-                "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
-                 \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"",
-            );
+        if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {
+            let mut cells = Cells::default();
+            cells.unknown = std::mem::take(&mut self.first_unknown);
+            let what = "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
+                        \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"";
+            return self.reject(first, &cells, what);
         }
-        let left_out = left_out.map(|(count, first)| match count {
+        let skipped = skipped.map(|(count, first)| match count {
             1 => format!("ignored line {}, which is not an operation", first.line),
             _ => format!(
                 "ignored {count} rows that are not operations, the first on line {}",
@@ -364,18 +647,8 @@ impl Taker {
                 count = grouped(count)
             ),
         });
-        if let (Some(at), Some(other)) = (self.result_is_value, self.result_is_outcome) {
-            return wrong(
-                at,
-                format!(
-                    "\"result\" is ambiguous: it could be the value that this read returned, but on line {} it \
-                     is the outcome; rename it to \"status\" if it is the outcome, or \"output\" if it is the \
-                     value",
-                    other.line
-                ),
-            );
-        }
-        let undecided = self.doubts.finish()?;
+        let interpretation = self.interpretation();
+        interpretation.require_guesses()?;
         if let Some(at) = self.pairs.other.filter(|_| !self.pairs.has_others) {
             return wrong(
                 at,
@@ -383,277 +656,46 @@ impl Taker {
                  a separate \"key\" field",
             );
         }
-        let unread = self.unread.finish(self.has_keys)?;
-        let numbered = self.is_numbered.then(|| porcupine::NUMBERED_NOTE.to_owned());
-        Ok([left_out, undecided, unread, numbered].into_iter().flatten().collect())
+        let notes = skipped
+            .into_iter()
+            .chain(self.fields.note())
+            .chain(interpretation.notes());
+        let notes = notes.collect();
+        Ok((interpretation, notes))
     }
 }
 
-impl Members {
-    fn of(at: Position, pairs: Vec<(Edn, Edn)>, names: &mut Names) -> Result<Self, RowError> {
-        let mut members = Self::default();
-        let mut others = Vec::new();
-        let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
-        for (name, value) in pairs {
-            let (Edn::Keyword(name) | Edn::Text(name)) = name else {
-                continue;
-            };
-            let slot = match name.trim_start_matches(':') {
-                "process" => &mut members.client,
-                "f" => &mut members.function,
-                "value" => &mut members.value,
-                "key" => &mut members.key,
-                "index" => &mut members.index,
-                "node" => &mut members.node,
-                "error" => &mut members.error,
-                "type" => {
-                    members.kinds.push(value);
-                    continue;
-                }
-                "final?" => {
-                    members.is_final = value == Edn::Bool(true);
-                    continue;
-                }
-                "time" => {
-                    members.time = time(at, "time", &value, None)?;
-                    continue;
-                }
-                _ => {
-                    others.push((name, value));
-                    continue;
-                }
-            };
-            *slot = Some(value);
+/// Returns the fields of a row, which is a map, or a vector as in Knossos' first histories.
+fn pairs_of(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
+    match row {
+        Edn::Map(pairs) => Ok(pairs),
+        Edn::List(parts) if parts.len() >= 4 && known_word(&parts[1]).is_some() => {
+            let names = ["process", "type", "f", "value", "error"];
+            let names = names.map(|name| Edn::Keyword(name.to_owned()));
+            Ok(names.into_iter().zip(parts).collect())
         }
-        members.error = members.error.filter(|error| *error != Edn::Nil);
-        if !others.is_empty() {
-            members.fill(at, others, names)?;
-        }
-        if is_json {
-            let (arguments, returned) = (
-                [&mut members.value, &mut members.input],
-                [&mut members.output, &mut members.result],
-            );
-            for slot in arguments
-                .into_iter()
-                .chain(returned)
-                .chain([&mut members.expected, &mut members.key])
-            {
-                *slot = slot.take().map(of_json);
-            }
-        }
-        // Beside the time of the end, a plain time is that of the beginning.
-        if members.begin.is_none() && members.end.is_some() {
-            members.begin = members.time.take();
-        }
-        Ok(members)
-    }
-
-    /// Assigns members with names other than Jepsen's.
-    fn fill(&mut self, at: Position, others: Vec<(String, Edn)>, names: &mut Names) -> Result<(), RowError> {
-        let mut known = Vec::new();
-        for (name, value) in others {
-            match names.of(&name) {
-                _ if matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) => {
-                    self.around = Some(name)
-                }
-                Some(named) => known.push((named, name, value)),
-                None if value == Edn::Nil => {}
-                None => self.unread.push((name, value)),
-            }
-        }
-        known.sort_by_key(|(named, ..)| named.rank);
-        for (named, name, value) in known {
-            let slot = match named.role {
-                Role::Aside => continue,
-                Role::Kind => {
-                    self.kinds.push(value);
-                    continue;
-                }
-                Role::Time | Role::Begin | Role::End => {
-                    self.fill_time(at, named, name, value)?;
-                    continue;
-                }
-                Role::Value => &mut self.value,
-                Role::Input => &mut self.input,
-                Role::Output => &mut self.output,
-                Role::Result => &mut self.result,
-                Role::Outcome => &mut self.outcome,
-                // Null says nothing in these members.
-                _ if value == Edn::Nil => continue,
-                Role::Client => &mut self.client,
-                Role::Function => &mut self.function,
-                Role::Expected => &mut self.expected,
-                Role::Key => &mut self.key,
-                Role::Index => &mut self.index,
-                Role::Node => &mut self.node,
-                Role::Error => &mut self.error,
-            };
-            match slot {
-                None => *slot = Some(value),
-                Some(_) if matches!(named.role, Role::Error | Role::Node) || value == Edn::Nil => {}
-                Some(_) => self.unread.push((name, value)),
-            }
-        }
-        Ok(())
-    }
-
-    /// Assigns a member with the name of a time, which need not be one: `call` may be a function, and `return` a
-    /// result.
-    fn fill_time(&mut self, at: Position, named: Named, name: String, value: Edn) -> Result<(), RowError> {
-        let is_date =
-            matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
-        let moment = match is_date {
-            true => time(at, &name, &value, named.unit_ns)?,
-            false => Moment::of(&value, named.unit_ns),
-        };
-        match (named.role, moment) {
-            (Role::Begin, Some(_)) => self.begin = self.begin.or(moment),
-            (Role::End, Some(_)) => self.end = self.end.or(moment),
-            (_, Some(_)) => self.time = self.time.or(moment),
-            (_, None) if value == Edn::Nil => {}
-            (Role::Begin, None) if self.function.is_none() && is_function(&value) => self.function = Some(value),
-            (Role::End, None) if self.outcome.is_none() && says(&value).is_some() => self.outcome = Some(value),
-            (Role::End, None) if self.output.is_none() => self.output = Some(value),
-            _ => self.unread.push((name, value)),
-        }
-        Ok(())
-    }
-
-    /// Returns true if a member other than `result` has a value that differs from it.
-    fn has_own_value(&self) -> bool {
-        let own = [&self.value, &self.output].into_iter().flatten();
-        own.filter(|value| **value != Edn::Nil && !is_transaction(value))
-            .any(|value| Some(value) != self.result.as_ref())
-    }
-
-    fn who(&self, at: Position) -> Result<Who, RowError> {
-        let Some(client) = &self.client else {
-            return Ok(Who::Nobody);
-        };
-        match Who::of(client) {
-            Some(who) => Ok(who),
-            None => wrong(
-                at,
-                format!("expected a number or a name as :process, found {}", shortened(client)),
+        other => wrong(
+            at,
+            format!(
+                "expected an operation such as {{:process 0, :type :invoke, :f :read, :value nil}}, found {}",
+                shortened(&other)
             ),
-        }
-    }
-
-    /// Returns whether the operation begins or ended here, if a known word says so. Members with unknown words stay.
-    fn says(&mut self) -> Option<Says> {
-        let mut found = None;
-        let mut take = |said: &Edn| {
-            let says = says(said);
-            if matches!(found, None | Some(Says::Ends)) {
-                found = says.or(found);
-            }
-            says.is_none()
-        };
-        self.kinds.retain(&mut take);
-        self.outcome = self.outcome.take().filter(&mut take);
-        let is_ending = |said: &Edn| matches!(says(said), Some(Says::Ended(_)));
-        self.result = self.result.take().filter(|result| !is_ending(result) || take(result));
-        found
-    }
-
-    /// Returns true if the row belongs to an operation, or to an action of the nemesis.
-    fn is_operation(&mut self, who: &Who, found: Option<Says>, is_whole: bool) -> bool {
-        let has_ends = found.is_some() || is_whole;
-        // `type` may be the function if there is no other: {"client": 1, "type": "read", "start": 5, "end": 6}.
-        if self.function.is_none() && has_ends && self.kinds.first().is_some_and(is_function) {
-            self.function = Some(self.kinds.remove(0));
-        }
-        let has_function = self.function.is_some() || self.value.as_ref().is_some_and(is_transaction);
-        let said = [has_function, self.client.is_some(), has_ends];
-        let tells =
-            *who == Who::Nemesis || has_function || self.value.is_some() || found != Some(Says::Ended(Ending::Info));
-        tells && said.into_iter().filter(|is| *is).count() >= SAID_MIN
-    }
-
-    fn function(&mut self, at: Position, who: &Who) -> Result<String, RowError> {
-        match self.function.take() {
-            Some(Edn::Keyword(name) | Edn::Other(name)) => Ok(name),
-            Some(Edn::Text(name)) => Ok(match name.strip_prefix(':') {
-                Some(name) => name.to_owned(),
-                None => usual(name),
-            }),
-            None if self.value.as_ref().is_some_and(is_transaction) => Ok("txn".to_owned()),
-            // The nemesis may report something without acting.
-            None | Some(Edn::Nil) if *who == Who::Nemesis => Ok("nothing".to_owned()),
-            found => {
-                let found = found.as_ref().map_or_else(|| "none".to_owned(), shortened);
-                wrong(at, format!("expected a keyword as :f, found {found}"))
-            }
-        }
-    }
-
-    /// Returns the value that the operation carried to the store; `None` if no member has it.
-    fn carried(&mut self, row: &Row) -> Result<Option<Edn>, RowError> {
-        let input = self.input.take().filter(|input| *input != Edn::Nil);
-        if let ("read" | "get", Some(input), None) = (row.function.as_str(), &input, &row.key)
-            && !is_transaction(input)
-        {
-            return wrong(
-                row.at,
-                format!(
-                    "the read has the argument {}: if that names the object, put it in a \"key\" field",
-                    shortened(input)
-                ),
-            );
-        }
-        let value = input.or_else(|| self.value.take());
-        Ok(match self.expected.take() {
-            Some(expected) if row.function == "cas" => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
-            _ => value,
-        })
-    }
-
-    /// Returns the result; `None` if no member has it.
-    fn returned(&mut self) -> Option<Edn> {
-        let value = self.value.take();
-        if value.as_ref().is_some_and(|value| *value != Edn::Nil) {
-            return value;
-        }
-        self.output.take().or_else(|| self.result.take()).or(value)
-    }
-
-    /// Returns an error if a row has no value, but an unknown member that may be it.
-    fn has_value(&self, row: &Row, has_value: bool) -> Result<(), RowError> {
-        match self.unread.first() {
-            Some((name, _)) if !has_value && row.who != Who::Nemesis => wrong(
-                row.at,
-                format!(
-                    "the operation has no value, but has the unknown field {name:?}: rename it to \"value\" if \
-                     it is the value, or remove it"
-                ),
-            ),
-            _ => Ok(()),
-        }
+        ),
     }
 }
 
-/// Returns the usual name of a function that is given as a string.
-pub(super) fn usual(function: String) -> String {
-    let plain = function.trim().to_ascii_lowercase().replace(['_', ' '], "-");
-    let name = match plain.as_str() {
-        "compare-and-set" | "compare-and-swap" | "compareandset" | "compareandswap" => "cas",
-        "set" => "put",
-        "del" => "delete",
-        known if is_known(known) => known,
-        _ => return function,
-    };
-    name.to_owned()
+/// Returns the meaning of a known word, if it is an outcome.
+fn outcome_word(word: &Edn) -> Option<Meaning> {
+    known_word(word).filter(|meaning| !matches!(meaning, Meaning::Invoke | Meaning::Return))
 }
 
-/// Returns true if a string is the name of a function.
-fn is_function(value: &Edn) -> bool {
-    matches!(value, Edn::Text(name) if is_known(&usual(name.clone())))
-}
-
-/// Returns true if a specification has the function.
-fn is_known(function: &str) -> bool {
-    gives(function) || matches!(function, "read" | "get" | "dequeue" | "drain" | "generate" | "txn")
+/// Takes the value that a read returned; `None` if no field has it.
+fn output(cells: &mut Cells) -> Option<Edn> {
+    let value = cells.take(Role::Value);
+    if value.as_ref().is_some_and(|value| *value != Edn::Nil) {
+        return value;
+    }
+    cells.take(Role::Output).or_else(|| cells.take(Role::Result)).or(value)
 }
 
 fn whole_number(value: &Edn) -> Option<i64> {

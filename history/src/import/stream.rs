@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, Read};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::encoded::{EncodedEvents, Encoder};
-use super::reading::Remarks;
-use super::{Format, Guess, HEAD_BYTES, ImportError, each_event, etcd, recognise, text};
+use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
+use super::reading::Metadata;
+use super::{
+    Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, each_event, etcd, text,
+};
 use crate::event::Event;
 use crate::id::ProcessId;
 use crate::jsonl::Header;
 use crate::record::Record as _;
+use crate::text::{grouped, plural};
 use crate::view::EventView;
 use crate::{binary, jsonl};
 
@@ -20,7 +23,7 @@ use crate::{binary, jsonl};
 pub struct Stream {
     format: Format,
     guess: Guess,
-    remarks: Remarks,
+    metadata: Metadata,
     events: Events,
     /// Path and events of a foreign history.
     encoded: Option<(PathBuf, EncodedEvents)>,
@@ -40,27 +43,36 @@ impl Stream {
 
     /// Reads from `source`, which may still be written to; `path` is for messages.
     pub fn new(path: &Path, source: impl Read + Send + 'static) -> Result<Self, ImportError> {
-        let (format, whole) = opened(path, source)?;
+        Self::with_options(path, source, &ReadOptions::default())
+    }
+
+    /// Like [`new`](Self::new), with options for the history of another tool.
+    pub fn with_options(
+        path: &Path,
+        source: impl Read + Send + 'static,
+        options: &ReadOptions,
+    ) -> Result<Self, ImportError> {
+        let (format, whole) = opened(path, source, &options.mapping)?;
         let events = match format {
             Format::JsonLines => Events::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
                 return Self::encode(path, format, |encoder| {
                     etcd::read(path, whole, &mut |event| encoder.put(&event))?;
-                    Ok(Remarks::default())
+                    Ok(Metadata::default())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
                 return Self::encode(path, format, |encoder| {
-                    let remarks = each_event(format, whole, &mut |event, _| encoder.put(&event));
-                    remarks.map_err(|wrong| wrong.at(path))
+                    let metadata = each_event(format, whole, options, &mut |event, at| encoder.put_at(&event, at));
+                    metadata.map_err(|wrong| wrong.at(path))
                 });
             }
         };
         Ok(Self {
             format,
             guess: Guess::Ask(Vec::new()),
-            remarks: Remarks::default(),
+            metadata: Metadata::default(),
             events,
             encoded: None,
         })
@@ -70,7 +82,7 @@ impl Stream {
     pub fn of_reports(folder: &Path) -> Result<Self, ImportError> {
         Self::encode(folder, Format::Etcd, |encoder| {
             etcd::each_of_reports(folder, &mut |event| encoder.put(&event))?;
-            Ok(Remarks::default())
+            Ok(Metadata::default())
         })
     }
 
@@ -78,14 +90,14 @@ impl Stream {
     fn encode(
         path: &Path,
         format: Format,
-        read: impl FnOnce(&mut Encoder) -> Result<Remarks, ImportError>,
+        read: impl FnOnce(&mut Encoder) -> Result<Metadata, ImportError>,
     ) -> Result<Self, ImportError> {
         let failed = |source| ImportError::io(path, source);
         let mut encoder = Encoder::new().map_err(failed)?;
-        let mut remarks = read(&mut encoder)?;
+        let mut metadata = read(&mut encoder)?;
         let (encoded, shape) = encoder.finish().map_err(failed)?;
         let eventual = shape.eventual();
-        remarks.notes.extend(eventual.map(|(name, strict)| {
+        metadata.notes.extend(eventual.map(|(name, strict)| {
             format!(
                 "it has :final? reads, so it is checked as an eventually consistent {name}; to check \
                  linearizability, use --spec {strict}"
@@ -95,10 +107,10 @@ impl Stream {
             format,
             guess: match format {
                 Format::Etcd => Guess::Certain("etcd-kv"),
-                _ if remarks.is_sessions => Guess::Certain("rw-register"),
+                _ if metadata.is_sessions => Guess::Certain("rw-register"),
                 _ => eventual.map_or_else(|| shape.guess(), |(name, _)| Guess::Certain(name)),
             },
-            remarks,
+            metadata,
             events: Events::Binary(Box::new(encoded.reader(path)?)),
             encoded: Some((path.to_owned(), encoded)),
         })
@@ -111,7 +123,7 @@ impl Stream {
         Some(Self {
             format: self.format,
             guess: self.guess.clone(),
-            remarks: self.remarks.clone(),
+            metadata: self.metadata.clone(),
             events: Events::Binary(Box::new(encoded.reader(path).ok()?)),
             encoded: self.encoded.clone(),
         })
@@ -139,19 +151,56 @@ impl Stream {
 
     /// Returns notes for the user on how a foreign history was read, one sentence each.
     pub fn notes(&self) -> &[String] {
-        &self.remarks.notes
+        &self.metadata.notes
+    }
+
+    /// Returns how the fields and words of the file were read; `None` if they have a fixed meaning in its format.
+    pub fn interpretation(&self) -> Option<&Interpretation> {
+        self.metadata.interpretation.as_ref()
+    }
+
+    /// Returns a few lines that say how the file was read. Tribunal's and Jepsen's formats usually need none.
+    pub fn summary(&self) -> Vec<String> {
+        let Some((_, encoded)) = &self.encoded else {
+            return Vec::new();
+        };
+        let mut lines = self.interpretation().map(Interpretation::summary).unwrap_or_default();
+        let source = match self.format {
+            Format::Etcd => "etcd's robustness report",
+            _ if self.metadata.is_sessions => "sessions of transactions",
+            _ if lines.is_empty() => return lines,
+            Format::Table => "a table",
+            Format::Json => "JSON",
+            _ => "EDN",
+        };
+        let OutcomeCounts { all, ok, failed } = encoded.outcomes;
+        let [ok, failed, indeterminate] = [ok, failed, all - ok - failed].map(grouped);
+        let all = plural(all, "operation");
+        lines.insert(
+            0,
+            format!("read as {source}, with {all}: {ok} succeeded, {failed} failed, {indeterminate} indeterminate"),
+        );
+        lines
+    }
+
+    /// Returns the position of each event's row, in a history from another tool.
+    pub fn positions(&self) -> EventPositions {
+        let encoded = self.encoded.as_ref();
+        encoded
+            .map(|(_, encoded)| encoded.positions.clone())
+            .unwrap_or_default()
     }
 
     /// Returns false if the file only records the order within each session, so that the order of events from different
     /// processes means nothing.
     pub fn has_real_time(&self) -> bool {
-        !self.remarks.is_sessions
+        !self.metadata.is_sessions
     }
 
     /// Returns the processes that are not in the file, each with the client of the file that it stands for. A client
     /// continues as a new process after an indeterminate operation, and when two of its operations overlap.
     pub fn origins(&self) -> BTreeMap<ProcessId, ProcessId> {
-        let origins = self.remarks.origins.iter();
+        let origins = self.metadata.origins.iter();
         origins.map(|(new, own)| (ProcessId(*new), ProcessId(*own))).collect()
     }
 
@@ -212,10 +261,11 @@ impl Iterator for Stream {
 pub(super) fn opened(
     path: &Path,
     source: impl Read + Send + 'static,
-) -> Result<(Format, impl BufRead + Send + 'static), ImportError> {
+    mapping: &Mapping,
+) -> Result<(Format, text::Source), ImportError> {
     let mut source = text::open(path, source)?;
     let head = head(&mut source).map_err(|source| ImportError::io(path, source))?;
-    let format = recognise(&head).ok_or_else(|| {
+    let format = detect_format(&head, mapping).ok_or_else(|| {
         let path = path.to_owned();
         match head.trim_ascii() {
             [] => ImportError::Unreadable {

@@ -16,23 +16,25 @@ use std::io::{self, BufRead, Read as _};
 use csv::{ByteRecord, ReaderBuilder, Trim};
 
 use super::edn::{Edn, EdnError, Position, Reader};
+use super::interpretation::Interpretation;
 use super::jepsen::RowsError;
-use super::members::{Role, named};
+use super::mapping::{Mapping, ReadOptions};
 use super::reading::RowError;
-use super::row::{Taken, Taker};
+use super::row::{ParsedRow, RowParser};
 use super::text::not_utf8;
+use super::vocabulary::{Role, meaning_of};
 use super::{HEAD_BYTES, is_comment};
 
 /// Separators of cells.
 const DIVIDERS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Returns true if a line is the header of a table of operations.
-pub(super) fn is_header(line: &str) -> bool {
-    divider(line).is_some()
+pub(super) fn is_header(line: &str, mapping: &Mapping) -> bool {
+    divider(line, mapping).is_some()
 }
 
 /// Returns the separator of a line's cells, if it is a header.
-fn divider(line: &str) -> Option<u8> {
+fn divider(line: &str, mapping: &Mapping) -> Option<u8> {
     // Rows of data have names and commas, too.
     if line.starts_with(['{', '[', '(']) {
         return None;
@@ -40,11 +42,11 @@ fn divider(line: &str) -> Option<u8> {
     let has = |divider: &char| {
         let roles: Vec<Role> = line
             .split(*divider)
-            .filter_map(|name| named(name).map(|named| named.role))
+            .filter_map(|name| role(column_name(name), mapping))
             .collect();
-        let asks = roles.contains(&Role::Function);
-        let is_timed = roles.contains(&Role::Begin) || roles.contains(&Role::Kind) || roles.contains(&Role::End);
-        asks && roles.len() > 2 && (is_timed || roles.contains(&Role::Client))
+        let has_function = roles.contains(&Role::Function);
+        let is_timed = roles.contains(&Role::Start) || roles.contains(&Role::Type) || roles.contains(&Role::End);
+        has_function && roles.len() > 2 && (is_timed || roles.contains(&Role::Client))
     };
     DIVIDERS
         .iter()
@@ -52,11 +54,24 @@ fn divider(line: &str) -> Option<u8> {
         .map(|divider| *divider as u8)
 }
 
-/// Passes on each row, and returns notes for the user.
-pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Taken)) -> Result<Vec<String>, RowsError> {
-    let mut taker = Taker::default();
-    let Some(Header { names, divider, line }) = Header::read(&mut source).map_err(EdnError::from)? else {
-        return Ok(taker.finish(None)?);
+fn column_name(cell: &str) -> &str {
+    cell.trim().trim_matches('"').trim()
+}
+
+fn role(name: &str, mapping: &Mapping) -> Option<Role> {
+    mapping.role(name).or_else(|| Some(meaning_of(name)?.role))
+}
+
+/// Passes on each row. Returns how the rows were read, and notes for the user.
+pub(super) fn each_row(
+    mut source: impl BufRead,
+    options: &ReadOptions,
+    mut each: impl FnMut(ParsedRow),
+) -> Result<(Interpretation, Vec<String>), RowsError> {
+    let mut parser = RowParser::new(options);
+    let Some(Header { names, divider, line }) = Header::read(&mut source, &options.mapping).map_err(EdnError::from)?
+    else {
+        return Ok(parser.finish(None)?);
     };
     let mut reader = ReaderBuilder::new()
         .delimiter(divider)
@@ -64,6 +79,9 @@ pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Taken)) ->
         .flexible(true)
         .trim(Trim::All)
         .from_reader(source);
+    // If semicolons separate cells, a comma in a time is a decimal point.
+    let is_time = |name: &String| matches!(role(name, &options.mapping), Some(Role::Time | Role::Start | Role::End));
+    let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
     let mut logged: Option<(usize, Position)> = None;
     let mut record = ByteRecord::new();
     while reader
@@ -98,12 +116,19 @@ pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Taken)) ->
             return Err(RowError { at, what }.into());
         }
         let name = |name: &String| Edn::Text(name.clone());
-        let has_comma = divider == b';';
-        let pairs = names.iter().zip(&cells).filter(|(name, _)| !name.is_empty());
-        let row = Edn::Map(pairs.map(|(of, text)| (name(of), cell(of, text, has_comma))).collect());
-        each(taker.take(at, row)?);
+        let columns = names
+            .iter()
+            .zip(&has_decimal_comma)
+            .zip(&cells)
+            .filter(|((name, _), _)| !name.is_empty());
+        let row = Edn::Map(
+            columns
+                .map(|((of, has_comma), text)| (name(of), cell(text, *has_comma)))
+                .collect(),
+        );
+        each(parser.parse(at, row)?);
     }
-    Ok(taker.finish(logged)?)
+    Ok(parser.finish(logged)?)
 }
 
 /// The header of a table.
@@ -116,7 +141,7 @@ struct Header {
 
 impl Header {
     /// Reads up to the end of the header; `None` if there is none.
-    fn read(source: &mut impl BufRead) -> io::Result<Option<Self>> {
+    fn read(source: &mut impl BufRead, mapping: &Mapping) -> io::Result<Option<Self>> {
         let mut bytes = Vec::new();
         for line in 1.. {
             bytes.clear();
@@ -124,12 +149,10 @@ impl Header {
                 break;
             }
             let text = String::from_utf8_lossy(&bytes);
-            if let Some(divider) = divider(&text) {
+            if let Some(divider) = divider(&text, mapping) {
                 let names = text.trim_start_matches('\u{feff}').split(char::from(divider));
                 return Ok(Some(Self {
-                    names: names
-                        .map(|name| name.trim().trim_matches('"').trim().to_owned())
-                        .collect(),
+                    names: names.map(|name| column_name(name).to_owned()).collect(),
                     divider,
                     line,
                 }));
@@ -140,7 +163,7 @@ impl Header {
 }
 
 /// Reads a cell. A number must be in its usual form, so that `007` is not `7`.
-fn cell(name: &str, text: &str, has_comma: bool) -> Edn {
+fn cell(text: &str, has_decimal_comma: bool) -> Edn {
     match text {
         "" | "nil" | "null" | "NULL" | "None" => return Edn::Nil,
         "true" | "TRUE" | "True" => return Edn::Bool(true),
@@ -162,9 +185,7 @@ fn cell(name: &str, text: &str, has_comma: bool) -> Edn {
             return form;
         }
     }
-    // If semicolons separate cells, a comma is a decimal point.
-    let is_time = || named(name).is_some_and(|named| matches!(named.role, Role::Time | Role::Begin | Role::End));
-    if has_comma && text.contains(',') && is_time() {
+    if has_decimal_comma {
         return Edn::Text(text.replace(',', "."));
     }
     Edn::Text(text.to_owned())

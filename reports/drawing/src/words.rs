@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use tribunal_history::report::{FaultSummary, RunOutcome};
-use tribunal_history::time::events_between;
+use tribunal_history::time::distance;
 use tribunal_history::{Ending, Fault, NodeId, Outcome, Property, PropertyClass, Report, Select, Value};
 
 pub use tribunal_history::time::moment;
@@ -34,10 +34,7 @@ pub fn is_hidden(c: char) -> bool {
 
 /// Returns the time between two moments, or the number of events if the history has no times.
 pub fn length(from_ns: u64, to_ns: u64) -> String {
-    match events_between(from_ns, to_ns) {
-        Some(events) => plural(events, "event"),
-        None => duration(to_ns.saturating_sub(from_ns)),
-    }
+    distance(from_ns, to_ns).unwrap_or_else(|| duration(to_ns.saturating_sub(from_ns)))
 }
 
 /// Formats a duration in nanoseconds: `350 µs`, `2.4 ms`, `213 ms`, `5 min 3 s`.

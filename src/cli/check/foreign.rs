@@ -1,12 +1,15 @@
-//! What a history from another tool leaves open: its model, the meaning of its values, and the numbers of its clients.
+//! What a history from another tool leaves open: its model, the meaning of its values, and the numbers of its clients
+//! and lines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::bail;
-use tribunal_checker::{Consistency, ConsistencyModel, Judgement, Options};
-use tribunal_history::import::Stream;
-use tribunal_history::{Event, Outcome, ProcessId};
+use anyhow::{anyhow, bail};
+use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, Options};
+use tribunal_history::import::{self, EventPositions, Stream};
+use tribunal_history::text::listed;
+use tribunal_history::time::moment;
+use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq};
 
 /// Returns the model to check against; `None` for the default of the specification.
 pub fn model(
@@ -17,7 +20,16 @@ pub fn model(
     const STRONGEST: Consistency = Consistency::StrongSessionSerializable;
     match requested {
         _ if stream.has_real_time() => Ok(requested),
-        Some(model) if STRONGEST.implies(model.nearest()) => Ok(requested),
+        Some(model) if STRONGEST.implies(model.nearest()) => {
+            if let Some(with_sessions) = ConsistencyModel::named(&format!("strong-session-{model}")) {
+                status!(
+                    "{}: {model} ignores the order within a session, unlike the level of that name in Plume and \
+                     dbcop; to include it, use --consistency {with_sessions}",
+                    history.display()
+                );
+            }
+            Ok(requested)
+        }
         Some(model) => bail!(
             "{}: the history has no timestamps, so it cannot be checked against {model}; use --consistency \
              {STRONGEST} or a weaker model",
@@ -54,15 +66,63 @@ pub fn require_one_lock(
     Ok(())
 }
 
-/// Names the clients in the findings as the file does. `origins` are those of [`Stream::origins`].
-pub fn name_clients(judgement: &mut Judgement, origins: &BTreeMap<ProcessId, ProcessId>) {
-    for finding in judgement.findings.iter_mut().filter(|_| !origins.is_empty()) {
-        for operation in &mut finding.operations {
-            operation.process = *origins.get(&operation.process).unwrap_or(&operation.process);
+/// Most lines that a finding lists.
+const LINES_MAX: usize = 12;
+
+/// The file that events came from, for messages in its own terms.
+pub struct Origin<'a> {
+    history: &'a Path,
+    positions: EventPositions,
+    /// See [`Stream::origins`].
+    clients: BTreeMap<ProcessId, ProcessId>,
+}
+
+impl<'a> Origin<'a> {
+    pub fn of(stream: &Stream, history: &'a Path) -> Self {
+        let (positions, clients) = (stream.positions(), stream.origins());
+        Self {
+            history,
+            positions,
+            clients,
         }
-        finding.sentence = renumbered(&finding.sentence, origins);
     }
-    judgement.detail = renumbered(&judgement.detail, origins);
+
+    /// Adds the file and the position to an error. `inserted` is the number of events that were put before the file's.
+    pub fn locate(&self, error: JudgeError, inserted: u64) -> anyhow::Error {
+        let seq = error.event().and_then(|seq| seq.0.checked_sub(inserted)).map(Seq);
+        let position = seq.and_then(|seq| {
+            let of_row = self.positions.iter().find(|(other, _)| *other == seq);
+            of_row.map(|(_, at)| at).or_else(|| import::position(self.history, seq))
+        });
+        let position = position.map_or_else(String::new, |position| format!(":{position}"));
+        anyhow!(error).context(format!("{}{position}: cannot be checked", self.history.display()))
+    }
+
+    /// Names the clients in the findings as the file does, and adds the lines of their operations.
+    pub fn annotate(&self, judgement: &mut Judgement, inserted: u64) {
+        for finding in &mut judgement.findings {
+            for operation in &mut finding.operations {
+                operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);
+            }
+            finding.sentence = renumbered(&finding.sentence, &self.clients);
+            if let Some(lines) = self.lines(finding, inserted) {
+                finding.context = format!("{} {lines}", finding.context).trim_start().to_owned();
+            }
+        }
+        judgement.detail = renumbered(&judgement.detail, &self.clients);
+    }
+
+    /// Returns a sentence with the lines on which a finding's operations start, unless it would add nothing.
+    fn lines(&self, finding: &Finding, inserted: u64) -> Option<String> {
+        let operations = finding.operations.iter();
+        let starts: BTreeSet<u64> = operations
+            .filter_map(|one| one.invoked.0.checked_sub(inserted))
+            .collect();
+        let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
+        let lines: BTreeSet<usize> = rows.map(|(_, at)| at.line).collect();
+        let is_needed = !moment(finding.time_ns).starts_with("line") && (2..=LINES_MAX).contains(&lines.len());
+        is_needed.then(|| format!("The operations start on lines {} of the file.", listed(lines)))
+    }
 }
 
 fn renumbered(text: &str, origins: &BTreeMap<ProcessId, ProcessId>) -> String {

@@ -1,19 +1,25 @@
 //! `tribunal check --model`: checks a history against a model that is a program.
 
+use std::iter;
 use std::path::Path;
 
-use anyhow::anyhow;
+use tribunal_history::import::{Interpretation, ReadOptions, Stream};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Event, import};
-use tribunal_runner::ExternalModel;
+use tribunal_history::{Event, Outcome};
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::run_dir::{self, STAMP};
+use tribunal_runner::{ExternalModel, ModelResult};
 
-use super::{CheckArgs, Turn, locate, open, say_if_truncated, watch};
+use super::foreign::Origin;
+use super::mapping::Reading;
+use super::{CheckArgs, Turn, locate, open_quietly, say_how_read, say_if_truncated, watch};
 use crate::cli::exit::{Fatal, usage};
 use crate::cli::limits::Limits;
 use crate::cli::results;
+
+/// Most other readings of a file that are offered to a model.
+const ATTEMPTS_MAX: usize = 12;
 
 pub(super) fn check(
     args: &CheckArgs,
@@ -26,20 +32,19 @@ pub(super) fn check(
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
     let watched = watch(limits, &history, String::new(), policy, turn);
-    let events = read(&history).map_err(usage)?;
+    let first = Loaded::read(&history, args.read_options()).map_err(usage)?;
     // The model enforces the time limit, and reports whether it was slow or hung.
     watched.is_judged();
-    let options = tribunal_checker::Options {
-        time: Some(limits.time_left()),
-        memory_bytes: limits.memory_left(),
-        steps: args.check_steps,
-        ..Default::default()
+    let checker = ModelChecker {
+        args,
+        model,
+        history: &history,
+        limits,
     };
-    let result = model.judge(&events, &options, !args.no_sensitivity).map_err(|error| {
-        let position = error.event().and_then(|seq| import::position(&history, seq));
-        let position = position.map_or_else(String::new, |position| format!(":{position}"));
-        usage(anyhow!(error).context(format!("{}{position}: cannot be checked", history.display())))
-    })?;
+    let (loaded, mut result) = checker.settle(first).map_err(usage)?;
+    say_how_read(&loaded.stream, &history);
+    checker.require_certain(&loaded, &result).map_err(usage)?;
+    Origin::of(&loaded.stream, &history).annotate(&mut result.judgement, 0);
     let source = Source {
         history: &history,
         specification: args.model.as_deref().unwrap_or_default(),
@@ -48,22 +53,126 @@ pub(super) fn check(
         sensitivity: None,
         stamp: &jiff::Timestamp::now().strftime(STAMP).to_string(),
     };
-    let (report, dir) = again::write_for_model(&args.runs_dir, &source, &events, result, policy)?;
+    let (report, dir) = again::write_for_model(&args.runs_dir, &source, &loaded.events, result, policy)?;
     drop(watched);
     results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
-fn read(history: &Path) -> anyhow::Result<Vec<Event>> {
-    let mut stream = open(history)?;
-    for note in stream.notes() {
-        status!("{}: {note}", history.display());
+/// A history under one reading of its file.
+struct Loaded {
+    options: ReadOptions,
+    stream: Stream,
+    events: Vec<Event>,
+}
+
+impl Loaded {
+    fn read(history: &Path, options: ReadOptions) -> anyhow::Result<Self> {
+        let mut stream = open_quietly(history, &options)?;
+        let events = stream.read_all()?;
+        say_if_truncated(&stream, history);
+        Ok(Self {
+            options,
+            stream,
+            events,
+        })
     }
-    let mut events = Vec::new();
-    while let Some(event) = stream.next_event()? {
-        events.push(event);
+
+    fn reading<'a>(&'a self, history: &'a Path) -> Option<Reading<'a>> {
+        let (options, interpretation) = (&self.options, self.stream.interpretation()?);
+        Some(Reading {
+            history,
+            options,
+            interpretation,
+        })
     }
-    events.sort_by_key(Event::seq);
-    say_if_truncated(&stream, history);
-    Ok(events)
+}
+
+struct ModelChecker<'a> {
+    args: &'a CheckArgs,
+    model: &'a ExternalModel,
+    history: &'a Path,
+    limits: Limits,
+}
+
+impl ModelChecker<'_> {
+    fn options(&self) -> tribunal_checker::Options {
+        tribunal_checker::Options {
+            time: Some(self.limits.time_left()),
+            memory_bytes: self.limits.memory_left(),
+            steps: self.args.check_steps,
+            ..Default::default()
+        }
+    }
+
+    fn check(&self, loaded: &Loaded) -> anyhow::Result<ModelResult> {
+        let result = self
+            .model
+            .judge(&loaded.events, &self.options(), !self.args.no_sensitivity);
+        result.map_err(|error| Origin::of(&loaded.stream, self.history).locate(error, 0))
+    }
+
+    /// Checks the history, and lets the model settle what its functions are called and which values they have. Only
+    /// the model knows that: under a wrong reading, it crashes or rejects the history.
+    fn settle(&self, mut loaded: Loaded) -> anyhow::Result<(Loaded, ModelResult)> {
+        let mut result = self.check(&loaded)?;
+        let mut attempts = 0..ATTEMPTS_MAX;
+        'improved: while matches!(result.judgement.outcome, Outcome::Error | Outcome::Fail) && self.history.is_file() {
+            let has_crashed = result.judgement.outcome == Outcome::Error;
+            for (options, _) in other_readings(&loaded, self.history, has_crashed)
+                .into_iter()
+                .zip(&mut attempts)
+            {
+                let other = Loaded::read(self.history, options)?;
+                let other_result = self.check(&other)?;
+                let outcome = other_result.judgement.outcome;
+                if outcome == Outcome::Pass || has_crashed && outcome == Outcome::Fail {
+                    (loaded, result) = (other, other_result);
+                    continue 'improved;
+                }
+            }
+            break;
+        }
+        Ok((loaded, result))
+    }
+
+    /// Returns an error if the result may be due to a wrong guess about the file.
+    fn require_certain(&self, loaded: &Loaded, result: &ModelResult) -> anyhow::Result<()> {
+        let Some(reading) = loaded.reading(self.history) else {
+            return Ok(());
+        };
+        // The model may have crashed because an argument was taken for a result.
+        let mut ambiguities = reading.interpretation.ambiguities().iter();
+        if result.judgement.outcome == Outcome::Error
+            && let Some(ambiguity) = ambiguities.find(|one| one.is_about_values() && one.guess() == "output")
+        {
+            let reason = format!("Taking it for the output failed: {}", result.judgement.detail);
+            return Err(reading.reject(ambiguity, reason.trim_end().trim_end_matches('.')));
+        }
+        reading.require_certain(result.judgement.outcome, |mut stream| {
+            let result = self.model.judge(&stream.read_all().ok()?, &self.options(), false);
+            Some(result.ok()?.judgement.outcome)
+        })
+    }
+}
+
+/// Returns the options for each other way to present the operations to a model.
+fn other_readings(loaded: &Loaded, history: &Path, has_crashed: bool) -> Vec<ReadOptions> {
+    let Some(reading) = loaded.reading(history) else {
+        return Vec::new();
+    };
+    let interpretation: &Interpretation = reading.interpretation;
+    let renamed = iter::once(interpretation.usual_names().clone()).filter(|names| has_crashed && !names.is_empty());
+    let ambiguities = interpretation.ambiguities().iter().filter(|one| one.is_about_values());
+    let values: Vec<_> = ambiguities
+        .flat_map(|one| one.alternatives(true))
+        .map(|(_, entry)| entry)
+        .collect();
+    let all_values = values.iter().cloned().reduce(|mut all, entry| {
+        all.extend(&entry);
+        all
+    });
+    let all_values = all_values.filter(|_| values.len() > 1);
+    let mappings = renamed.chain(values).chain(all_values);
+    mappings.map(|entries| reading.options_with(&entries)).collect()
 }

@@ -23,8 +23,8 @@ use crate::value::Value;
 
 /// Evidence in an excerpt for the state before it.
 #[derive(Debug, Default)]
-pub(super) struct Earlier {
-    objects: BTreeMap<Object, Seen>,
+pub(super) struct PriorState {
+    objects: BTreeMap<Object, ObjectValues>,
     open: BTreeMap<ProcessId, Invocation>,
     /// The locks that are held, with their holders.
     held: BTreeSet<(ProcessId, Object)>,
@@ -42,7 +42,7 @@ type Object = (Option<Value>, bool);
 
 /// The values that were written to an object, and those that were seen in it.
 #[derive(Debug, Default)]
-struct Seen {
+struct ObjectValues {
     /// Start of the first write of each value.
     written: BTreeMap<Value, Seq>,
     /// End of the first write that ended ok.
@@ -54,7 +54,7 @@ struct Seen {
     is_held: bool,
 }
 
-impl Seen {
+impl ObjectValues {
     fn write(&mut self, value: &Value, begun: Seq) {
         self.written.entry(value.clone()).or_insert(begun);
     }
@@ -108,7 +108,7 @@ fn is_read(step: &Value) -> bool {
     matches!(step.as_name(), Some("r" | "read"))
 }
 
-impl Earlier {
+impl PriorState {
     /// Takes an event of the excerpt into account.
     pub fn event(&mut self, event: &Event, at: Position) {
         self.first.get_or_insert((at, event.time_ns()));

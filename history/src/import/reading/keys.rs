@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
 use super::rows::{Party, Rows};
-use super::values::{carries, gives, is_transaction};
+use super::values::{is_transaction, is_write, needs_input};
 use super::{Row, RowError, Who, shortened, wrong};
 use crate::event::Ending;
 use crate::text::plural;
@@ -40,7 +40,7 @@ impl Pair {
                 Edn::List(pair) if pair.len() == 2 => Self::Certain,
                 _ => Self::No,
             },
-            function if *value == Edn::Nil && !carries(function) => Self::Certain,
+            function if *value == Edn::Nil && !needs_input(function) => Self::Certain,
             _ if is_transaction(value) => Self::Certain,
             _ => Self::Possible,
         }
@@ -159,7 +159,7 @@ impl Keys {
         if row.ending.is_some() {
             return Ok(self.open.remove(&row.who).is_none().then_some(row));
         }
-        let needs_key = gives(&row.function) || matches!(row.function.as_str(), "read" | "get" | "dequeue");
+        let needs_key = is_write(&row.function) || matches!(row.function.as_str(), "read" | "get" | "dequeue");
         if row.key.is_some() || !needs_key || is_transaction(&row.value) {
             return Ok(Some(row));
         }

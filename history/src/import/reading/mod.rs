@@ -16,6 +16,8 @@
 use std::collections::BTreeMap;
 
 use super::edn::{Edn, Position};
+use super::interpretation::Interpretation;
+use super::mapping::ReadOptions;
 use crate::event::{Ending, Event};
 use crate::id::{NodeId, Seq};
 use crate::text::plural;
@@ -28,6 +30,7 @@ mod operations;
 mod order;
 mod packed;
 mod rows;
+mod signatures;
 mod values;
 
 pub use clients::Who;
@@ -39,7 +42,8 @@ pub(super) use keys::has_key;
 pub(super) use operations::{Processes, Times};
 pub(super) use order::{Mark, timed};
 pub(super) use rows::Rows;
-pub(super) use values::{carries, gives, is_transaction, of_json, request, with_whole_steps};
+pub(super) use signatures::ValueUse;
+pub(super) use values::{WRITES, is_transaction, is_write, needs_input, of_json, request, with_whole_steps};
 
 /// A row, in Jepsen's terms.
 #[derive(Clone, Debug)]
@@ -97,43 +101,64 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     rows.iter().for_each(|row| packed.push(row));
     drop(rows);
     let mut reading = Reading::default();
-    reading.notes = each_event(packed, &mut |event, at| {
+    let mut metadata = Metadata::default();
+    each_event(packed, &ReadOptions::default(), &mut metadata, &mut |event, at| {
         reading.events.push(event);
         reading.positions.push(at);
         Ok(())
-    })?
-    .notes;
+    })?;
+    reading.notes = metadata.notes;
     Ok(reading)
 }
 
 /// Receives an event and the position of its row, and may reject it with a reason.
-pub(super) type Each<'a> = dyn FnMut(Event, Position) -> Result<(), String> + 'a;
+pub(super) type EventSink<'a> = dyn FnMut(Event, Position) -> Result<(), String> + 'a;
 
 /// The notes and metadata that an import collects in addition to the events.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Remarks {
+pub(super) struct Metadata {
     /// Notes for the user, one sentence each.
     pub notes: Vec<String>,
     /// Processes that are not in the file, each with the client that continued as it.
     pub origins: BTreeMap<u32, u32>,
     /// True if the file only records the order within each session.
     pub is_sessions: bool,
+    /// The mapping that was applied; `None` if the format has a fixed meaning.
+    pub interpretation: Option<Interpretation>,
 }
 
 /// Like [`read`], but passes on each event as soon as it is complete, so that they are not all held.
-pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Remarks, RowError> {
+pub(super) fn each_event(
+    mut rows: Rows,
+    options: &ReadOptions,
+    metadata: &mut Metadata,
+    each: &mut EventSink<'_>,
+) -> Result<(), RowError> {
     let mut clients = clients::settle(&mut rows);
     order::settle(&mut rows, &mut clients)?;
-    let cut = operations::with_beginnings(&mut rows, &mut clients)?;
+    let label = options.has_labels.then(|| operations::label(&rows, metadata)).flatten();
+    let cut = operations::with_beginnings(&mut rows, &mut clients, options.is_for_model)?;
+    let signatures = options.is_for_model.then(|| {
+        let interpretation = metadata.interpretation.get_or_insert_default();
+        signatures::Signatures::infer(&rows, &options.mapping, interpretation)
+    });
+    let form = operations::EventForm { label, signatures };
     let mut seq = Seq(0);
     let mut note = None;
     if cut > 0 {
-        let mut earlier = excerpt::Earlier::default();
+        let mut earlier = excerpt::PriorState::default();
         let mut look = |event: Event, at| {
             earlier.event(&event, at);
             Ok(())
         };
-        operations::read(&rows, &mut clients.clone(), &mut keys::Keys::of(&rows), seq, &mut look)?;
+        operations::read(
+            &rows,
+            &form,
+            &mut clients.clone(),
+            &mut keys::Keys::of(&rows),
+            seq,
+            &mut look,
+        )?;
         for (event, at) in earlier.events(&mut clients)? {
             each(event, at).map_err(|what| RowError { at, what })?;
             seq.0 += 1;
@@ -144,12 +169,22 @@ pub(super) fn each_event(mut rows: Rows, each: &mut Each<'_>) -> Result<Remarks,
         ));
     }
     let mut keys = keys::Keys::of(&rows);
-    operations::read(&rows, &mut clients, &mut keys, seq, each)?;
-    Ok(Remarks {
-        notes: note.into_iter().chain(keys.note()).chain(clients.note()).collect(),
-        origins: clients.origins,
-        is_sessions: false,
-    })
+    operations::read(&rows, &form, &mut clients, &mut keys, seq, each)?;
+    metadata
+        .notes
+        .extend(note.into_iter().chain(keys.note()).chain(clients.note()));
+    metadata.origins = clients.origins;
+    Ok(())
+}
+
+/// Returns a value as the name of an entry in a mapping: a string without quotes, a keyword without its colon.
+pub(super) fn word(value: &Edn) -> String {
+    const CHARS_MAX: usize = 200;
+    match value {
+        Edn::Nil => String::new(),
+        Edn::Text(text) | Edn::Keyword(text) => text.chars().take(CHARS_MAX).collect(),
+        other => shortened(other),
+    }
 }
 
 /// Shortens a value for a message.

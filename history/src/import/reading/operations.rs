@@ -1,12 +1,13 @@
 //! Rows as events: each operation from its invocation to its completion.
 //!
 //! A history may have completions only, as in Elle's documentation: `{:type :ok, :value [[:append :x 1]]}`. The order
-//! of such rows tells when operations ended, but not when they began. So a row without a process gets its own process,
-//! which began before everything else, and an operation of a client began after that client's previous row. If other
+//! of such rows tells when operations ended, but not when they began. So a transaction without a process gets its own
+//! process, which began before everything else, and an operation of a client began after that client's previous row.
+//! If other
 //! rows are invocations, the history was cut: a completion without an invocation belongs to an operation that was open
 //! at that point ([`excerpt`](super::excerpt)). A real-time order is never assumed where none is given, and an
-//! invocation without a row has the time of its completion, since no other is known. Invocations and completions
-//! without a `:process` all belong to one client.
+//! invocation without a row has the time of its completion, since no other is known. Any other rows without a
+//! `:process` all belong to one client.
 //!
 //! Completions alone are an excerpt too if their `:index` begins later than a first completion can.
 //!
@@ -17,30 +18,31 @@ use std::collections::BTreeMap;
 use super::clients::Clients;
 use super::keys::Keys;
 use super::rows::{Head, Party, Rows};
-use super::values::{Begun, input, invocation_value, is_transaction, output};
-use super::{Each, Row, RowError, Who, faults, wrong};
+use super::signatures::Signatures;
+use super::values::{OpenOperation, empty_as_nil, input, invocation_value, is_transaction, output};
+use super::{EventSink, Metadata, Row, RowError, Who, faults, wrong};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, ended};
 use crate::id::{NodeId, ProcessId, Seq};
-use crate::time::untimed;
+use crate::time::{Label, untimed};
 
 /// The number of clients that a history is assumed to have had, even if fewer appear in it.
 const CLIENTS_USUAL: usize = 10;
 
 /// Assigns all rows to clients, and adds the missing invocations. Returns the number of operations that were open when
 /// the history was cut; 0 if it was not.
-pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<usize, RowError> {
+pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients, is_for_model: bool) -> Result<usize, RowError> {
     let is_transaction = |head: &Head| is_transaction(&rows.value(head));
     let has_ends_only = rows.of_clients().all(|head| head.ending.is_some());
-    let strangers = || rows.of_clients().filter(|head| head.who == Party::Nobody);
-    let nobodys = strangers()
+    let anonymous = || rows.of_clients().filter(|head| head.who == Party::Nobody);
+    let first_anonymous = anonymous()
         .find(|head| !is_transaction(head))
         .map(|head| rows.row(head).at);
-    if strangers().any(|head| head.ending.is_none()) {
+    if anonymous().any(|head| head.ending.is_none()) || first_anonymous.is_some() && has_ends_only {
         let all = Party::Number(clients.next());
         for head in rows.heads.iter_mut().filter(|head| head.who == Party::Nobody) {
             head.who = all;
         }
-    } else if let Some(at) = nobodys {
+    } else if let Some(at) = first_anonymous {
         return wrong(at, "the operation has no :process");
     }
     // The last row of each client, after which its next operation began.
@@ -81,14 +83,20 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<
     }
     let mut beginning = |index: usize, is_later: bool| {
         let row = rows.row(&heads[index]);
+        let has_one_value = is_for_model && !super::is_transaction(&row.value);
         let mut head = rows.pack(&Row {
             ending: None,
-            value: invocation_value(&row),
+            value: if has_one_value {
+                row.value.clone()
+            } else {
+                invocation_value(&row)
+            },
             error: None,
             ..row
         });
         // One that began before everything else cannot mark the start of the final reads.
         head.is_final = heads[index].is_final && is_later;
+        head.has_one_value = has_one_value;
         head
     };
     let mut all = Vec::with_capacity(2 * heads.len());
@@ -101,37 +109,78 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients) -> Result<
     Ok(cut)
 }
 
+/// Returns the label for the events of rows that are in order; `None` if they have times in a known unit.
+pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
+    let times = || rows.of_clients().map(Head::time_ns);
+    if let (Some(earliest), Some(latest)) = (times().min().flatten(), times().max().flatten())
+        && earliest < latest
+    {
+        // Jepsen counts nanoseconds, but no test of it is over within a millisecond. Other tools count anything, and
+        // only numbers that would last a second are taken for nanoseconds.
+        let is_jepsen = metadata.interpretation.as_ref().is_none_or(|read| read.is_jepsen);
+        let limit = if is_jepsen { 1_000_000 } else { 1_000_000_000 };
+        return (earliest >= 0 && latest < limit && rows.of_clients().all(|head| head.is_bare)).then_some(Label::Time);
+    }
+    let lines = || rows.heads.iter().map(|head| rows.line(head));
+    let distinct = 1 + lines().zip(lines().skip(1)).filter(|(line, next)| line != next).count();
+    Some(match lines().is_sorted() && 2 * distinct >= rows.heads.len() {
+        true => Label::Line,
+        false if metadata.is_sessions => Label::Transaction,
+        false => Label::Event,
+    })
+}
+
+/// The options that determine the content of events.
+pub(super) struct EventForm {
+    /// The label that replaces times.
+    pub label: Option<Label>,
+    /// The signatures of the functions, if the events are for a user's model.
+    pub signatures: Option<Signatures>,
+}
+
 /// Pairs the rows, and passes each event to `each` with the position of its row, numbered from `seq` on. Errors of
 /// `each` are reported for the row.
 pub(super) fn read(
     rows: &Rows,
+    form: &EventForm,
     clients: &mut Clients,
     keys: &mut Keys,
     seq: Seq,
-    each: &mut Each<'_>,
+    each: &mut EventSink<'_>,
 ) -> Result<(), RowError> {
-    let mut together = Together {
+    let mut pairing = PairingState {
         times: Times::of(rows.of_clients().map(Head::time_ns)),
         processes: Processes::default(),
         faults: faults::Faults::default(),
         open: BTreeMap::new(),
         seq,
         clients,
+        form,
     };
+    // With a compare-and-set, keys are checked as registers. As in `kv`, an empty string must still be a missing key.
+    let is_key_value = ["get", "cas"].into_iter().all(|function| rows.has_function(function));
     let mut is_final = false;
+    let mut events = Vec::new();
     for (index, head) in rows.heads.iter().enumerate() {
-        let Some(row) = keys.row(index, rows.row(head))? else {
+        let Some(mut row) = keys.row(index, rows.row(head))? else {
             continue;
         };
+        if is_key_value && form.signatures.is_none() {
+            empty_as_nil(&mut row.value);
+        }
         let at = row.at;
-        if head.is_final && head.ending.is_none() && !std::mem::replace(&mut is_final, true) {
-            let (seq, phase) = (together.seq, Phase::FinalReads);
-            let time_ns = together.times.of_row(row.time_ns, seq);
-            together.seq.0 += 1;
+        // Each key has its own final reads, so the others may go on after them.
+        let is_client_invocation = head.ending.is_none() && head.who != Party::Nemesis;
+        if is_client_invocation && head.is_final != is_final && (head.is_final || row.key.is_some()) {
+            is_final = head.is_final;
+            let phase = if is_final { Phase::FinalReads } else { Phase::Safety };
+            let (seq, time_ns) = (pairing.seq, pairing.time_of(&row));
+            pairing.seq.0 += 1;
             each(Event::Phase(PhaseEvent { seq, time_ns, phase }), at).map_err(|what| RowError { at, what })?;
         }
-        for event in together.row(row)? {
-            together.seq.0 += 1;
+        pairing.row(row, &mut events)?;
+        for event in events.drain(..) {
+            pairing.seq.0 += 1;
             each(event, at).map_err(|what| RowError { at, what })?;
         }
     }
@@ -139,27 +188,40 @@ pub(super) fn read(
 }
 
 /// State of pairing rows.
-struct Together<'a> {
+struct PairingState<'a> {
     times: Times,
     processes: Processes,
     faults: faults::Faults,
-    open: BTreeMap<Who, Begun>,
+    open: BTreeMap<u32, OpenOperation>,
     /// Sequence number of the next event.
     seq: Seq,
     clients: &'a mut Clients,
+    form: &'a EventForm,
 }
 
-impl Together<'_> {
-    /// Returns the events of a row: one, unless it belongs to the nemesis.
-    fn row(&mut self, row: Row) -> Result<Vec<Event>, RowError> {
-        let seq = self.seq;
-        let time_ns = self.times.of_row(row.time_ns, seq);
-        let client = match &row.who {
-            Who::Number(client) => *client,
-            _ => return Ok(self.faults.read(row, seq, time_ns)),
+impl PairingState<'_> {
+    /// Returns the time of the next event, or the label in its place.
+    fn time_of(&mut self, row: &Row) -> u64 {
+        let time_ns = self.times.of_row(row.time_ns, self.seq);
+        match self.form.label {
+            None => time_ns,
+            Some(label @ Label::Time) => label.at(time_ns),
+            Some(label @ Label::Line) => label.at(row.at.line as u64),
+            Some(label @ Label::Transaction) => label.at(self.seq.0 / 2 + 1),
+            Some(label @ Label::Event) => label.at(self.seq.0),
+        }
+    }
+
+    /// Appends the events of a row: one, unless it belongs to the nemesis.
+    fn row(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
+        let (seq, time_ns) = (self.seq, self.time_of(&row));
+        let Who::Number(client) = row.who else {
+            events.extend(self.faults.read(row, seq, time_ns));
+            return Ok(());
         };
+        let signatures = self.form.signatures.as_ref();
         let Some(ending) = row.ending else {
-            if let Some(before) = self.open.get(&row.who) {
+            if let Some(before) = self.open.get(&client) {
                 let line = before.line;
                 return wrong(
                     row.at,
@@ -175,12 +237,13 @@ impl Together<'_> {
                 process: self.processes.begin(client, self.clients),
                 node: row.node.unwrap_or(NodeId::UNKNOWN),
                 function: row.function.clone(),
-                input: input(&row)?,
+                input: signatures.map_or_else(|| input(&row), |signatures| Ok(signatures.input(&row)))?,
             });
-            self.open.insert(row.who.clone(), Begun::new(row));
-            return Ok(vec![invocation]);
+            self.open.insert(client, OpenOperation::new(row));
+            events.push(invocation);
+            return Ok(());
         };
-        let Some(begun) = self.open.remove(&row.who) else {
+        let Some(begun) = self.open.remove(&client) else {
             return wrong(
                 row.at,
                 format!("process {client} completes an operation that it never invoked"),
@@ -197,14 +260,16 @@ impl Together<'_> {
         }
         let mut completion = Completion::new(seq, time_ns, self.processes.end(client, ending));
         if ending == Ending::Ok {
-            completion.output = output(&begun, &row)?;
+            completion.output =
+                signatures.map_or_else(|| output(&begun, &row), |signatures| Ok(signatures.output(&row)))?;
         } else {
             completion.cause = Some(Cause {
                 code: CauseCode::Unknown,
                 text: row.error.unwrap_or_else(|| "no reason given".to_owned()),
             });
         }
-        Ok(vec![ended(ending, completion)])
+        events.push(ended(ending, completion));
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::super::clock::{Clock, of_decimal};
 use super::super::edn::{Edn, Position};
-use super::super::row::Taken;
+use super::super::row::ParsedRow;
 use super::keys::Pair;
 use super::{Row, Who, packed};
 use crate::binary::bytes::{Cursor, put_number};
@@ -40,13 +40,15 @@ pub(super) struct Head {
     rest: usize,
     function: u32,
     /// True if the time is a whole number of an unknown unit.
-    is_bare: bool,
+    pub is_bare: bool,
     pub ending: Option<Ending>,
     pub pair: Pair,
     /// True if it has a key in a member of its own.
     pub has_key: bool,
     /// True if it is marked as a final read.
     pub is_final: bool,
+    /// See [`ParsedRow::has_one_value`].
+    pub has_one_value: bool,
 }
 
 /// A [`Who`] with a number in place of the name.
@@ -103,12 +105,13 @@ impl Rows {
     }
 
     /// Appends the rows that a row of a file stands for.
-    pub fn take(&mut self, taken: Taken) {
-        self.is_whole |= taken.is_whole;
-        for (row, clock) in taken.rows {
+    pub fn extend(&mut self, parsed: ParsedRow) {
+        self.is_whole |= parsed.is_whole;
+        for (row, clock) in parsed.rows {
             let mut head = self.pack(&row);
             head.is_bare = clock == Clock::Bare;
-            head.is_final = taken.is_final;
+            head.is_final = parsed.is_final;
+            head.has_one_value = parsed.has_one_value;
             self.has_decimals |= clock == Clock::Decimal;
             self.heads.push(head);
         }
@@ -119,6 +122,7 @@ impl Rows {
         if self.has_decimals {
             for head in self.heads.iter_mut().filter(|head| head.is_bare) {
                 head.set_time_ns(head.time_ns().map(|time| of_decimal(time as f64)));
+                head.is_bare = false;
             }
         }
     }
@@ -150,6 +154,7 @@ impl Rows {
             pair: Pair::of(row),
             has_key: row.key.is_some(),
             is_final: false,
+            has_one_value: false,
         }
     }
 
@@ -185,6 +190,16 @@ impl Rows {
     /// Returns the value of a row.
     pub(super) fn value(&self, head: &Head) -> Edn {
         self.row(head).value
+    }
+
+    /// Returns the line of a row.
+    pub(super) fn line(&self, head: &Head) -> u64 {
+        Cursor::new(&self.rest[head.rest..]).number()
+    }
+
+    /// Returns true if a row has this function.
+    pub(super) fn has_function(&self, function: &str) -> bool {
+        self.functions.numbers.contains_key(function)
     }
 
     /// Returns the function of a row.

@@ -14,8 +14,8 @@ use super::{Row, RowError, shortened, wrong};
 use crate::fields::Fields;
 use crate::value::{Value, reads_as_another};
 
-/// Functions that carry a value and return none.
-const GIVES: [&str; 11] = [
+/// Functions that change an object and return no value of it, except `cas`.
+pub(in super::super) const WRITES: [&str; 11] = [
     "write",
     "put",
     "append",
@@ -30,7 +30,7 @@ const GIVES: [&str; 11] = [
 ];
 
 /// Functions that need a value.
-const CARRIES: [&str; 8] = [
+const NEED_INPUT: [&str; 8] = [
     "write",
     "put",
     "append",
@@ -42,13 +42,13 @@ const CARRIES: [&str; 8] = [
 ];
 
 /// Returns true if the result of the function is not a value of the object.
-pub(in super::super) fn gives(function: &str) -> bool {
-    GIVES.contains(&function) || function == "cas"
+pub(in super::super) fn is_write(function: &str) -> bool {
+    WRITES.contains(&function) || function == "cas"
 }
 
 /// Returns true if the function carries a value to the store.
-pub(in super::super) fn carries(function: &str) -> bool {
-    CARRIES.contains(&function)
+pub(in super::super) fn needs_input(function: &str) -> bool {
+    NEED_INPUT.contains(&function)
 }
 
 /// Returns true if a value is a list of steps such as `[:append :x 1]`, `["r", "y", null]` and `[:r :y]`.
@@ -118,16 +118,30 @@ pub(super) fn invocation_value(end: &Row) -> Edn {
         _ if is_transaction(&end.value) => request(&end.value),
         // It may contain a key, and has no other use.
         "read" | "get" | "dequeue" | "generate" => end.value.clone(),
-        function if gives(function) => end.value.clone(),
+        function if is_write(function) => end.value.clone(),
         _ => Edn::Nil,
+    }
+}
+
+/// Returns the field of the input that has the key, if there is one.
+pub(super) fn key_field(row: &Row) -> Option<(&'static str, Value)> {
+    Some(("key", Value::Text(name_of(row.key.as_ref()?))))
+}
+
+/// Replaces empty strings with nil, in a value or in the two values of a compare-and-set.
+pub(super) fn empty_as_nil(value: &mut Edn) {
+    match value {
+        Edn::Text(text) if text.is_empty() => *value = Edn::Nil,
+        Edn::List(pair) if pair.len() == 2 => pair.iter_mut().for_each(empty_as_nil),
+        _ => {}
     }
 }
 
 /// Returns the input of an operation.
 pub(super) fn input(row: &Row) -> Result<Value, RowError> {
     let mut fields = Fields::new();
-    if let Some(key) = &row.key {
-        fields.insert("key", Value::Text(name_of(key)));
+    if let Some((name, key)) = key_field(row) {
+        fields.insert(name, key);
     }
     match row.function.as_str() {
         "cas" => {
@@ -165,9 +179,9 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
 }
 
 /// Returns the output of an operation that began with `begun` and ended ok in the row `end`.
-pub(super) fn output(begun: &Begun, end: &Row) -> Result<Value, RowError> {
+pub(super) fn output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError> {
     let function = end.function.as_str();
-    if !gives(function) || is_transaction(&end.value) {
+    if !is_write(function) || is_transaction(&end.value) {
         return Ok(value_of(&end.value));
     }
     // A lock may return a fencing token, alone or among other details.
@@ -197,17 +211,17 @@ pub(super) fn output(begun: &Begun, end: &Row) -> Result<Value, RowError> {
 }
 
 /// The invocation of an open operation.
-pub(super) struct Begun {
+pub(super) struct OpenOperation {
     pub line: usize,
     pub function: String,
     /// The value, if the completion must have the same.
     pub value: Edn,
 }
 
-impl Begun {
+impl OpenOperation {
     /// Creates it from the row of an invocation.
     pub fn new(row: Row) -> Self {
-        let is_compared = gives(&row.function);
+        let is_compared = is_write(&row.function);
         Self {
             line: row.at.line,
             value: if is_compared { row.value } else { Edn::Nil },

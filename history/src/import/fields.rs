@@ -1,0 +1,492 @@
+//! Sorts the fields of a row by their roles.
+//!
+//! A role comes from the user's mapping, or else from the field's name ([`super::vocabulary`]). If the function is
+//! inside the input, as in Porcupine's operations, the fields of the input and the output are taken one by one, under
+//! names such as `Input.Op`:
+//!
+//! ```text
+//! {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "a"}, "Call": 10, "Output": {}, "Return": 20}
+//! ```
+
+use std::collections::BTreeSet;
+
+use super::clock::{Moment, time};
+use super::edn::{Edn, Position};
+use super::functions::is_function;
+use super::interpretation::{Ambiguity, Entry};
+use super::mapping::{Mapping, ReadOptions, Section};
+use super::outcome::{Signal, Source, known_word};
+use super::reading::{RowError, of_json, shortened, wrong};
+use super::vocabulary::{Role, meaning_of, normalized};
+use crate::names::UnknownName;
+
+/// Most fields with unknown names that are recorded. As many again can have known names.
+const UNKNOWN_MAX: usize = 256;
+
+/// Longest name of a field, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Most distinct values that are recorded for an unknown field.
+const VALUES_MAX: usize = 256;
+
+/// An index into a [`FieldTable`].
+pub(super) type FieldId = usize;
+
+/// The object that contains a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    Row,
+    Input,
+    Output,
+}
+
+/// A field that occurs in the file.
+#[derive(Debug)]
+pub(super) struct Field {
+    /// The name in a mapping: its own, after those of the objects around it.
+    pub path: String,
+    /// Its own name in lowercase, without punctuation.
+    pub normalized: String,
+    pub scope: Scope,
+    /// True if it has one of Jepsen's names, in Jepsen's meaning.
+    pub is_jepsen: bool,
+    /// True if its role comes from the mapping.
+    pub is_stated: bool,
+    name: String,
+    parent: Option<FieldId>,
+    role: Option<Role>,
+    /// Of two fields with the same role, the one with the lower rank counts.
+    rank: usize,
+    unit_ns: Option<i64>,
+    /// True if the mapping names a field inside it.
+    has_stated_children: bool,
+    /// The role in which it was used, which for a few names depends on the value.
+    used_as: Option<Role>,
+    ignored: Option<IgnoredValues>,
+}
+
+/// The values that an unknown field has in invocations.
+#[derive(Debug)]
+struct IgnoredValues {
+    first: Position,
+    distinct: BTreeSet<String>,
+    has_repeats: bool,
+}
+
+/// The content of one row, by role.
+#[derive(Debug, Default)]
+pub(super) struct Cells {
+    slots: [Option<(FieldId, Edn)>; Role::Node as usize + 1],
+    /// The words that may give the type of the row or the outcome, the most reliable first.
+    pub signals: Vec<Signal>,
+    pub time: Option<Moment>,
+    pub start: Option<Moment>,
+    pub end: Option<Moment>,
+    pub is_final: bool,
+    /// The fields that have no role.
+    pub unknown: Vec<(FieldId, Edn)>,
+    /// A field with a list of objects, which may be the operations.
+    pub list: Option<FieldId>,
+}
+
+impl Cells {
+    pub fn get(&self, role: Role) -> Option<&Edn> {
+        self.slots[role as usize].as_ref().map(|(_, value)| value)
+    }
+
+    pub fn field(&self, role: Role) -> Option<FieldId> {
+        self.slots[role as usize].as_ref().map(|(field, _)| *field)
+    }
+
+    pub fn take(&mut self, role: Role) -> Option<Edn> {
+        self.slots[role as usize].take().map(|(_, value)| value)
+    }
+
+    pub fn set(&mut self, role: Role, field: FieldId, value: Edn) {
+        self.slots[role as usize] = Some((field, value));
+    }
+}
+
+/// Returns true for the values that Go writes for a field that was never set.
+pub(super) fn is_zero(value: &Edn) -> bool {
+    match value {
+        Edn::Nil | Edn::Int(0) => true,
+        Edn::Text(text) => text.is_empty(),
+        _ => false,
+    }
+}
+
+/// The fields of a file, in the order in which they first occur.
+#[derive(Debug, Default)]
+pub(super) struct FieldTable {
+    fields: Vec<Field>,
+    /// The field after the last one that was found. Rows usually have the same fields in the same order.
+    next: FieldId,
+    /// Scratch memory for the fields of a row.
+    row: Vec<(FieldId, Edn)>,
+}
+
+impl std::ops::Index<FieldId> for FieldTable {
+    type Output = Field;
+
+    fn index(&self, id: FieldId) -> &Field {
+        &self.fields[id]
+    }
+}
+
+impl FieldTable {
+    /// Sorts the fields of a row by their roles.
+    pub fn cells(&mut self, at: Position, pairs: Vec<(Edn, Edn)>, options: &ReadOptions) -> Result<Cells, RowError> {
+        let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
+        let mut row = std::mem::take(&mut self.row);
+        self.append(&mut row, None, pairs, &options.mapping);
+        if row.iter().any(|(_, value)| matches!(value, Edn::Map(_))) {
+            self.flatten(&mut row, options);
+        }
+        let mut cells = Cells::default();
+        for (id, mut value) in row.drain(..) {
+            if is_json
+                && self[id]
+                    .role
+                    .is_some_and(|role| (Role::Key..=Role::Expected).contains(&role))
+            {
+                value = of_json(value);
+            }
+            self.assign(at, &mut cells, id, value)?;
+        }
+        self.row = row;
+        if cells.signals.len() > 1 {
+            let order = |signal: &Signal| (signal.source, self[signal.field].rank);
+            cells.signals.sort_by_key(order);
+        }
+        // Next to an end time, a plain time is the start.
+        if cells.start.is_none() && cells.end.is_some() {
+            cells.start = cells.time.take();
+        }
+        Ok(cells)
+    }
+
+    fn append(
+        &mut self,
+        row: &mut Vec<(FieldId, Edn)>,
+        parent: Option<FieldId>,
+        pairs: Vec<(Edn, Edn)>,
+        mapping: &Mapping,
+    ) {
+        for (name, value) in pairs {
+            if let Some(id) = self.find(parent, &name, mapping) {
+                row.push((id, value));
+            }
+        }
+    }
+
+    /// Returns the field with this name, and records it if it is new; `None` if it is beyond the limits.
+    fn find(&mut self, parent: Option<FieldId>, name: &Edn, mapping: &Mapping) -> Option<FieldId> {
+        let (Edn::Keyword(name) | Edn::Text(name)) = name else {
+            return None;
+        };
+        let name = name.strip_prefix(':').unwrap_or(name);
+        let is_it = |field: &Field| field.name == name && field.parent == parent;
+        let id = match self.fields.get(self.next).is_some_and(is_it) {
+            true => self.next,
+            false => match self.fields.iter().position(is_it) {
+                Some(id) => id,
+                None => self.add(parent, name, mapping)?,
+            },
+        };
+        self.next = id + 1;
+        Some(id)
+    }
+
+    #[cold]
+    fn add(&mut self, parent: Option<FieldId>, name: &str, mapping: &Mapping) -> Option<FieldId> {
+        if name.len() > NAME_BYTES_MAX {
+            return None;
+        }
+        let (path, scope) = match parent.map(|parent| &self[parent]) {
+            Some(parent) => (format!("{}.{name}", parent.path), parent.inner_scope()),
+            None => (name.to_owned(), Scope::Row),
+        };
+        let (stated, meaning) = (mapping.role(&path), meaning_of(name));
+        let in_jepsen = Role::in_jepsen(name).filter(|_| parent.is_none());
+        let inferred = meaning.and_then(|meaning| match (scope, meaning.role) {
+            (Scope::Input, Role::Value) => Some(Role::Input),
+            (Scope::Output, Role::Value) => Some(Role::Output),
+            // A response may repeat the request or report the previous value.
+            (Scope::Output, Role::Key) => Some(Role::Ignore),
+            (Scope::Output, Role::Input | Role::Expected | Role::Function) => None,
+            (_, role) => Some(role),
+        });
+        let role = stated.or(in_jepsen).or(inferred);
+        if self.fields.len() >= UNKNOWN_MAX * if role.is_some() { 2 } else { 1 } {
+            return None;
+        }
+        let prefix = format!("{path}.");
+        self.fields.push(Field {
+            normalized: normalized(name),
+            scope,
+            is_jepsen: in_jepsen.is_some() && role == in_jepsen,
+            is_stated: stated.is_some(),
+            name: name.to_owned(),
+            parent,
+            role,
+            rank: match (stated, in_jepsen) {
+                (Some(_), _) => 0,
+                (None, Some(_)) => 1,
+                (None, None) => meaning.map_or(usize::MAX, |meaning| 2 + meaning.rank),
+            },
+            unit_ns: meaning.and_then(|meaning| meaning.unit_ns),
+            has_stated_children: mapping.names(Section::Fields).any(|name| name.starts_with(&prefix)),
+            used_as: None,
+            ignored: None,
+            path,
+        });
+        Some(self.fields.len() - 1)
+    }
+
+    /// Replaces the objects that group fields, as opposed to being values, with the fields in them.
+    fn flatten(&mut self, row: &mut Vec<(FieldId, Edn)>, options: &ReadOptions) {
+        let (mut inner_roles, mut wrappers) = (Vec::new(), Vec::new());
+        for (id, value) in row.iter() {
+            let (Edn::Map(pairs), scope @ (Scope::Input | Scope::Output)) = (value, self[*id].inner_scope()) else {
+                continue;
+            };
+            let mut is_wrapper = pairs.is_empty();
+            let mut is_known = true;
+            for (name, value) in pairs {
+                let inner = self.find(Some(*id), name, &options.mapping).map(|inner| &self[inner]);
+                let role = inner.and_then(|inner| inner.role);
+                is_wrapper |= inner.is_some_and(|inner| ["value", "found"].contains(&inner.normalized.as_str()));
+                is_known &= role.is_some() || matches!(value, Edn::Bool(_));
+                inner_roles.extend(role.filter(|_| scope == Scope::Input));
+            }
+            // A request or a response such as {"value": 5} stands for the value in it.
+            wrappers.extend(Some(*id).filter(|_| is_wrapper && is_known && !options.is_for_model));
+        }
+        let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
+        let is_inside = |role| inner_roles.contains(&role) && !has(role);
+        let is_nested = !has(Role::Function) && (!has(Role::Type) || inner_roles.contains(&Role::Type))
+            || is_inside(Role::Function)
+            || is_inside(Role::Key) && !options.is_for_model;
+        let mut index = 0;
+        while let Some((id, value)) = row.get_mut(index) {
+            let (id, field) = (*id, &self[*id]);
+            let is_request_or_response = field.parent.is_none() && field.inner_scope() != Scope::Row;
+            let is_group = is_nested && is_request_or_response || wrappers.contains(&id);
+            match value {
+                Edn::Map(pairs) if field.has_stated_children || is_group && !field.is_stated => {
+                    let pairs = std::mem::take(pairs);
+                    row.remove(index);
+                    self.append(row, Some(id), pairs, &options.mapping);
+                }
+                _ => index += 1,
+            }
+        }
+    }
+
+    /// Puts the value of a field into the cell of its role.
+    fn assign(&mut self, at: Position, cells: &mut Cells, id: FieldId, value: Edn) -> Result<(), RowError> {
+        let field = &self[id];
+        let may_be_list =
+            !field.is_jepsen && !field.is_stated && !matches!(field.role, Some(Role::Input | Role::Output));
+        if may_be_list && matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) {
+            cells.list = Some(id);
+            return Ok(());
+        }
+        let signal = |source, word| Signal {
+            field: id,
+            source,
+            word,
+        };
+        let role = match field.role {
+            // Null is a value, or a missing outcome. In any other field it says nothing.
+            Some(role @ (Role::Value | Role::Input | Role::Output | Role::Result | Role::Outcome)) => role,
+            _ if value == Edn::Nil => return Ok(()),
+            Some(role) => role,
+            None if matches!(value, Edn::Bool(_)) && field.scope != Scope::Input => {
+                cells.signals.push(signal(Source::Flag, value));
+                return Ok(());
+            }
+            None => {
+                cells.unknown.push((id, value));
+                return Ok(());
+            }
+        };
+        match role {
+            Role::Time | Role::Start | Role::End => return self.assign_time(at, cells, (id, role), value),
+            Role::Type => cells.signals.push(signal(Source::Type, value)),
+            Role::Outcome => cells.signals.push(signal(Source::Outcome, value)),
+            Role::Error => cells.signals.push(signal(Source::Error, value)),
+            Role::Flag => cells.signals.push(signal(Source::Flag, value)),
+            Role::Final => cells.is_final = value == Edn::Bool(true),
+            Role::Ignore => {}
+            _ => return self.assign_slot(cells, (id, role), value),
+        }
+        self.use_as(id, role);
+        Ok(())
+    }
+
+    fn assign_slot(&mut self, cells: &mut Cells, (id, role): (FieldId, Role), value: Edn) -> Result<(), RowError> {
+        let slot = &mut cells.slots[role as usize];
+        let Some(other) = slot.take() else {
+            *slot = Some((id, value));
+            self.use_as(id, role);
+            return Ok(());
+        };
+        // A struct may have one input for each function, such as `Value` and `New`, of which only one is set.
+        let order = |(id, value): &(FieldId, Edn)| (role == Role::Input && is_zero(value), self[*id].rank);
+        let mut both = [other, (id, value)];
+        both.sort_by_key(order);
+        let [winner, loser] = both;
+        if !is_zero(&loser.1) && role != Role::Node {
+            self.fields[loser.0].used_as = None;
+            cells.unknown.push(loser);
+        }
+        self.use_as(winner.0, role);
+        *slot = Some(winner);
+        Ok(())
+    }
+
+    /// Assigns a field with the name of a time, which need not be one: `call` may be a function, and `return` an output.
+    fn assign_time(
+        &mut self,
+        at: Position,
+        cells: &mut Cells,
+        (id, role): (FieldId, Role),
+        value: Edn,
+    ) -> Result<(), RowError> {
+        let field = &self[id];
+        let looks_like_date =
+            matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
+        let moment = match field.is_jepsen || field.is_stated || looks_like_date {
+            true => time(at, &field.path, &value, field.unit_ns)?,
+            false => Moment::of(&value, field.unit_ns),
+        };
+        let cell = match role {
+            Role::Start => &mut cells.start,
+            Role::End => &mut cells.end,
+            _ => &mut cells.time,
+        };
+        match (role, moment) {
+            (_, Some(_)) if cell.is_none() || field.is_jepsen || field.is_stated => {
+                *cell = moment;
+                self.use_as(id, role);
+            }
+            (_, Some(_)) => {}
+            (_, None) if field.is_jepsen => {}
+            (Role::Start, None) if is_function(&value) => return self.assign_slot(cells, (id, Role::Function), value),
+            (Role::End, None) if known_word(&value).is_some() => {
+                let (field, source) = (id, Source::Outcome);
+                cells.signals.push(Signal {
+                    field,
+                    source,
+                    word: value,
+                });
+                self.use_as(id, Role::Outcome);
+            }
+            (Role::End, None) => return self.assign_slot(cells, (id, Role::Output), value),
+            _ => cells.unknown.push((id, value)),
+        }
+        Ok(())
+    }
+
+    /// Records the role in which a field was used.
+    pub fn use_as(&mut self, id: FieldId, role: Role) {
+        self.fields[id].used_as = Some(role);
+    }
+
+    /// Records the value of an unknown field in a client's row.
+    pub fn ignore(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
+        let values = self.fields[id].ignored.get_or_insert_with(|| IgnoredValues {
+            first: at,
+            distinct: BTreeSet::new(),
+            has_repeats: false,
+        });
+        let may_be_key = matches!(value, Edn::Int(_) | Edn::Text(_) | Edn::Keyword(_));
+        if is_invocation && may_be_key && values.distinct.len() < VALUES_MAX {
+            values.has_repeats |= !values.distinct.insert(shortened(value));
+        }
+    }
+
+    /// Returns the unknown fields that repeat a few values. If no operation has a key, one of them may be the key, and
+    /// checking all objects as one would report false violations.
+    pub fn possible_keys(&self) -> impl Iterator<Item = Ambiguity> {
+        self.fields.iter().filter_map(|field| {
+            let values = field.ignored.as_ref()?;
+            (values.has_repeats && values.distinct.len() > 1).then(|| Ambiguity {
+                at: values.first,
+                section: Section::Fields,
+                name: field.path.clone(),
+                guess: None,
+                alternatives: vec![Role::Key.name(), Role::Ignore.name()],
+                problem: format!("the unknown field {:?} may be the key of the operation", field.path),
+            })
+        })
+    }
+
+    /// Returns true if the operations were read from Jepsen's fields alone.
+    pub fn is_jepsen(&self) -> bool {
+        let is_essential = |role| !matches!(role, Role::Ignore | Role::Error | Role::Node | Role::Time);
+        let mut fields = self
+            .fields
+            .iter()
+            .filter(|field| field.used_as.is_some_and(is_essential));
+        fields.all(|field| field.is_jepsen)
+    }
+
+    /// Returns the role of each field that had a value in an operation.
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.fields.iter().filter_map(|field| {
+            let role = field.used_as.or(field.ignored.as_ref().map(|_| Role::Ignore))?;
+            Some(Entry {
+                section: Section::Fields,
+                name: field.path.clone(),
+                meaning: role.name().to_owned(),
+                count: 0,
+            })
+        })
+    }
+
+    /// Returns a note that names the unknown fields.
+    pub fn note(&self) -> Option<String> {
+        let unknown = self
+            .fields
+            .iter()
+            .filter(|field| field.ignored.is_some() && field.used_as.is_none());
+        let names: BTreeSet<String> = unknown.map(|field| format!("{:?}", field.path)).collect();
+        (!names.is_empty()).then(|| format!("ignored unknown fields: {}", Vec::from_iter(names).join(", ")))
+    }
+
+    /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
+    /// as an error field in a run without errors.
+    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
+        let is_missing = |name: &&str| self.fields.iter().all(|field| field.path != *name);
+        for name in mapping.names(Section::Fields).filter(is_missing) {
+            let unstated = self
+                .fields
+                .iter()
+                .filter(|field| !field.is_stated && !field.has_stated_children);
+            let unknown = UnknownName::new("field", name, unstated.map(|field| &field.path));
+            if unknown.suggestion().is_some() {
+                return wrong(
+                    Position { line: 1, column: 1 },
+                    format!("the mapping has the {unknown}"),
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Field {
+    /// Returns the scope of the fields inside this one.
+    fn inner_scope(&self) -> Scope {
+        match self.role {
+            _ if self.scope != Scope::Row => self.scope,
+            Some(Role::Input) => Scope::Input,
+            Some(Role::Start) if self.normalized == "request" => Scope::Input,
+            Some(Role::Output | Role::Result) => Scope::Output,
+            _ => Scope::Row,
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The functions of a file: the names that recorded words and numbers stand for.
+
+use super::edn::{Edn, Position};
+use super::interpretation::{Ambiguity, Entry};
+use super::mapping::{Mapping, ReadOptions, Section};
+use super::reading::{WRITES, word};
+
+/// Most functions that are recorded.
+const FUNCTIONS_MAX: usize = 64;
+
+/// The functions of the key-value model in Porcupine's tests, by their numbers.
+const PORCUPINE_NUMBERS: [&str; 3] = ["get", "put", "append"];
+
+/// The function of an operation.
+#[derive(Clone, Debug)]
+pub(super) struct Function {
+    /// The name in the history.
+    pub name: String,
+    /// The name in the built-in specifications; empty if they have no such function.
+    pub usual: &'static str,
+}
+
+/// Returns the name in the built-in specifications for any spelling of it.
+pub(super) fn usual_name(function: &str) -> Option<&'static str> {
+    let plain = function.trim().to_ascii_lowercase().replace(['_', ' '], "-");
+    let others = ["cas", "read", "get", "dequeue", "drain", "generate", "txn"];
+    match plain.as_str() {
+        "compare-and-set" | "compare-and-swap" | "compareandset" | "compareandswap" => Some("cas"),
+        "set" => Some("put"),
+        "del" => Some("delete"),
+        _ => WRITES.into_iter().chain(others).find(|known| *known == plain),
+    }
+}
+
+/// Returns true if a string names a function of a built-in specification.
+pub(super) fn is_function(value: &Edn) -> bool {
+    matches!(value, Edn::Text(name) if usual_name(name).is_some())
+}
+
+#[derive(Debug)]
+struct Record {
+    recorded: Edn,
+    first: Position,
+    /// `None` for a number whose meaning is unknown.
+    function: Option<Function>,
+    /// True if the function is taken from Porcupine's numbers.
+    is_guessed: bool,
+    has_input: bool,
+}
+
+/// The functions that occur in a file.
+#[derive(Debug, Default)]
+pub(super) struct FunctionTable(Vec<Record>);
+
+impl FunctionTable {
+    /// Returns the function that a name or a number stands for; `None` if that is unknown. `porcupine_value` is the
+    /// value in an input that has the form of Porcupine's key-value model.
+    pub fn resolve(
+        &mut self,
+        at: Position,
+        recorded: Edn,
+        porcupine_value: Option<&str>,
+        options: &ReadOptions,
+    ) -> Option<Function> {
+        let index = self.0.iter().position(|record| record.recorded == recorded);
+        let index = index.unwrap_or_else(|| {
+            // The last place is reused, so that a file with endless names takes no more memory.
+            self.0.truncate(FUNCTIONS_MAX - 1);
+            self.0.push(Record::new(at, recorded, options));
+            self.0.len() - 1
+        });
+        let record = &mut self.0[index];
+        if record.is_guessed {
+            record.has_input |= porcupine_value.is_some_and(|value| !value.is_empty());
+            if porcupine_value.is_none() || record.recorded == Edn::Int(0) && record.has_input {
+                record.function = None;
+            }
+        }
+        record.function.clone()
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.0.iter().filter_map(|record| {
+            Some(Entry {
+                section: Section::Functions,
+                name: word(&record.recorded),
+                meaning: record.function.as_ref()?.name.clone(),
+                count: 0,
+            })
+        })
+    }
+
+    pub fn ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
+        self.0.iter().filter_map(|record| {
+            let name = word(&record.recorded);
+            let (guess, alternatives, problem) = match &record.function {
+                None => (None, vec!["get", "put", "delete"], "has no name"),
+                Some(function) if record.is_guessed && function.usual == "append" && !record.has_input => (
+                    Some("append"),
+                    vec!["delete"],
+                    "is append in Porcupine's key-value model, but never has a value here",
+                ),
+                Some(_) => return None,
+            };
+            Some(Ambiguity {
+                at: record.first,
+                section: Section::Functions,
+                problem: format!("the function {name} {problem}"),
+                name,
+                guess,
+                alternatives,
+            })
+        })
+    }
+
+    /// Returns a mapping that renames the functions that were kept in an unusual spelling.
+    pub fn usual_names(&self, stated: &Mapping) -> Mapping {
+        let mut mapping = Mapping::default();
+        for record in &self.0 {
+            if let (Edn::Text(name), Some(function)) = (&record.recorded, &record.function)
+                && !["", function.name.as_str()].contains(&function.usual)
+                && stated.get(Section::Functions, name).is_none()
+            {
+                mapping.insert(Section::Functions, name, function.usual);
+            }
+        }
+        mapping
+    }
+}
+
+impl Record {
+    fn new(first: Position, recorded: Edn, options: &ReadOptions) -> Self {
+        let stated = options.mapping.get(Section::Functions, &word(&recorded));
+        let name = stated.or_else(|| match &recorded {
+            Edn::Keyword(name) | Edn::Other(name) => Some(name),
+            Edn::Text(name) if name.starts_with(':') => Some(&name[1..]),
+            Edn::Text(name) => usual_name(name).filter(|_| !options.is_for_model).or(Some(name)),
+            Edn::Int(number) => PORCUPINE_NUMBERS.get(usize::try_from(*number).ok()?).copied(),
+            _ => None,
+        });
+        let function = name.map(|name| Function {
+            name: name.to_owned(),
+            usual: usual_name(name)
+                .filter(|usual| options.is_for_model || *usual == name)
+                .unwrap_or_default(),
+        });
+        Self {
+            is_guessed: stated.is_none() && matches!(recorded, Edn::Int(_)),
+            recorded,
+            first,
+            function,
+            has_input: false,
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The record of how a file was read: the mapping that was applied, and the guesses that a verdict may depend on.
+
+use super::edn::{Position, quoted};
+use super::mapping::{Mapping, Section, UNDECIDED};
+use super::reading::RowError;
+use crate::text::grouped;
+
+/// One entry of the mapping that was applied, stated or inferred.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub section: Section,
+    pub name: String,
+    pub meaning: String,
+    /// Number of operations that it applied to; 0 if they are not counted.
+    pub count: usize,
+}
+
+/// An entry of the mapping that could not be inferred with certainty.
+#[derive(Clone, Debug)]
+pub struct Ambiguity {
+    /// The first row that it affects.
+    pub(super) at: Position,
+    pub(super) section: Section,
+    pub(super) name: String,
+    /// The meaning that was applied; `None` if the file cannot be read without an answer.
+    pub(super) guess: Option<&'static str>,
+    pub(super) alternatives: Vec<&'static str>,
+    /// A sentence that says what is unclear.
+    pub(super) problem: String,
+}
+
+impl Ambiguity {
+    /// Returns the position of the first row that it affects.
+    pub fn position(&self) -> Position {
+        self.at
+    }
+
+    /// Returns a sentence that says what is unclear.
+    pub fn problem(&self) -> &str {
+        &self.problem
+    }
+
+    /// Returns the meaning that was applied.
+    pub fn guess(&self) -> &'static str {
+        self.guess.unwrap_or(UNDECIDED)
+    }
+
+    /// Returns true if it is about the inputs and outputs that a user's model expects, which the model can settle.
+    pub fn is_about_values(&self) -> bool {
+        self.section == Section::Values
+    }
+
+    /// Returns each other meaning that could change the verdict, with the mapping that states it. `is_violated` is the
+    /// verdict under the guess.
+    pub fn alternatives(&self, is_violated: bool) -> impl Iterator<Item = (&'static str, Mapping)> {
+        // An indeterminate operation allows everything that any other outcome does. So giving it an outcome cannot
+        // remove a violation, and taking an outcome away cannot add one.
+        let could_change = move |other: &&&str| match self.section {
+            Section::Outcomes if self.guess == Some("info") => !is_violated,
+            Section::Outcomes if **other == "info" => is_violated,
+            _ => true,
+        };
+        self.alternatives.iter().filter(could_change).map(|other| {
+            let mut mapping = Mapping::default();
+            mapping.insert(self.section, &self.name, other);
+            (*other, mapping)
+        })
+    }
+}
+
+/// How the rows of a file were read.
+#[derive(Clone, Debug, Default)]
+pub struct Interpretation {
+    pub(super) entries: Vec<Entry>,
+    pub(super) ambiguities: Vec<Ambiguity>,
+    /// True if the file has only Jepsen's field names, whose meaning needs no explanation.
+    pub(super) is_jepsen: bool,
+    /// The usual names of functions that were kept as recorded, such as `put` for `SET`.
+    pub(super) usual_names: Mapping,
+}
+
+impl Interpretation {
+    /// Returns the guesses that a verdict may depend on. To be sure of a verdict, read the file again with each of
+    /// their [alternatives](Ambiguity::alternatives), and compare.
+    pub fn ambiguities(&self) -> &[Ambiguity] {
+        &self.ambiguities
+    }
+
+    /// Returns a mapping that gives functions their usual names, if they were kept as recorded for a model.
+    pub fn usual_names(&self) -> &Mapping {
+        &self.usual_names
+    }
+
+    /// Returns one line for each table of the mapping that was applied. Jepsen's formats have only those that differ
+    /// from Jepsen's own meanings.
+    pub fn summary(&self) -> Vec<String> {
+        let line = |section: Section| {
+            let is_shown = |entry: &&Entry| match section {
+                Section::Fields | Section::Outcomes => !self.is_jepsen,
+                Section::Functions => entry.name != entry.meaning,
+                Section::Values => true,
+            };
+            let entries = self.entries.iter().filter(|entry| entry.section == section);
+            let shown = entries.filter(is_shown).map(|entry| match entry.count {
+                0 => format!("{} = {}", key(&entry.name), entry.meaning),
+                count => format!("{} = {} ({})", key(&entry.name), entry.meaning, grouped(count)),
+            });
+            let shown: Vec<String> = shown.collect();
+            (!shown.is_empty()).then(|| format!("{}: {}", section.name(), shown.join(", ")))
+        };
+        Section::ALL.into_iter().filter_map(line).collect()
+    }
+
+    /// Returns the mapping that was applied as TOML, with `"?"` for each ambiguity, after a line that says how to use
+    /// it.
+    pub fn template(&self) -> String {
+        let mut text = match self.ambiguities.is_empty() {
+            true => "Save this mapping to a file, correct it, and pass the file to --mapping:\n",
+            false => "Save this mapping to a file, replace each \"?\", and pass the file to --mapping:\n",
+        }
+        .to_owned();
+        for section in Section::ALL {
+            let open: Vec<&Ambiguity> = self.ambiguities.iter().filter(|one| one.section == section).collect();
+            let is_settled = |entry: &&Entry| entry.section == section && open.iter().all(|one| one.name != entry.name);
+            let settled = self.entries.iter().filter(is_settled);
+            let settled = settled.map(|entry| format!("{} = {}\n", key(&entry.name), quoted(&entry.meaning)));
+            let open = open.iter().map(|one| {
+                let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
+                format!(
+                    "{} = \"{UNDECIDED}\"  # such as {}\n",
+                    key(&one.name),
+                    choices.join(" or ")
+                )
+            });
+            let lines: String = settled.chain(open).collect();
+            if !lines.is_empty() {
+                text += &format!("\n[{}]\n{lines}", section.name());
+            }
+        }
+        text.truncate(text.trim_end().len());
+        text
+    }
+
+    /// Returns a sentence for each of the first few guesses.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        const NOTES_MAX: usize = 4;
+        let note = |one: &Ambiguity| {
+            format!(
+                "line {}: {}, so it is read as {}",
+                one.at.line,
+                one.problem,
+                one.guess()
+            )
+        };
+        self.ambiguities.iter().take(NOTES_MAX).map(note)
+    }
+
+    /// Returns an error for the first ambiguity that has no guess.
+    pub(super) fn require_guesses(&self) -> Result<(), RowError> {
+        let unanswered = self.ambiguities.iter().filter(|one| one.guess.is_none());
+        match unanswered.min_by_key(|one| (one.at.line, one.at.column)) {
+            Some(first) => Err(RowError {
+                at: first.at,
+                what: format!("{}\n{}", first.problem, self.template()),
+            }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Formats a name as a key of TOML.
+fn key(name: &str) -> String {
+    let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    match !name.is_empty() && name.bytes().all(is_bare) {
+        true => name.to_owned(),
+        false => quoted(name),
+    }
+}

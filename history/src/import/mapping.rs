@@ -1,0 +1,186 @@
+//! A user's statement of how the rows of a file are read.
+//!
+//! A mapping has four tables, and each entry replaces one guess of the importer. It is written as TOML:
+//!
+//! ```toml
+//! [fields]
+//! sku = "key"
+//!
+//! [functions]
+//! 2 = "delete"
+//!
+//! [outcomes]
+//! ErrNoKey = "absent"
+//! "put: Output.Ok=false" = "ok"
+//!
+//! [values]
+//! push = "input"
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::outcome::Meaning;
+use super::reading::ValueUse;
+use super::vocabulary::Role;
+use crate::names::UnknownName;
+use crate::text::listed;
+
+/// The placeholder for a meaning that the user still has to fill in.
+pub(super) const UNDECIDED: &str = "?";
+
+/// A table of a mapping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Section {
+    /// The role of each field.
+    Fields,
+    /// The function that each recorded name or number stands for.
+    Functions,
+    /// The meaning of status and error words.
+    Outcomes,
+    /// For a user's model: whether the value of a function is its input, its output or both.
+    Values,
+}
+
+impl Section {
+    pub const ALL: [Self; 4] = [Self::Fields, Self::Functions, Self::Outcomes, Self::Values];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Fields => "fields",
+            Self::Functions => "functions",
+            Self::Outcomes => "outcomes",
+            Self::Values => "values",
+        }
+    }
+
+    /// Returns the meanings that an entry can have; empty if it can have any.
+    pub fn choices(self) -> Vec<&'static str> {
+        match self {
+            Self::Fields => Role::ALL.map(Role::name).to_vec(),
+            Self::Functions => Vec::new(),
+            Self::Outcomes => Meaning::ALL.map(Meaning::name).to_vec(),
+            Self::Values => ValueUse::ALL.map(ValueUse::name).to_vec(),
+        }
+    }
+}
+
+/// The explicit meanings of a file's fields, functions and outcome words. Anything that it omits is inferred.
+///
+/// ```
+/// use tribunal_history::import::Mapping;
+///
+/// let mut mapping = Mapping::default();
+/// mapping.set("functions", "2", "delete")?;
+/// assert!(mapping.set("outcomes", "ErrNoKey", "gone").is_err());
+/// # Ok::<(), tribunal_history::import::MappingError>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mapping {
+    tables: [BTreeMap<String, String>; Section::ALL.len()],
+}
+
+/// An invalid entry of a [`Mapping`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MappingError {
+    /// The table does not exist.
+    #[error(transparent)]
+    Table(UnknownName),
+    /// The meaning does not exist in this table.
+    #[error("{name:?}: {reason}")]
+    Meaning {
+        /// The name of the entry.
+        name: String,
+        /// The meaning, and those that exist.
+        reason: UnknownName,
+    },
+    /// The entry still has the placeholder.
+    #[error("{name:?}: replace \"?\" with {choices}")]
+    Undecided {
+        /// The name of the entry.
+        name: String,
+        /// A description of the possible meanings.
+        choices: String,
+    },
+}
+
+impl Mapping {
+    /// Sets the `meaning` of `name` in a table: `fields`, `functions`, `outcomes` or `values`.
+    ///
+    /// # Errors
+    /// Returns an error if the table does not exist, or has no such meaning.
+    pub fn set(&mut self, table: &str, name: &str, meaning: &str) -> Result<(), MappingError> {
+        let section = Section::ALL.into_iter().find(|section| section.name() == table);
+        let unknown = || MappingError::Table(UnknownName::new("table", table, Section::ALL.map(Section::name)));
+        let section = section.ok_or_else(unknown)?;
+        let (name, choices) = (name.to_owned(), section.choices());
+        if meaning == UNDECIDED || meaning.is_empty() {
+            let choices = match section {
+                Section::Functions => "the name of a function".to_owned(),
+                _ => format!("one of {}", listed(choices)),
+            };
+            return Err(MappingError::Undecided { name, choices });
+        }
+        if !choices.is_empty() && !choices.contains(&meaning) {
+            let reason = UnknownName::new("meaning", meaning, choices);
+            return Err(MappingError::Meaning { name, reason });
+        }
+        self.insert(section, &name, meaning);
+        Ok(())
+    }
+
+    /// Adds the entries of `other`, which replace those with the same name.
+    pub fn extend(&mut self, other: &Self) {
+        for (table, other) in self.tables.iter_mut().zip(&other.tables) {
+            table.extend(other.clone());
+        }
+    }
+
+    /// Returns true if there are no entries.
+    pub fn is_empty(&self) -> bool {
+        self.tables.iter().all(BTreeMap::is_empty)
+    }
+
+    pub(super) fn insert(&mut self, section: Section, name: &str, meaning: &str) {
+        self.tables[section as usize].insert(name.to_owned(), meaning.to_owned());
+    }
+
+    pub(super) fn get(&self, section: Section, name: &str) -> Option<&str> {
+        self.tables[section as usize].get(name).map(String::as_str)
+    }
+
+    pub(super) fn names(&self, section: Section) -> impl Iterator<Item = &str> {
+        self.tables[section as usize].keys().map(String::as_str)
+    }
+
+    pub(super) fn role(&self, field: &str) -> Option<Role> {
+        let name = self.get(Section::Fields, field)?;
+        Role::ALL.into_iter().find(|role| role.name() == name)
+    }
+
+    /// Returns the meaning of a word in a field of a function's row. The most specific entry applies.
+    pub(super) fn outcome(&self, function: &str, field: &str, word: &str) -> Option<Meaning> {
+        let entries = [
+            format!("{function}: {field}={word}"),
+            format!("{function}: {word}"),
+            format!("{field}={word}"),
+            word.to_owned(),
+        ];
+        let name = entries.iter().find_map(|entry| self.get(Section::Outcomes, entry))?;
+        Meaning::ALL.into_iter().find(|meaning| meaning.name() == name)
+    }
+}
+
+/// Options for reading the history of another tool. Tribunal's own formats ignore them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadOptions {
+    /// The meanings that replace the importer's guesses.
+    pub mapping: Mapping,
+    /// Keeps functions, inputs and outputs as they were recorded, for a user's model. Otherwise they are converted to
+    /// the forms of the built-in specifications.
+    pub is_for_model: bool,
+    /// If the file has no times in a known unit, labels its events with the file's own numbers or lines: see
+    /// [`Label`](crate::time::Label).
+    pub has_labels: bool,
+}

@@ -1,0 +1,248 @@
+//! The usual names of fields, and their roles.
+//!
+//! Jepsen's names come first. Other tools use `client`, `op`, `k` or `start_ms`; spelling does not matter, so `Client
+//! ID`, `client_id` and `clientId` are the same name.
+
+/// The role of a field. A row has at most one value for each role up to [`Role::Node`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Client,
+    Function,
+    Key,
+    /// The input or the output, depending on the function.
+    Value,
+    Input,
+    Output,
+    /// The outcome or the output.
+    Result,
+    /// The expected value of a compare-and-set.
+    Expected,
+    Index,
+    Node,
+    /// The type of the row: an invocation, a completion with its outcome, or something else.
+    Type,
+    Outcome,
+    Error,
+    /// A boolean that says something about the outcome, such as `Found`.
+    Flag,
+    /// The time at which the row was written.
+    Time,
+    Start,
+    End,
+    /// The mark of a final read.
+    Final,
+    /// Data on which no verdict depends.
+    Ignore,
+}
+
+impl Role {
+    pub const ALL: [Self; 19] = [
+        Self::Client,
+        Self::Function,
+        Self::Key,
+        Self::Value,
+        Self::Input,
+        Self::Output,
+        Self::Result,
+        Self::Expected,
+        Self::Index,
+        Self::Node,
+        Self::Type,
+        Self::Outcome,
+        Self::Error,
+        Self::Flag,
+        Self::Time,
+        Self::Start,
+        Self::End,
+        Self::Final,
+        Self::Ignore,
+    ];
+
+    /// Returns its name in a mapping.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Function => "function",
+            Self::Key => "key",
+            Self::Value => "value",
+            Self::Input => "input",
+            Self::Output => "output",
+            Self::Result => "result",
+            Self::Expected => "expected",
+            Self::Index => "index",
+            Self::Node => "node",
+            Self::Type => "type",
+            Self::Outcome => "outcome",
+            Self::Error => "error",
+            Self::Flag => "flag",
+            Self::Time => "time",
+            Self::Start => "start",
+            Self::End => "end",
+            Self::Final => "final",
+            Self::Ignore => "ignore",
+        }
+    }
+
+    /// Returns the role of one of Jepsen's own names.
+    pub fn in_jepsen(name: &str) -> Option<Self> {
+        Some(match name {
+            "process" => Self::Client,
+            "f" => Self::Function,
+            "key" => Self::Key,
+            "value" => Self::Value,
+            "index" => Self::Index,
+            "node" => Self::Node,
+            "type" => Self::Type,
+            "error" => Self::Error,
+            "time" => Self::Time,
+            "final?" => Self::Final,
+            _ => return None,
+        })
+    }
+}
+
+/// The names of each role, the most common first.
+const NAMES: [(Role, &str); 15] = [
+    (
+        Role::Client,
+        "process client clientid clientname processid proc p worker workerid thread threadid session sessionid actor user \
+         caller connection pid",
+    ),
+    (
+        Role::Function,
+        "f fn func function op operation opname optype operationtype action method command cmd verb",
+    ),
+    (Role::Type, "type event eventtype kind state phase"),
+    (Role::Outcome, "outcome status ok success succeeded"),
+    (Role::Value, "value v val data"),
+    (
+        Role::Input,
+        "input arg args argument arguments params payload written wrote new newvalue",
+    ),
+    (
+        Role::Output,
+        "output out returned returnvalue ret response reply answer got observed seen",
+    ),
+    (Role::Result, "result res"),
+    (Role::Expected, "expected expect old oldvalue compare previous prev"),
+    (
+        Role::Key,
+        "key k keyname register reg object obj item resource variable var lock queue",
+    ),
+    (Role::Index, "index idx"),
+    (Role::Time, "time t ts timestamp datetime date at when"),
+    (
+        Role::Node,
+        "node nodeid host hostname server replica member endpoint address target",
+    ),
+    (
+        Role::Error,
+        "error exception err reason errormessage message msg detail",
+    ),
+    (
+        Role::Ignore,
+        "duration elapsed latency took rtt attempt attempts retry retries bytes size id opid uuid requestid seq revision \
+         version term leader comment note final debug level logger link metadata",
+    ),
+];
+
+/// Words for the two ends of an operation, alone or followed by one of [`CLOCK`].
+const STARTS: &str = "start started begin began invoke invoked invocation call called sent request";
+const ENDS: &str =
+    "end ended finish finished complete completed completion return returned stop stopped done response received";
+
+/// Last words in the name of a time.
+const CLOCK: [&str; 6] = ["timestamp", "time", "date", "ts", "at", ""];
+
+/// Units at the end of the name of a time, in nanoseconds.
+const UNITS: [(&str, Option<i64>); 5] = [
+    ("nanoseconds nanos ns", Some(1)),
+    ("microseconds micros us", Some(1_000)),
+    ("milliseconds millis ms", Some(1_000_000)),
+    ("seconds secs sec s", Some(1_000_000_000)),
+    ("", None),
+];
+
+/// Meaning of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct NameMeaning {
+    pub role: Role,
+    /// Position among the names of the role: of two fields with the same role, the lower one counts.
+    pub rank: usize,
+    /// Unit of a time in nanoseconds, if the name gives it.
+    pub unit_ns: Option<i64>,
+}
+
+/// Returns a name in lowercase, without anything but letters and digits.
+pub(super) fn normalized(name: &str) -> String {
+    let letters = name.chars().filter(|char| char.is_alphanumeric());
+    letters.flat_map(char::to_lowercase).collect()
+}
+
+/// Returns the meaning of a name; `None` if it is unknown.
+pub(super) fn meaning_of(name: &str) -> Option<NameMeaning> {
+    let plain = normalized(name);
+    let known = NAMES.iter().find_map(|(role, names)| {
+        let rank = names.split(' ').position(|name| name == plain)?;
+        Some(NameMeaning {
+            role: *role,
+            rank,
+            unit_ns: None,
+        })
+    });
+    known.or_else(|| meaning_of_time(&plain))
+}
+
+/// Like [`meaning_of`], for times, whose names may end with a unit.
+fn meaning_of_time(plain: &str) -> Option<NameMeaning> {
+    let units = UNITS
+        .iter()
+        .flat_map(|(units, ns)| units.split(' ').map(move |unit| (unit, *ns)));
+    units.into_iter().find_map(|(unit, unit_ns)| {
+        let rest = plain.strip_suffix(unit)?;
+        let is = |words: &str| {
+            let mut heads = CLOCK.iter().filter_map(|clock| rest.strip_suffix(clock));
+            heads.any(|head| !head.is_empty() && words.split(' ').any(|word| word == head))
+        };
+        let role = match rest {
+            "time" | "ts" | "timestamp" | "t" => Role::Time,
+            "duration" | "elapsed" | "latency" | "took" | "rtt" => Role::Ignore,
+            _ if is(STARTS) => Role::Start,
+            _ if is(ENDS) => Role::End,
+            _ => return None,
+        };
+        Some(NameMeaning { role, rank: 0, unit_ns })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_known_however_it_is_spelled() {
+        for (name, role, unit_ns) in [
+            ("process", Role::Client, None),
+            ("Client ID", Role::Client, None),
+            ("clientId", Role::Client, None),
+            ("k", Role::Key, None),
+            ("v", Role::Value, None),
+            ("t", Role::Time, None),
+            ("ts", Role::Time, None),
+            ("time_ms", Role::Time, Some(1_000_000)),
+            ("start", Role::Start, None),
+            ("invoke_ts", Role::Start, None),
+            ("start_time_us", Role::Start, Some(1_000)),
+            ("startedAt", Role::Start, None),
+            ("return_ts", Role::End, None),
+            ("end (s)", Role::End, Some(1_000_000_000)),
+            ("latency_ms", Role::Ignore, Some(1_000_000)),
+        ] {
+            let found = meaning_of(name).map(|meaning| (meaning.role, meaning.unit_ns));
+            assert_eq!(found, Some((role, unit_ns)), "{name}");
+        }
+        for unknown in ["shard", "class", "", "-", "words"] {
+            assert_eq!(meaning_of(unknown), None, "{unknown}");
+        }
+    }
+}
