@@ -1,12 +1,20 @@
 //! Encoding of numbers.
 
 /// Appends a number as LEB128: seven bits a byte, the lowest first; the last byte is below 128.
+#[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
     }
     out.push(number as u8);
+}
+
+/// Appends two bytes, without the call that `extend_from_slice` costs in an incremental build.
+#[inline(always)]
+pub fn put_pair(out: &mut Vec<u8>, [first, second]: [u8; 2]) {
+    out.push(first);
+    out.push(second);
 }
 
 /// Appends a number in zigzag encoding, in which small positive and negative numbers are short.
@@ -60,6 +68,17 @@ impl<'a> Cursor<'a> {
         };
         self.rest = rest;
         *byte
+    }
+
+    /// Reads as many pairs of `tag` and a number of one byte as come next, up to `count`.
+    #[inline]
+    pub fn small_numbers(&mut self, tag: u8, count: usize) -> &'a [[u8; 2]] {
+        let pairs = self.rest.as_chunks().0;
+        let pairs = &pairs[..count.min(pairs.len())];
+        let is_other = |pair: &[u8; 2]| u16::from_le_bytes(*pair) & 0x80ff != u16::from(tag);
+        let length = pairs.iter().position(is_other).unwrap_or(pairs.len());
+        self.rest = &self.rest[2 * length..];
+        &pairs[..length]
     }
 
     /// Reads `count` bytes.

@@ -20,6 +20,8 @@ mod writer;
 
 pub use batch::Batch;
 pub use reader::{BinaryError, Reader};
+#[cfg(feature = "import")]
+pub(crate) use writer::ValueWriter;
 pub use writer::{Compression, Writer};
 
 /// First bytes of a file. No text begins with the first one, and tools that convert texts destroy the line ends.

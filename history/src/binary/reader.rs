@@ -563,7 +563,15 @@ impl Decoder<'_> {
         let head = self.batch.store.nodes.len();
         self.batch.store.nodes.push(Node::Null);
         let mut last = None;
-        for _ in 0..count {
+        // Long lists are mostly of small integers, which need no checks.
+        let small = self
+            .cursor
+            .small_numbers(tag::INT, if is_map { 0 } else { count as usize });
+        if !small.is_empty() {
+            let number = |[_, zigzag]: &[u8; 2]| Node::Int(i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1));
+            self.batch.store.nodes.extend(small.iter().map(number));
+        }
+        for _ in small.len()..count as usize {
             if is_map {
                 let name = self.text();
                 let texts = self.tables.written.as_str();

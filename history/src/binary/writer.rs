@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use flate2::write::DeflateEncoder;
 
-use super::bytes::{put_number, put_signed};
+use super::bytes::{put_number, put_pair, put_signed};
 use super::{
     BLOCK_BYTES_MAX, DEPTH_MAX, EVENT_VALUES_MAX, MAGIC, NAMED_MEMBERS_MAX, NAMED_TEXT_BYTES_MAX, VERSION, block,
     cause_number, has, kind, tag,
@@ -168,12 +168,16 @@ impl<W: Write> Writer<W> {
     }
 
     fn put_invocation(&mut self, invocation: &Invocation) -> io::Result<()> {
+        self.put_invocation_head(invocation)?;
+        self.put_value(&invocation.input, 0)
+    }
+
+    fn put_invocation_head(&mut self, invocation: &Invocation) -> io::Result<()> {
         self.block.push(kind::INVOKE);
         self.put_seq_and_time(invocation.seq.0, invocation.time_ns);
         put_number(&mut self.block, u64::from(invocation.process.0));
         put_number(&mut self.block, u64::from(invocation.node.0));
-        self.put_text(&invocation.function)?;
-        self.put_value(&invocation.input, 0)
+        self.put_text(&invocation.function)
     }
 
     fn put_completion(&mut self, kind: u8, completion: &Completion) -> io::Result<()> {
@@ -284,6 +288,73 @@ impl<W: Write> Writer<W> {
             }
         }
         Ok(())
+    }
+}
+
+/// Writes a value piece by piece, for a caller that does not have it as a [`Value`].
+pub(crate) struct ValueWriter<'a>(&'a mut Writer<Vec<u8>>);
+
+impl Writer<Vec<u8>> {
+    /// Appends an invocation whose input is `{"value": v}`, or a successful completion whose output is `v`, where
+    /// `put_value` writes `v`. The caller must keep `v` far below the limits of the reader.
+    pub(crate) fn write_with(
+        &mut self,
+        event: &Event,
+        put_value: impl FnOnce(&mut ValueWriter<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        self.left = Left::ALL;
+        match event {
+            Event::Invoke(invocation) => {
+                self.put_invocation_head(invocation)?;
+                put_pair(&mut self.block, [tag::MAP, 1]);
+                self.put_text("value")?;
+            }
+            Event::Ok(completion) => {
+                self.block.push(kind::OK | has::OUTPUT);
+                self.put_seq_and_time(completion.seq.0, completion.time_ns);
+                put_number(&mut self.block, u64::from(completion.process.0));
+            }
+            _ => return refused("only invocations and successful completions have a value".to_owned()),
+        }
+        self.events += 1;
+        put_value(&mut ValueWriter(self))
+    }
+}
+
+impl ValueWriter<'_> {
+    #[inline]
+    pub fn int(&mut self, number: i64) {
+        match number {
+            0..0x40 => put_pair(&mut self.0.block, [tag::INT, (number as u8) << 1]),
+            _ => {
+                self.0.block.push(tag::INT);
+                put_signed(&mut self.0.block, number);
+            }
+        }
+    }
+
+    pub fn null(&mut self) {
+        self.0.block.push(tag::NULL);
+    }
+
+    /// Starts a list, whose elements must follow.
+    #[inline]
+    pub fn list(&mut self, length: u64) {
+        self.0.block.push(tag::LIST);
+        put_number(&mut self.0.block, length);
+    }
+
+    /// Writes a [`Value::Literal`] or a [`Value::Text`].
+    pub fn string(&mut self, text: &str, is_literal: bool) -> io::Result<()> {
+        self.0.block.push(if is_literal { tag::LITERAL } else { tag::TEXT });
+        self.0.put_text(text)
+    }
+
+    pub fn value(&mut self, value: &Value) -> io::Result<()> {
+        self.0.put_value(value, 0)
     }
 }
 

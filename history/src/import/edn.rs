@@ -269,6 +269,42 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    /// Offers each next row to `read`, which gets the buffered text from its start on, and returns the row's length if
+    /// it consumed it. Stops at the first row that it does not consume. Such a row must be on one line.
+    pub(super) fn offer_rows(
+        &mut self,
+        mut read: impl FnMut(Position, &[u8], bool) -> Option<usize>,
+    ) -> io::Result<()> {
+        if !self.has_begun || self.hash.is_some() {
+            return Ok(());
+        }
+        let text = self.source.fill_buf()?;
+        let mut offset = 0;
+        while let Some(byte) = text.get(offset) {
+            let length = match byte {
+                b' ' | b',' | b'\r' | b'\n' => 1,
+                _ => match read(
+                    self.at,
+                    &text[offset..text.len().min(offset + ROW_VALUES_MAX)],
+                    self.is_json,
+                ) {
+                    Some(length) => {
+                        self.row_line = self.at.line;
+                        length
+                    }
+                    None => break,
+                },
+            };
+            offset += length;
+            self.at.column += length;
+            if *byte == b'\n' {
+                (self.at.line, self.at.column) = (self.at.line + 1, 1);
+            }
+        }
+        self.source.consume(offset);
+        Ok(())
+    }
+
     /// Reads a form; `None` if only discarded ones are left.
     pub fn next_form(&mut self) -> Result<Option<Edn>, EdnError> {
         self.skip()?;

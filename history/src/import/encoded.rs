@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use super::edn::Position;
 use super::guess::Shape;
+use super::reading::packed::{PackedTransaction, StepNames};
+use super::reading::{EventSink, with_transaction};
 use crate::binary::bytes::{self, put_number, put_signed};
 use crate::binary::{BinaryError, Compression, Reader, Writer};
 use crate::event::Event;
@@ -68,6 +70,8 @@ pub(super) struct Encoder {
     outcomes: OutcomeCounts,
     positions: Vec<u8>,
     last_line: usize,
+    /// The names of steps that `shape` has seen, in completions and in invocations.
+    seen_steps: [StepNames; 2],
 }
 
 impl Encoder {
@@ -80,12 +84,18 @@ impl Encoder {
             outcomes: OutcomeCounts::default(),
             positions: Vec::new(),
             last_line: 0,
+            seen_steps: Default::default(),
         })
     }
 
     /// Adds an event; an error if it is beyond the limits of the format.
-    pub fn put(&mut self, event: &Event) -> Result<(), String> {
+    pub fn add(&mut self, event: &Event) -> Result<(), String> {
         self.shape.event(event);
+        self.count(event);
+        self.writer.write(event).map_err(|error| error.to_string())
+    }
+
+    fn count(&mut self, event: &Event) {
         self.count += 1;
         match event {
             Event::Invoke(_) => self.outcomes.all += 1,
@@ -93,15 +103,12 @@ impl Encoder {
             Event::Fail(_) => self.outcomes.failed += 1,
             _ => {}
         }
-        self.writer.write(event).map_err(|error| error.to_string())
     }
 
-    /// Like [`put`](Self::put), for an event that comes from a row.
-    pub fn put_at(&mut self, event: &Event, at: Position) -> Result<(), String> {
+    fn add_position(&mut self, at: Position) {
         put_signed(&mut self.positions, at.line as i64 - self.last_line as i64);
         put_number(&mut self.positions, at.column as u64);
         self.last_line = at.line;
-        self.put(event)
     }
 
     /// Returns all events, and what they say about their specification.
@@ -116,5 +123,25 @@ impl Encoder {
             },
             self.shape,
         ))
+    }
+}
+
+impl EventSink for Encoder {
+    fn put(&mut self, event: Event, at: Position) -> Result<(), String> {
+        self.add_position(at);
+        self.add(&event)
+    }
+
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> Result<(), String> {
+        // A transaction changes the guessed specification only if it has a new kind of step.
+        let seen = &mut self.seen_steps[usize::from(matches!(event, Event::Invoke(_)))];
+        if seen.with(value.steps) != *seen {
+            *seen = seen.with(value.steps);
+            return self.put(with_transaction(event, value), at);
+        }
+        self.add_position(at);
+        self.count(&event);
+        let written = self.writer.write_with(&event, |out| value.write(out));
+        written.map_err(|error| error.to_string())
     }
 }

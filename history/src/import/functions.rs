@@ -79,6 +79,13 @@ impl FunctionTable {
         record.function.clone()
     }
 
+    /// Returns a function that occurred before, unless it has another name in the history than in the file.
+    pub fn unchanged(&self, recorded: &[u8]) -> Option<&str> {
+        let is_it = |record: &&Record| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
+        let name = &self.0.iter().find(is_it)?.function.as_ref()?.name;
+        (name.as_bytes() == recorded).then_some(name)
+    }
+
     pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.0.iter().filter_map(|record| {
             Some(Entry {

@@ -10,11 +10,12 @@
 
 use std::io::BufRead;
 
+use super::direct;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
-use super::reading::wrong;
-use super::row::{ParsedRow, RowParser};
+use super::reading::{Rows, wrong};
+use super::row::RowParser;
 use crate::event::Ending;
 
 #[expect(deprecated, reason = "programs written against earlier versions find them here")]
@@ -33,23 +34,35 @@ pub enum RowsError {
 }
 
 /// Reads all rows of a file.
-pub fn rows(reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
-    let mut rows = Vec::new();
-    each_row(reader, &ReadOptions::default(), |parsed| {
-        rows.extend(parsed.rows.into_iter().map(|(row, _)| row))
-    })?;
+pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
+    let (options, mut rows) = (ReadOptions::default(), Vec::new());
+    let mut parser = RowParser::new(&options);
+    while let Some((at, row)) = reader.next_row()? {
+        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
+    }
+    parser.finish(reader.logged())?;
     Ok(rows)
 }
 
-/// Passes on each row. Returns how the rows were read, and notes for the user.
-pub(super) fn each_row(
+/// Appends all rows of a file to `rows`. Returns how they were read, and notes for the user.
+pub(super) fn read_into(
+    rows: &mut Rows,
     mut reader: Reader<impl BufRead>,
     options: &ReadOptions,
-    mut each: impl FnMut(ParsedRow),
 ) -> Result<(Interpretation, Vec<String>), RowsError> {
     let mut parser = RowParser::new(options);
+    let mut value = Vec::new();
     while let Some((at, row)) = reader.next_row()? {
-        each(parser.parse(at, row)?);
+        rows.extend(parser.parse(at, row)?);
+        if parser.allows_direct_rows() {
+            let offered = reader.offer_rows(|at, text, is_json| {
+                let (row, length) = direct::scan(text, is_json, &mut value)?;
+                let names_object = rows.push_direct(at, parser.known_function(row.function)?, &row, &value);
+                parser.record_direct_row(names_object && row.ending.is_none());
+                Some(length)
+            });
+            offered.map_err(EdnError::from)?;
+        }
     }
     Ok(parser.finish(reader.logged())?)
 }

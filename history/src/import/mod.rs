@@ -20,6 +20,7 @@ use crate::id::Seq;
 use crate::{binary, jsonl};
 
 mod clock;
+mod direct;
 mod earlier;
 pub mod edn;
 mod encoded;
@@ -282,7 +283,7 @@ fn each_event(
     format: Format,
     source: impl BufRead,
     options: &ReadOptions,
-    each: &mut EventSink<'_>,
+    each: &mut dyn EventSink,
 ) -> Result<Metadata, RowsError> {
     // Parsers look at each byte, which is slow through a trait object.
     let mut source = BufReader::with_capacity(HEAD_BYTES, source);
@@ -290,15 +291,11 @@ fn each_event(
     let mut rows = Rows::default();
     let parsed = match format {
         _ if let Some(notation) = notation => {
-            sessions::each_row(notation, source, |row| rows.push(&row))?;
+            sessions::read_into(&mut rows, notation, source)?;
             None
         }
-        Format::Edn => Some(jepsen::each_row(edn::Reader::new(source), options, |row| {
-            rows.extend(row)
-        })?),
-        Format::Json => Some(jepsen::each_row(edn::Reader::json(source), options, |row| {
-            rows.extend(row)
-        })?),
+        Format::Edn => Some(jepsen::read_into(&mut rows, edn::Reader::new(source), options)?),
+        Format::Json => Some(jepsen::read_into(&mut rows, edn::Reader::json(source), options)?),
         Format::JepsenLog => {
             log::each_row(source, |row| rows.push(&row))?;
             None

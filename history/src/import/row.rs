@@ -617,6 +617,21 @@ impl<'a> RowParser<'a> {
         }
     }
 
+    /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
+    pub fn allows_direct_rows(&self) -> bool {
+        self.first_part.is_some() && self.options.mapping.is_empty()
+    }
+
+    /// Returns a function that occurred before under this name.
+    pub fn known_function(&self, recorded: &[u8]) -> Option<&str> {
+        self.functions.unchanged(recorded)
+    }
+
+    /// Records a row that was read [directly](super::direct).
+    pub fn record_direct_row(&mut self, has_key: bool) {
+        self.has_keys |= has_key;
+    }
+
     /// Returns an error if the rows so far cannot be read without a mapping.
     pub fn require_answers(&mut self) -> Result<(), RowError> {
         self.interpretation().require_guesses()

@@ -11,13 +11,17 @@
 //!
 //! Sources: `docs/history-format.md` of <https://github.com/rnbguy/dbcop>, and <https://github.com/lassemoldrup/AWDIT>.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read as _};
 
+use super::direct::DirectRow;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
-use super::reading::{Row, RowError, Who, request, shortened, wrong};
+use super::reading::packed::{self, StepNames};
+use super::reading::{Row, RowError, Rows, Who, shortened, wrong};
 use super::{HEAD_BYTES, is_comment};
+use crate::binary::bytes::Cursor;
 use crate::event::Ending;
 
 /// The notations.
@@ -74,8 +78,8 @@ struct Step {
     value: Option<i64>,
 }
 
-/// Passes on the invocation and the completion of each transaction.
-pub(super) fn each_row(notation: Notation, source: impl BufRead, mut each: impl FnMut(Row)) -> Result<(), RowsError> {
+/// Appends the invocation and the completion of each transaction to `rows`.
+pub(super) fn read_into(rows: &mut Rows, notation: Notation, source: impl BufRead) -> Result<(), RowsError> {
     let transactions = match notation {
         Notation::Plume => plume(source)?,
         Notation::DbcopJson => dbcop_json(Reader::json(source))?,
@@ -84,36 +88,67 @@ pub(super) fn each_row(notation: Notation, source: impl BufRead, mut each: impl 
     let steps = transactions.iter().flat_map(|transaction| &transaction.steps);
     let zeros = steps.filter(|step| step.writes && step.value == Some(0));
     let zeros: BTreeSet<&Edn> = zeros.map(|step| &step.key).collect();
+    let mut value = Vec::new();
     for transaction in transactions.iter().filter(|transaction| !transaction.steps.is_empty()) {
-        let steps = transaction.steps.iter().map(|step| {
-            let value = step.value.filter(|value| *value != 0 || zeros.contains(&step.key));
-            let function = Edn::Keyword(if step.writes { "w" } else { "r" }.to_owned());
-            Edn::List(vec![function, step.key.clone(), value.map_or(Edn::Nil, Edn::Int)])
-        });
-        let value = Edn::List(steps.collect());
-        let row = |ending, value| Row {
-            at: transaction.at,
-            who: Who::Number(transaction.session),
-            ending,
-            function: "txn".to_owned(),
-            value,
-            key: None,
-            index: None,
-            time_ns: None,
-            node: None,
-            error: (ending == Some(Ending::Fail)).then(|| "aborted".to_owned()),
+        let ending = if transaction.is_committed {
+            Ending::Ok
+        } else {
+            Ending::Fail
         };
-        each(row(None, request(&value)));
-        each(row(
-            Some(if transaction.is_committed {
-                Ending::Ok
-            } else {
-                Ending::Fail
-            }),
-            value,
-        ));
+        for ending in [None, Some(ending)] {
+            let value_of = |step: &Step| {
+                let value = step.value.filter(|_| step.writes || ending.is_some());
+                value.filter(|value| *value != 0 || zeros.contains(&step.key))
+            };
+            let row = DirectRow {
+                client: transaction.session,
+                ending,
+                function: b"txn",
+                index: None,
+                time: None,
+                steps: pack(&transaction.steps, value_of, &mut value),
+            };
+            match ending {
+                Some(Ending::Fail) => rows.push(&aborted(transaction, &value)),
+                _ => drop(rows.push_direct(transaction.at, "txn", &row, &value)),
+            }
+        }
     }
     Ok(())
+}
+
+/// Replaces `out` with the packed steps, and returns their names.
+fn pack(steps: &[Step], value_of: impl Fn(&Step) -> Option<i64>, out: &mut Vec<u8>) -> StepNames {
+    let mut names = StepNames::default();
+    out.clear();
+    packed::put_list(out, steps.len());
+    for step in steps {
+        packed::put_list(out, 3);
+        let name = packed::put_name(out, if step.writes { b"w" } else { b"r" }, true);
+        names = names.with(name.flatten().unwrap_or_default());
+        packed::put(out, &step.key);
+        match value_of(step) {
+            Some(value) => packed::put_int(out, value),
+            None => packed::put_nil(out),
+        }
+    }
+    names
+}
+
+/// Returns the completion of an aborted transaction, given its packed steps.
+fn aborted(transaction: &Transaction, value: &[u8]) -> Row {
+    Row {
+        at: transaction.at,
+        who: Who::Number(transaction.session),
+        ending: Some(Ending::Fail),
+        function: "txn".to_owned(),
+        value: packed::take(&mut Cursor::new(value)),
+        key: None,
+        index: None,
+        time_ns: None,
+        node: None,
+        error: Some("aborted".to_owned()),
+    }
 }
 
 /// Passes on each line that is not empty or a comment.
@@ -132,9 +167,10 @@ fn each_line(
             LINE_BYTES_MAX => wrong(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?,
             _ => {}
         }
-        let text = String::from_utf8_lossy(&bytes);
-        if !is_skipped(text.trim()) {
-            each(at, text.trim())?;
+        let text = str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::Borrowed);
+        let text = text.trim();
+        if text.starts_with(['r', 'w']) || !is_skipped(text) {
+            each(at, text)?;
         }
     }
     Ok(())
@@ -145,29 +181,54 @@ fn unexpected<T>(at: Position, expected: &str, found: &str) -> Result<T, RowErro
     wrong(at, format!("expected {expected}, found {found}"))
 }
 
-fn plume(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
-    let parse = |line: &str| {
-        let (function, arguments) = line.strip_suffix(')')?.split_once('(')?;
-        let writes = ["r", "w"]
-            .iter()
-            .position(|known| function.eq_ignore_ascii_case(known))?
-            == 1;
-        let numbers: Option<Vec<i64>> = arguments.split(',').map(|number| number.trim().parse().ok()).collect();
-        let [key, value, session, id] = numbers?.try_into().ok()?;
-        let (key, value) = (Edn::Int(key), Some(value));
-        Some((Step { writes, key, value }, u32::try_from(session).ok()?, id))
+/// Reads a line such as `w(1,2,0,7)`, and returns the step, its session and its transaction.
+fn plume_step(line: &str) -> Option<(Step, u32, i64)> {
+    let [function, b'(', arguments @ ..] = line.as_bytes() else {
+        return None;
     };
+    let writes = match function.to_ascii_lowercase() {
+        b'r' => false,
+        b'w' => true,
+        _ => return None,
+    };
+    let mut rest = arguments;
+    let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| integer(&mut rest, end));
+    let (key, value) = (Edn::Int(key?), Some(value?));
+    (rest.is_empty()).then_some((Step { writes, key, value }, u32::try_from(session?).ok()?, id?))
+}
+
+/// Reads an integer and the byte `end` after it. A file has tens of millions, so this takes a single pass.
+fn integer(text: &mut &[u8], end: u8) -> Option<i64> {
+    let (sign, mut rest) = match text.trim_ascii_start() {
+        [b'-', rest @ ..] => (-1, rest),
+        [b'+', rest @ ..] | rest => (1, rest),
+    };
+    rest.first().filter(|first| first.is_ascii_digit())?;
+    let mut number = 0_i64;
+    while let [digit @ b'0'..=b'9', after @ ..] = rest {
+        number = number.checked_mul(10)?.checked_add(sign * i64::from(digit - b'0'))?;
+        rest = after;
+    }
+    *text = rest.trim_ascii_start().strip_prefix(&[end])?;
+    Some(number)
+}
+
+fn plume(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
     let mut transactions: Vec<Transaction> = Vec::new();
     let mut indexes: BTreeMap<(u32, i64), usize> = BTreeMap::new();
+    // The steps of a transaction usually follow each other.
+    let mut last = None;
     each_line(source, |at, line| {
-        let Some((step, session, id)) = parse(line) else {
+        let Some((step, session, id)) = plume_step(line) else {
             return unexpected(at, "r(key,value,session,transaction) or w(…) with four integers", line);
         };
         let is_committed = id != -1;
-        let index = match is_committed {
-            true => *indexes.entry((session, id)).or_insert(transactions.len()),
-            false => transactions.len(),
+        let index = match last {
+            _ if !is_committed => transactions.len(),
+            Some((same, index)) if same == (session, id) => index,
+            _ => *indexes.entry((session, id)).or_insert(transactions.len()),
         };
+        last = Some(((session, id), index));
         if index == transactions.len() {
             transactions.push(Transaction {
                 at,

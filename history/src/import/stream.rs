@@ -58,13 +58,13 @@ impl Stream {
             Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
                 return Self::encode(path, format, |encoder| {
-                    etcd::read(path, whole, &mut |event| encoder.put(&event))?;
+                    etcd::read(path, whole, &mut |event| encoder.add(&event))?;
                     Ok(Metadata::default())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
                 return Self::encode(path, format, |encoder| {
-                    let metadata = each_event(format, whole, options, &mut |event, at| encoder.put_at(&event, at));
+                    let metadata = each_event(format, whole, options, encoder);
                     metadata.map_err(|wrong| wrong.at(path))
                 });
             }
@@ -81,7 +81,7 @@ impl Stream {
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
     pub fn of_reports(folder: &Path) -> Result<Self, ImportError> {
         Self::encode(folder, Format::Etcd, |encoder| {
-            etcd::each_of_reports(folder, &mut |event| encoder.put(&event))?;
+            etcd::each_of_reports(folder, &mut |event| encoder.add(&event))?;
             Ok(Metadata::default())
         })
     }

@@ -28,14 +28,22 @@ pub(super) enum Pair {
 
 impl Pair {
     pub fn of(row: &Row) -> Self {
-        let Edn::List(pair) = &row.value else { return Self::No };
+        match row.key {
+            Some(_) => Self::No,
+            None => Self::of_value(&row.function, &row.value),
+        }
+    }
+
+    /// Like [`of`](Self::of), for a row without a key field.
+    pub fn of_value(function: &str, value: &Edn) -> Self {
+        let Edn::List(pair) = value else { return Self::No };
         let [key, value] = pair.as_slice() else {
             return Self::No;
         };
-        if row.key.is_some() || matches!(key, Edn::Nil | Edn::List(_) | Edn::Map(_)) {
+        if matches!(key, Edn::Nil | Edn::List(_) | Edn::Map(_)) {
             return Self::No;
         }
-        match row.function.as_str() {
+        match function {
             "cas" => match value {
                 Edn::List(pair) if pair.len() == 2 => Self::Certain,
                 _ => Self::No,
@@ -88,6 +96,11 @@ impl Keys {
             },
             left_out: 0,
         }
+    }
+
+    /// Returns true if the values are pairs of a key and a value.
+    pub fn are_in_values(&self) -> bool {
+        self.is_keyed
     }
 
     /// Returns a note about operations that are left out.

@@ -21,6 +21,8 @@ use super::mapping::ReadOptions;
 use crate::event::{Ending, Event};
 use crate::id::{NodeId, Seq};
 use crate::text::plural;
+use crate::value::Value;
+use packed::PackedTransaction;
 
 mod clients;
 mod excerpt;
@@ -28,7 +30,7 @@ mod faults;
 mod keys;
 mod operations;
 mod order;
-mod packed;
+pub(super) mod packed;
 mod rows;
 mod signatures;
 mod values;
@@ -111,8 +113,31 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     Ok(reading)
 }
 
-/// Receives an event and the position of its row, and may reject it with a reason.
-pub(super) type EventSink<'a> = dyn FnMut(Event, Position) -> Result<(), String> + 'a;
+/// Receives each event with the position of its row, and may reject it with a reason.
+pub(super) trait EventSink {
+    fn put(&mut self, event: Event, at: Position) -> Result<(), String>;
+
+    /// Receives an invocation or a successful completion that still lacks its `value`.
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> Result<(), String> {
+        self.put(with_transaction(event, value), at)
+    }
+}
+
+impl<F: FnMut(Event, Position) -> Result<(), String>> EventSink for F {
+    fn put(&mut self, event: Event, at: Position) -> Result<(), String> {
+        self(event, at)
+    }
+}
+
+/// Returns an event with a transaction as its input or output.
+pub(super) fn with_transaction(mut event: Event, value: PackedTransaction<'_>) -> Event {
+    match &mut event {
+        Event::Invoke(invocation) => invocation.input = Value::map([("value", value.to_value())]),
+        Event::Ok(completion) => completion.output = value.to_value(),
+        _ => {}
+    }
+    event
+}
 
 /// The notes and metadata that an import collects in addition to the events.
 #[derive(Clone, Debug, Default)]
@@ -132,7 +157,7 @@ pub(super) fn each_event(
     mut rows: Rows,
     options: &ReadOptions,
     metadata: &mut Metadata,
-    each: &mut EventSink<'_>,
+    each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut clients = clients::settle(&mut rows);
     order::settle(&mut rows, &mut clients)?;
@@ -160,7 +185,7 @@ pub(super) fn each_event(
             &mut look,
         )?;
         for (event, at) in earlier.events(&mut clients)? {
-            each(event, at).map_err(|what| RowError { at, what })?;
+            each.put(event, at).map_err(|what| RowError { at, what })?;
             seq.0 += 1;
         }
         note = Some(format!(

@@ -146,7 +146,7 @@ pub(super) fn read(
     clients: &mut Clients,
     keys: &mut Keys,
     seq: Seq,
-    each: &mut EventSink<'_>,
+    each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut pairing = PairingState {
         times: Times::of(rows.of_clients().map(Head::time_ns)),
@@ -159,10 +159,12 @@ pub(super) fn read(
     };
     // With a compare-and-set, keys are checked as registers. As in `kv`, an empty string must still be a missing key.
     let is_key_value = ["get", "cas"].into_iter().all(|function| rows.has_function(function));
+    let keeps_packed = form.signatures.is_none() && !keys.are_in_values();
     let mut is_final = false;
     let mut events = Vec::new();
     for (index, head) in rows.heads.iter().enumerate() {
-        let Some(mut row) = keys.row(index, rows.row(head))? else {
+        let (row, transaction) = rows.transaction(head).filter(|_| keeps_packed).unzip();
+        let Some(mut row) = keys.row(index, row.unwrap_or_else(|| rows.row(head)))? else {
             continue;
         };
         if is_key_value && form.signatures.is_none() {
@@ -176,12 +178,17 @@ pub(super) fn read(
             let phase = if is_final { Phase::FinalReads } else { Phase::Safety };
             let (seq, time_ns) = (pairing.seq, pairing.time_of(&row));
             pairing.seq.0 += 1;
-            each(Event::Phase(PhaseEvent { seq, time_ns, phase }), at).map_err(|what| RowError { at, what })?;
+            each.put(Event::Phase(PhaseEvent { seq, time_ns, phase }), at)
+                .map_err(|what| RowError { at, what })?;
         }
         pairing.row(row, &mut events)?;
         for event in events.drain(..) {
             pairing.seq.0 += 1;
-            each(event, at).map_err(|what| RowError { at, what })?;
+            let put = match transaction {
+                Some(value) => each.put_transaction(event, value, at),
+                None => each.put(event, at),
+            };
+            put.map_err(|what| RowError { at, what })?;
         }
     }
     Ok(())

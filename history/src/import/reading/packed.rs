@@ -1,7 +1,12 @@
 //! Values in compact form, in memory only: a tag in the low bits of a number, followed by the content.
 
+use std::io;
+
 use super::super::edn::Edn;
-use crate::binary::bytes::{Cursor, put_number, put_signed};
+use super::value_of;
+use crate::binary::ValueWriter;
+use crate::binary::bytes::{Cursor, put_number, put_pair, put_signed};
+use crate::value::Value;
 
 const TAG_BITS: u32 = 4;
 
@@ -17,10 +22,137 @@ mod tag {
     pub const LIST: u64 = 7;
     pub const SET: u64 = 8;
     pub const MAP: u64 = 9;
+    /// One of [`STEP_NAMES`](super::STEP_NAMES), by its index.
+    pub const STEP_NAME: u64 = 10;
+}
+
+/// The names of the steps of transactions, as keywords and then as strings.
+const STEP_NAMES: [&str; 10] = [
+    ":r", ":w", ":append", ":read", ":write", "r", "w", "append", "read", "write",
+];
+
+/// Longest list whose header fits into the two bytes that [`open_list`] reserves.
+const OPEN_LENGTH_MAX: usize = (1 << (14 - TAG_BITS)) - 1;
+
+/// The set of names that the steps of a transaction have; empty for any other value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in super::super) struct StepNames(u16);
+
+impl StepNames {
+    /// Returns the union of two sets.
+    pub fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+}
+
+/// A packed transaction of lists, integers, names and nil, which is small enough for any limit of the binary format.
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) struct PackedTransaction<'a> {
+    pub bytes: &'a [u8],
+    pub steps: StepNames,
+}
+
+impl PackedTransaction<'_> {
+    /// Most bytes that one has.
+    pub const BYTES_MAX: usize = 1 << 16;
+
+    pub fn to_value(self) -> Value {
+        value_of(&take(&mut Cursor::new(self.bytes)))
+    }
+
+    /// Writes the same as [`to_value`](Self::to_value) returns.
+    pub fn write(self, out: &mut ValueWriter<'_>) -> io::Result<()> {
+        let mut cursor = Cursor::new(self.bytes);
+        // Both formats have the elements of a list after its length, so there is no need to track the nesting.
+        let mut left = 1;
+        while left > 0 {
+            left -= 1;
+            let head = cursor.number();
+            match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
+                (tag::SMALL, number) => out.int(number as i64),
+                (tag::LIST, length) => {
+                    out.list(length);
+                    left += length;
+                }
+                (tag::NIL, _) => out.null(),
+                (tag::STEP_NAME, index) => {
+                    let name = STEP_NAMES[index as usize];
+                    out.string(name, name.starts_with(':'))?;
+                }
+                (tag, rest) => out.value(&value_of(&take_other(&mut cursor, tag, rest)))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+#[inline(always)]
+pub(in super::super) fn put_int(out: &mut Vec<u8>, number: i64) {
+    match number {
+        0..0x400 => {
+            // Always two bytes: a branch on the size of the number could not be predicted.
+            let head = (number as u16) << TAG_BITS;
+            put_pair(out, [head as u8 | 0x80, (head >> 7) as u8]);
+        }
+        _ => put(out, &Edn::Int(number)),
+    }
+}
+
+pub(in super::super) fn put_nil(out: &mut Vec<u8>) {
+    out.push(tag::NIL as u8);
+}
+
+/// Appends a keyword or a string, and returns it as the name of a step if it is one. `None` if it is not UTF-8.
+#[inline]
+pub(in super::super) fn put_name(out: &mut Vec<u8>, name: &[u8], is_keyword: bool) -> Option<Option<StepNames>> {
+    let index = match name {
+        b"r" => 0,
+        b"w" => 1,
+        b"append" => 2,
+        b"read" => 3,
+        b"write" => 4,
+        _ => {
+            let tag = if is_keyword { tag::KEYWORD } else { tag::TEXT };
+            put_number(out, (str::from_utf8(name).ok()?.len() as u64) << TAG_BITS | tag);
+            out.extend_from_slice(name);
+            return Some(None);
+        }
+    };
+    let index = if is_keyword {
+        index
+    } else {
+        index + STEP_NAMES.len() as u64 / 2
+    };
+    put_number(out, index << TAG_BITS | tag::STEP_NAME);
+    Some(Some(StepNames(1 << index)))
+}
+
+/// Appends the header of a list with this many elements.
+pub(in super::super) fn put_list(out: &mut Vec<u8>, length: usize) {
+    put_number(out, (length as u64) << TAG_BITS | tag::LIST);
+}
+
+/// Reserves the header of a list whose length is not known yet, and returns its offset.
+#[inline]
+pub(in super::super) fn open_list(out: &mut Vec<u8>) -> usize {
+    put_pair(out, [0, 0]);
+    out.len() - 2
+}
+
+/// Fills in the header that [`open_list`] reserved; `None` if the list is too long for it.
+#[inline]
+pub(in super::super) fn close_list(out: &mut [u8], header: usize, length: usize) -> Option<()> {
+    let head = (length as u64) << TAG_BITS | tag::LIST;
+    (out[header], out[header + 1]) = (head as u8 | 0x80, (head >> 7) as u8);
+    (length <= OPEN_LENGTH_MAX).then_some(())
 }
 
 /// Appends a value.
-pub(super) fn put(out: &mut Vec<u8>, value: &Edn) {
+pub(in super::super) fn put(out: &mut Vec<u8>, value: &Edn) {
     let head = |out: &mut Vec<u8>, tag: u64, rest: usize| put_number(out, (rest as u64) << TAG_BITS | tag);
     let text = |out: &mut Vec<u8>, tag: u64, text: &str| {
         head(out, tag, text.len());
@@ -66,7 +198,7 @@ pub(super) fn put(out: &mut Vec<u8>, value: &Edn) {
 
 /// Reads a value that [`put`] wrote.
 #[inline]
-pub(super) fn take(cursor: &mut Cursor<'_>) -> Edn {
+pub(in super::super) fn take(cursor: &mut Cursor<'_>) -> Edn {
     let head = cursor.number();
     match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
         (tag::SMALL, number) => Edn::Int(number as i64),
@@ -80,6 +212,11 @@ fn take_other(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {
         tag::TEXT => Edn::Text(text()),
         tag::KEYWORD => Edn::Keyword(text()),
         tag::OTHER => Edn::Other(text()),
+        tag::STEP_NAME => {
+            let name = STEP_NAMES[rest as usize];
+            let keyword = name.strip_prefix(':').map(|name| Edn::Keyword(name.to_owned()));
+            keyword.unwrap_or_else(|| Edn::Text(name.to_owned()))
+        }
         tag::INT => Edn::Int(cursor.signed()),
         tag::BOOL => Edn::Bool(rest == 1),
         tag::LIST => Edn::List((0..rest).map(|_| take(cursor)).collect()),

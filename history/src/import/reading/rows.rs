@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 
 use super::super::clock::{Clock, of_decimal};
+use super::super::direct::DirectRow;
 use super::super::edn::{Edn, Position};
 use super::super::row::ParsedRow;
 use super::keys::Pair;
+use super::packed::{PackedTransaction, StepNames};
 use super::{Row, Who, packed};
-use crate::binary::bytes::{Cursor, put_number};
+use crate::binary::bytes::{Cursor, put_number, put_pair};
 use crate::event::Ending;
 use crate::id::NodeId;
 
@@ -49,6 +51,8 @@ pub(super) struct Head {
     pub is_final: bool,
     /// See [`ParsedRow::has_one_value`].
     pub has_one_value: bool,
+    /// The names of its steps, if its value is a [`PackedTransaction`].
+    steps: StepNames,
 }
 
 /// A [`Who`] with a number in place of the name.
@@ -87,6 +91,9 @@ struct Names {
 
 impl Names {
     fn number(&mut self, text: &str) -> u32 {
+        if self.texts.first().is_some_and(|first| **first == *text) {
+            return 0;
+        }
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }
@@ -115,6 +122,39 @@ impl Rows {
             self.has_decimals |= clock == Clock::Decimal;
             self.heads.push(head);
         }
+    }
+
+    /// Appends a row whose `value` is packed already. Returns true if the row names its object.
+    pub fn push_direct(&mut self, at: Position, function: &str, row: &DirectRow<'_>, value: &[u8]) -> bool {
+        let rest = self.rest.len();
+        put_number(&mut self.rest, at.line as u64);
+        put_number(&mut self.rest, at.column as u64);
+        // It has neither a node nor an error.
+        put_pair(&mut self.rest, [0, 0]);
+        self.rest.extend_from_slice(value);
+        let pair = match row.steps.is_empty() {
+            true => Pair::of_value(function, &packed::take(&mut Cursor::new(value))),
+            false => Pair::No,
+        };
+        self.heads.push(Head {
+            who: Party::Number(row.client),
+            index: row.index.unwrap_or(NONE),
+            time_ns: row.time.unwrap_or(NONE),
+            rest,
+            function: self.functions.number(function),
+            is_bare: row.time.is_some(),
+            ending: row.ending,
+            pair,
+            has_key: false,
+            is_final: false,
+            has_one_value: false,
+            steps: if value.len() <= PackedTransaction::BYTES_MAX {
+                row.steps
+            } else {
+                StepNames::default()
+            },
+        });
+        pair == Pair::Certain || !row.steps.is_empty()
     }
 
     /// Converts whole numbers to the unit of the decimal numbers beside them.
@@ -155,6 +195,7 @@ impl Rows {
             has_key: row.key.is_some(),
             is_final: false,
             has_one_value: false,
+            steps: StepNames::default(),
         }
     }
 
@@ -185,6 +226,41 @@ impl Rows {
             node: node.checked_sub(1).map(|node| NodeId(node as u16)),
             error,
         }
+    }
+
+    /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
+    /// invocation or successful completion that was appended by [`push_direct`](Self::push_direct).
+    pub(super) fn transaction(&self, head: &Head) -> Option<(Row, PackedTransaction<'_>)> {
+        let (Party::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
+        else {
+            return None;
+        };
+        if head.steps.is_empty() {
+            return None;
+        }
+        let mut cursor = Cursor::new(&self.rest[head.rest..]);
+        let (line, column) = (cursor.number() as usize, cursor.number() as usize);
+        cursor.take(2);
+        let row = Row {
+            at: Position { line, column },
+            who: Who::Number(client),
+            ending: head.ending,
+            function: "txn".to_owned(),
+            value: Edn::Nil,
+            key: None,
+            index: head.index(),
+            time_ns: head.time_ns(),
+            node: None,
+            error: None,
+        };
+        let bytes = &self.rest[self.rest.len() - cursor.left()..];
+        Some((
+            row,
+            PackedTransaction {
+                bytes,
+                steps: head.steps,
+            },
+        ))
     }
 
     /// Returns the value of a row.

@@ -139,6 +139,9 @@ pub(super) fn empty_as_nil(value: &mut Edn) {
 
 /// Returns the input of an operation.
 pub(super) fn input(row: &Row) -> Result<Value, RowError> {
+    if row.key.is_none() && row.value == Edn::Nil && !matches!(row.function.as_str(), "cas" | "write") {
+        return Ok(Value::Null);
+    }
     let mut fields = Fields::new();
     if let Some((name, key)) = key_field(row) {
         fields.insert(name, key);
