@@ -12,7 +12,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency::{self, Linearizable};
 use crate::entries::{Entries, entries, read};
-use crate::explain::{self, Facts, if_any};
+use crate::explain::{self, ErasedCase, if_any};
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::linearizability::{HardSpot, Partition};
 use crate::minimise::{Minimal, minimise_erased};
@@ -110,7 +110,7 @@ pub(crate) fn explained(
             ));
             continue;
         }
-        verdict.findings.push(explain::explain(&Facts {
+        verdict.findings.push(explain::explain(&ErasedCase {
             events,
             operations,
             partition: &Partition::new(object.key.clone(), &object.entries),

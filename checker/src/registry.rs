@@ -126,7 +126,7 @@ static ALL: &[Specification] = &[
     guarantee::<GSet>(),
     guarantee::<Kafka>(),
     Specification {
-        judge: check_kv,
+        check: check_kv,
         ..specification::<Kv>()
     },
     Specification {
@@ -281,15 +281,15 @@ pub fn sensitivity(
 }
 
 /// Checks a history of `kv`. With a compare-and-set, which its public types cannot express, the keys are registers.
-fn check_kv(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+fn check_kv(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let has = |function| {
         events
             .iter()
             .any(|event| matches!(event, Event::Invoke(call) if call.function == function))
     };
     match has("cas") && !has("append") {
-        true => judge_as::<CasRegister>(events, options),
-        false => judge_as::<Kv>(events, options),
+        true => check_as::<CasRegister>(events, options),
+        false => check_as::<Kv>(events, options),
     }
 }
 

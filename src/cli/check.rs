@@ -11,7 +11,7 @@ use std::{env, io};
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, online, watches};
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, online, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Interpretation, Mapping, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
@@ -36,10 +36,12 @@ use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Stream
 use tribunal_runner::verdict::{counted, grouped};
 
 mod foreign;
+mod initial;
 mod mapping;
 mod model;
 
 use foreign::Origin;
+use initial::{put_first, write_function};
 use mapping::Reading;
 
 /// Flags of `tribunal check`.
@@ -97,8 +99,8 @@ pub struct CheckArgs {
     follow: bool,
     #[command(flatten)]
     export: ExportArgs,
-    /// Continue after another process: the number of files that it judged, the rank of the worst, and its exit code
-    #[arg(long, hide = true, value_parser = judged_before)]
+    /// Continue after another process: the number of files that it checked, the rank of the worst, and its exit code
+    #[arg(long, hide = true, value_parser = parse_progress)]
     after: Option<(usize, (u8, u8))>,
 }
 
@@ -156,16 +158,16 @@ pub fn run(args: CheckArgs) -> Exit {
     }
     let own_model = args.model.as_deref().map(ExternalModel::parse).transpose();
     let own_model = own_model.map_err(|error| usage(anyhow!("--model: {error}")))?;
-    let (judged, mut worst) = args.after.unwrap_or_default();
-    for (index, file) in args.files.iter().enumerate().skip(judged) {
-        let turn = Turn {
+    let (checked, mut worst) = args.after.unwrap_or_default();
+    for (index, file) in args.files.iter().enumerate().skip(checked) {
+        let progress = Progress {
             worst,
-            judged: index + 1,
+            checked: index + 1,
             left: args.files.len() - index - 1,
         };
         let checked = match &own_model {
-            Some(own_model) => model::check(&args, own_model, file, &policy, turn),
-            None => check(&args, file, &policy, turn),
+            Some(own_model) => model::check(&args, own_model, file, &policy, progress),
+            None => check(&args, file, &policy, progress),
         };
         let (rank, code) = match checked.map_err(Fatal::report) {
             Ok((outcome, code)) => (rank(outcome), code),
@@ -206,11 +208,11 @@ fn worse(one: (u8, u8), other: (u8, u8)) -> (u8, u8) {
 
 /// The position of a history among those that are checked.
 #[derive(Clone, Copy, Debug)]
-struct Turn {
+struct Progress {
     /// The rank and the exit code of the worst history before it.
     worst: (u8, u8),
     /// Number of histories that are checked with this one.
-    judged: usize,
+    checked: usize,
     /// Number of histories after it.
     left: usize,
 }
@@ -280,7 +282,7 @@ fn verdict_of_rank(worst: u8) -> &'static str {
     outcome.map_or("INVALID INPUT", terminal::verdict)
 }
 
-fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Result<(RunOutcome, u8), Fatal> {
+fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress) -> Result<(RunOutcome, u8), Fatal> {
     let (history, manifest) = locate(given).map_err(usage)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let models = models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
@@ -291,35 +293,35 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         ..args.clone()
     };
     let limits = Limits::new(args.check_memory, args.check_time);
-    let watch = |hint| watch(limits, &history, hint, policy, turn);
+    let watch = |hint| watch(limits, &history, hint, policy, progress);
     // Further models and the check for lost writes need the operations again.
     let needs_events = !models.is_empty();
-    let (read, subject, watched) = read(args, &history, manifest.as_ref(), needs_events, &watch).map_err(usage)?;
-    let Subject {
+    let (read, target, watched) = read(args, &history, manifest.as_ref(), needs_events, &watch).map_err(usage)?;
+    let CheckTarget {
         specification,
         model,
         origin,
         interpretation,
-    } = subject;
+    } = target;
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
-    let is_loaded = matches!(read, Read::Loaded(..));
+    let is_loaded = matches!(read, ReadHistory::Loaded(..));
     let (mut sample, mut inserted) = (None, 0);
     let (events, counted, mut judgement) = match read {
-        Read::Judged(streamed, first) => {
+        ReadHistory::Checked(streamed, first) => {
             sample = first;
             (streamed.marks, streamed.counted, streamed.judgement)
         }
-        Read::Loaded(mut events, of) => {
-            if initial.is_none() && writes(&specification).is_some() {
+        ReadHistory::Loaded(mut events, of) => {
+            if initial.is_none() && write_function(&specification).is_some() {
                 initial = before_finding(&history);
             }
             if let Some(value) = &initial {
                 inserted = put_first(&mut events, &specification, value).map_err(usage)?;
             }
             let options = args.checker_options(&limits, model);
-            let judged = check_events(&specification, model, &events, &options);
-            let mut judgement = judged.map_err(|error| usage(origin.locate(error, inserted)))?;
+            let checked = check_events(&specification, model, &events, &options);
+            let mut judgement = checked.map_err(|error| usage(origin.locate(error, inserted)))?;
             if args.spec.is_none() && manifest.is_none() {
                 foreign::require_one_lock(&judgement, &events, &options, &history).map_err(usage)?;
             }
@@ -328,7 +330,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
                 Some((key, counted)) => {
                     judgement.detail.push_str(&format!(
                         "; only the operations on {key} were checked, because the history has more than {} operations",
-                        grouped(JUDGED_MAX)
+                        grouped(WHOLE_OPERATIONS_MAX)
                     ));
                     counted
                 }
@@ -347,19 +349,19 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         reading.require_certain(judgement.outcome, check_other).map_err(usage)?;
     }
     origin.annotate(&mut judgement, inserted);
-    let mut beside = Vec::from_iter(judge_watches(args, &history, &limits)?);
+    let mut others = Vec::from_iter(check_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
         let options = tribunal_checker::Options {
             consistency: Some(*model),
             time: Some(limits.time_left()),
             ..Default::default()
         };
-        beside.push(tribunal_checker::judge(&specification, &events, &options).map_err(|error| usage(anyhow!(error)))?);
+        others.push(tribunal_checker::check(&specification, &events, &options).map_err(|error| usage(anyhow!(error)))?);
     }
     watched.is_judged();
-    // Each injected error takes as long to judge as the history, or longer.
-    let (judged_in, time_left) = (limits.taken() - read_after, limits.time_left());
-    let has_time = time_left > 8 * judged_in;
+    // Each injected error takes as long to check as the history, or longer.
+    let (check_time, time_left) = (limits.taken() - read_after, limits.time_left());
+    let has_time = time_left > 8 * check_time;
     let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
     let source = Source {
         history: &history,
@@ -369,13 +371,13 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         sensitivity: ((is_loaded || sample.is_some()) && has_time && !args.no_sensitivity).then_some(time_left),
         stamp: &stamp,
     };
-    let judged: Vec<_> = std::iter::once(judgement).chain(beside).collect();
+    let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
     let (report, dir) = again::write_sampled(
         &args.runs_dir,
         &source,
         (&events, counted),
         sample.as_ref().unwrap_or(&events),
-        judged,
+        checked,
         policy,
     )?;
     drop(watched);
@@ -383,7 +385,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, turn: Turn) -> Res
         .findings
         .first()
         .is_some_and(|finding| finding.class == AnomalyClass::PhantomValue);
-    if manifest.is_none() && is_unwritten && initial.is_none() && writes(&specification).is_some() {
+    if manifest.is_none() && is_unwritten && initial.is_none() && write_function(&specification).is_some() {
         status!(
             "hint: {} reads a value that it never writes; if that is the initial value, pass it to --initial",
             history.display()
@@ -398,10 +400,10 @@ fn check_events(
     model: Option<ConsistencyModel>,
     events: &[Event],
     options: &tribunal_checker::Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     match model {
-        Some(model) => tribunal_checker::judge_under(specification, model, events, options),
-        None => tribunal_checker::judge(specification, events, options),
+        Some(model) => tribunal_checker::check_under(specification, model, events, options),
+        None => tribunal_checker::check(specification, events, options),
     }
 }
 
@@ -426,7 +428,7 @@ fn outcome_of(
 
 /// Checks the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
 /// reports, or if a specification or a model is requested.
-fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<Judgement>, Fatal> {
+fn check_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<HistoryVerdict>, Fatal> {
     let has_watches = import::etcd::is_reports(history) || history.ends_with("watch.json");
     if !has_watches || args.spec.is_some() || args.consistency.is_some() {
         return Ok(None);
@@ -436,23 +438,23 @@ fn judge_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
         time: Some(limits.time_left()),
         ..Default::default()
     };
-    let judged = tribunal_checker::judge(watches::SPECIFICATION, &events, &options);
-    judged
+    let checked = tribunal_checker::check(watches::SPECIFICATION, &events, &options);
+    checked
         .map(Some)
         .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be checked", history.display()))))
 }
 
 /// A history that was read.
-enum Read {
+enum ReadHistory {
     /// A long history that was checked while it was read, and its first events if errors can be injected into them.
-    Judged(Box<Streamed>, Option<Vec<Event>>),
+    Checked(Box<Streamed>, Option<Vec<Event>>),
     /// A history that is still to be checked: the whole, or, if it is very long
     /// and invalid, the operations on one key, with the counts of the whole.
     Loaded(Vec<Event>, Option<(String, Counted)>),
 }
 
 /// What a history is checked against.
-struct Subject<'a> {
+struct CheckTarget<'a> {
     specification: String,
     model: Option<ConsistencyModel>,
     origin: Origin<'a>,
@@ -463,12 +465,12 @@ struct Subject<'a> {
 const SAMPLE_EVENTS: u64 = 10_000;
 
 /// Largest number of operations of an invalid history that is checked as a whole. Of a longer one, a single key is
-/// judged, since all keys would take gigabytes.
-const JUDGED_MAX: u64 = 2_000_000;
+/// checked, since all keys would take gigabytes.
+const WHOLE_OPERATIONS_MAX: u64 = 2_000_000;
 
 /// Watches the limits while a history is checked, and ends the
 /// command if one is exceeded. `hint` says what takes less memory.
-fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, turn: Turn) -> Watched {
+fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, progress: Progress) -> Watched {
     let history = history.display().to_string();
     let inconclusive = (rank(RunOutcome::Inconclusive), policy.code(RunOutcome::Inconclusive));
     limits.watch(move |limit| {
@@ -478,28 +480,28 @@ fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, turn
         };
         let verdict = terminal::verdict(RunOutcome::Inconclusive);
         say!("{verdict}  {history}: the checker ran out of {what}; raise --check-{what}{hint}");
-        let worst = worse(turn.worst, inconclusive);
-        if turn.left > 0 {
-            let error = go_on(turn.judged, worst);
+        let worst = worse(progress.worst, inconclusive);
+        if progress.left > 0 {
+            let error = continue_in_new_process(progress.checked, worst);
             say!(
                 "error: cannot check the remaining {}: {error}",
-                counted(turn.left, "file")
+                counted(progress.left, "file")
             );
         }
         worst.1
     })
 }
 
-/// Parses the argument that [`go_on`] passes to the next process.
-fn judged_before(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
-    let [judged, rank, code] = text.split(',').collect::<Vec<_>>()[..] else {
+/// Parses the argument that [`continue_in_new_process`] passes to the next process.
+fn parse_progress(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
+    let [checked, rank, code] = text.split(',').collect::<Vec<_>>()[..] else {
         bail!("three numbers")
     };
-    Ok((judged.parse()?, (rank.parse()?, code.parse()?)))
+    Ok((checked.parse()?, (rank.parse()?, code.parse()?)))
 }
 
 /// Checks the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
-fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
+fn continue_in_new_process(checked: usize, (rank, code): (u8, u8)) -> io::Error {
     let mut arguments = env::args_os().skip(1).peekable();
     let program = match env::current_exe() {
         Ok(program) => program,
@@ -513,7 +515,7 @@ fn go_on(judged: usize, (rank, code): (u8, u8)) -> io::Error {
     let _ = arguments.next_if(is_ours);
     Command::new(program)
         .args(verb)
-        .arg(format!("--after={judged},{rank},{code}"))
+        .arg(format!("--after={checked},{rank},{code}"))
         .args(arguments)
         .exec()
 }
@@ -526,13 +528,13 @@ fn read<'a>(
     manifest: Option<&Manifest>,
     needs_events: bool,
     watch: &dyn Fn(String) -> Watched,
-) -> anyhow::Result<(Read, Subject<'a>, Watched)> {
+) -> anyhow::Result<(ReadHistory, CheckTarget<'a>, Watched)> {
     let mut watched = watch(String::new());
     let options = args.read_options();
     let mut stream = open(history, &options)?;
     let model = foreign::model(args.consistency, &stream, history)?;
     let (origin, interpretation) = (Origin::of(&stream, history), stream.interpretation().cloned());
-    let subject = |specification| Subject {
+    let target = |specification| CheckTarget {
         specification,
         model,
         origin,
@@ -556,8 +558,8 @@ fn read<'a>(
         }
         let events = import::etcd::read_watches(history)?;
         return Ok((
-            Read::Loaded(events, None),
-            subject(watches::SPECIFICATION.to_owned()),
+            ReadHistory::Loaded(events, None),
+            target(watches::SPECIFICATION.to_owned()),
             watched,
         ));
     }
@@ -585,7 +587,11 @@ fn read<'a>(
                 long.reserve(stream.length().unwrap_or(0) as usize);
                 if let Followed::Holds(streamed) = streamed::judge_transactions(long, &events, &mut stream)? {
                     say_if_truncated(&stream, history);
-                    return Ok((Read::Judged(streamed, Some(events)), subject(specification), watched));
+                    return Ok((
+                        ReadHistory::Checked(streamed, Some(events)),
+                        target(specification),
+                        watched,
+                    ));
                 }
                 // It needs a search, or its events are out of order or malformed: the whole history is loaded.
                 (stream, events, can_stream) = (again(&stream)?, Vec::new(), false);
@@ -599,14 +605,14 @@ fn read<'a>(
             match followed {
                 Followed::Holds(streamed) => {
                     say_if_truncated(&whole, history);
-                    return Ok((Read::Judged(streamed, None), subject(specification), watched));
+                    return Ok((ReadHistory::Checked(streamed, None), target(specification), watched));
                 }
                 Followed::Violated(Some(key)) => {
                     let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
-                    if counted.operations() > JUDGED_MAX {
+                    if counted.operations() > WHOLE_OPERATIONS_MAX {
                         return Ok((
-                            Read::Loaded(on_key, Some((key, counted))),
-                            subject(specification),
+                            ReadHistory::Loaded(on_key, Some((key, counted))),
+                            target(specification),
                             watched,
                         ));
                     }
@@ -624,7 +630,7 @@ fn read<'a>(
         None if stream.format().is_own() => infer(guess_own(&events), &events, history)?,
         None => infer(stream.guess().clone(), &events, history)?,
     };
-    Ok((Read::Loaded(events, None), subject(specification), watched))
+    Ok((ReadHistory::Loaded(events, None), target(specification), watched))
 }
 
 /// Warns if a history ends in the middle of an event.
@@ -723,35 +729,6 @@ fn infer(guess: Guess, events: &[Event], history: &Path) -> anyhow::Result<Strin
             others.join(", ")
         ),
     }
-}
-
-/// Largest initial revision of a store: each revision costs an operation.
-const REVISIONS_MAX: u32 = 100_000;
-
-/// Returns the function that sets the value of an object of the specification.
-fn writes(specification: &str) -> Option<&'static str> {
-    match specification {
-        "register" | "cas-register" => Some("write"),
-        "kv" => Some("put"),
-        "counter" => Some("add"),
-        _ => None,
-    }
-}
-
-/// Inserts the initial value of the objects before all events, and returns by how much the numbers of the events grew.
-fn put_first(events: &mut Vec<Event>, specification: &str, value: &Value) -> anyhow::Result<u64> {
-    if specification == "etcd-kv" {
-        let revision = value.as_int().and_then(|revision| u32::try_from(revision).ok());
-        let revision = revision.filter(|revision| (1..=REVISIONS_MAX).contains(revision));
-        let revision = revision.with_context(|| {
-            format!("for etcd-kv, --initial must be a revision from 1 to {REVISIONS_MAX}, not {value}")
-        })?;
-        return Ok(import::initial::begin_at(events, revision));
-    }
-    let function = writes(specification).with_context(|| {
-        format!("--initial works with register, cas-register, kv, counter and etcd-kv, not with {specification}")
-    })?;
-    Ok(import::initial::put_first(events, function, value))
 }
 
 /// Finds the history that the argument means, and the manifest beside it if there is one.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::Value;
 
-use super::Facts;
+use super::ErasedCase;
 use crate::spec::Spec;
 use crate::spec::erased::Entry;
 
@@ -14,7 +14,7 @@ use crate::spec::erased::Entry;
 ///
 /// An indeterminate write counts only if its value was observed, and then ends with the first operation that observed
 /// it: otherwise no explanation needs it.
-pub fn state_before(case: &Facts<'_>, ids: &[usize]) -> Value {
+pub fn state_before(case: &ErasedCase<'_>, ids: &[usize]) -> Value {
     let initial = case.initial();
     let Some(moment) = ids.iter().map(|&id| case.operations[id].invoked.0).min() else {
         return initial;

@@ -2,13 +2,13 @@
 
 use tribunal_history::Value;
 
-use super::Facts;
-use super::story::Story;
+use super::ErasedCase;
+use super::story::AnomalyPattern;
 use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Passage, Spec};
 
 /// Returns the story if a value was seen that nobody had put in by then, or if one came out more often than it went in.
-pub fn tell(case: &Facts<'_>) -> Option<Story> {
+pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let entries = || case.minimal.entries.iter().filter(|entry| entry.is_required());
     let phantom = entries().find_map(|entry| {
         let seen = taken(&entry.op, entry.ret.as_ref());
@@ -35,7 +35,7 @@ fn taken(op: &Op, ret: Option<&Ret>) -> Vec<Value> {
     }
 }
 
-fn phantom(case: &Facts<'_>, observer: &Entry, value: Value) -> Option<Story> {
+fn phantom(case: &ErasedCase<'_>, observer: &Entry, value: Value) -> Option<AnomalyPattern> {
     let puts = |entry: &Entry| put(&entry.op, entry.ret.as_ref()).as_ref() == Some(&value);
     let mut makers = case.partition.entries.iter().filter(|entry| puts(entry));
     if makers.clone().any(|maker| Some(maker.call) < observer.end) {
@@ -47,7 +47,7 @@ fn phantom(case: &Facts<'_>, observer: &Entry, value: Value) -> Option<Story> {
         Class::Read(Some(observed)) => observed,
         _ => value.clone(),
     };
-    Some(Story::Phantom {
+    Some(AnomalyPattern::Phantom {
         observer: observer.id,
         is_part: observed != value,
         observed,
@@ -58,7 +58,7 @@ fn phantom(case: &Facts<'_>, observer: &Entry, value: Value) -> Option<Story> {
 }
 
 /// Returns the story if `observer` took out a value that came out more often than it was put in.
-fn repeated(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
+fn repeated(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let Some(Passage::Out(Some(value))) = Erased::passage(&observer.op, observer.ret.as_ref()) else {
         return None;
     };
@@ -70,7 +70,7 @@ fn repeated(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
             _ => {}
         }
     }
-    (outs > ins).then_some(Story::Repeated {
+    (outs > ins).then_some(AnomalyPattern::Repeated {
         observer: observer.id,
         value,
         ins,

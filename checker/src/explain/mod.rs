@@ -28,7 +28,7 @@ mod strings;
 pub(crate) use anomaly::Anomaly;
 pub(crate) use sentence::capital;
 
-use story::{Fate, Story};
+use story::{AnomalyPattern, NewerValueFate};
 
 /// The input of an explanation.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct Case<'a, S: Recorded> {
 /// Returns the finding for a case.
 pub fn finding<S: Recorded>(case: &Case<'_, S>) -> Finding {
     let entries: Vec<Entry> = case.partition.entries.iter().map(|entry| erase(entry)).collect();
-    explain(&Facts {
+    explain(&ErasedCase {
         events: case.events,
         operations: case.operations,
         partition: &Partition {
@@ -64,7 +64,7 @@ pub fn finding<S: Recorded>(case: &Case<'_, S>) -> Finding {
 }
 
 /// A [`Case`] without the type of its specification.
-pub(crate) struct Facts<'a> {
+pub(crate) struct ErasedCase<'a> {
     pub events: &'a [Event],
     pub operations: &'a [Operation],
     pub partition: &'a Partition<'a>,
@@ -72,7 +72,7 @@ pub(crate) struct Facts<'a> {
     pub reader: &'a dyn Reader,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ErasedCase<'a> {
     /// Returns the recorded operation of an entry.
     fn recorded(&self, entry: &Entry) -> &'a Operation {
         &self.operations[entry.id]
@@ -109,10 +109,10 @@ const WALK_MAX: usize = 1 << 16;
 const WALK_OPERATIONS_MAX: usize = 16;
 
 /// Returns the finding for a counterexample.
-pub(crate) fn explain(case: &Facts<'_>) -> Finding {
-    let story = story::tell(case);
+pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
+    let story = story::classify(case);
     let mut ids: Vec<usize> = case.minimal.entries.iter().map(|entry| entry.id).collect();
-    if let Story::Phantom { failed, .. } = story {
+    if let AnomalyPattern::Phantom { failed, .. } = story {
         // A definite failure is left out of every search, so it is no part of the proof, but it is the point here.
         ids.extend(failed);
     }
@@ -184,7 +184,7 @@ pub fn labelled(operation: &Operation, label: String) -> DrawnOperation {
 
 /// Returns the longest legal order by index into `ids`, and the reason why each required operation that is not in it
 /// does not fit.
-fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Linearized>, Vec<Blocked>) {
+fn order_and_refusals(case: &ErasedCase<'_>, story: &AnomalyPattern, ids: &[usize]) -> (Vec<Linearized>, Vec<Blocked>) {
     let entries = &case.minimal.entries;
     if entries.len() > WALK_OPERATIONS_MAX {
         return (Vec::new(), Vec::new());
@@ -234,7 +234,7 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
                 }
                 (None, Some(ret)) => story
                     .refusal(entry.id, &state.value())
-                    .or_else(|| held_then(start, entries, entry))
+                    .or_else(|| possible_values(start, entries, entry))
                     .or_else(|| case.reader.refusal(last_due(entry), &entry.op, ret))
                     .or_else(|| case.reader.refusal(&state, &entry.op, ret))?,
                 (None, None) => return None,
@@ -250,7 +250,7 @@ fn order_and_refusals(case: &Facts<'_>, story: &Story, ids: &[usize]) -> (Vec<Li
 }
 
 /// Lists the values that the object can hold at a read that does not fit, if that depends on indeterminate operations.
-fn held_then(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> {
+fn possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> {
     const VALUES_MAX: usize = 6;
     let seen = read.class().observed().cloned()?;
     let others: Vec<&Entry> = entries.iter().filter(|entry| entry.id != read.id).collect();
@@ -300,17 +300,17 @@ pub(crate) fn if_any(count: usize, phrase: impl FnOnce(usize) -> String) -> Stri
 pub use circumstances::context;
 pub use tribunal_history::time::moment as seconds;
 
-impl Story {
+impl AnomalyPattern {
     /// Returns the usual name of the anomaly.
-    fn class(&self, case: &Facts<'_>) -> AnomalyClass {
+    fn class(&self, case: &ErasedCase<'_>) -> AnomalyClass {
         match self {
             Self::Phantom { failed: None, .. } => AnomalyClass::PhantomValue,
             Self::Phantom { .. } => AnomalyClass::FailedTookEffect,
             Self::ExecutedTwice { .. } | Self::Repeated { .. } => AnomalyClass::ExecutedTwice,
             Self::Replaced { fate, .. } => match fate {
-                Fate::Lost => AnomalyClass::LostWrite,
-                Fate::Overwritten => AnomalyClass::LostUpdate,
-                Fate::Hidden => AnomalyClass::StaleRead,
+                NewerValueFate::Lost => AnomalyClass::LostWrite,
+                NewerValueFate::Overwritten => AnomalyClass::LostUpdate,
+                NewerValueFate::Hidden => AnomalyClass::StaleRead,
             },
             Self::LostUpdate { .. } => AnomalyClass::LostUpdate,
             Self::Crossed { one, other } => {
@@ -343,7 +343,7 @@ impl Story {
     }
 
     /// Returns the time at which the operation that does not fit began.
-    fn moment_ns(&self, case: &Facts<'_>) -> Option<u64> {
+    fn moment_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
         let id = match self {
             Self::Phantom { observer, .. }
             | Self::Replaced { observer, .. }
@@ -361,7 +361,7 @@ impl Story {
     }
 
     /// Returns the time from which a fault may have played a part: when the lost or missed operation began, if known.
-    fn since_ns(&self, case: &Facts<'_>) -> Option<u64> {
+    fn since_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
         let id = match self {
             Self::Replaced { newer, .. } => *newer,
             Self::Missing { shown_by, .. } => *shown_by,

@@ -1,12 +1,12 @@
-//! Tells a story in a sentence or two, with keys, clients, nodes and times.
+//! Describes an anomaly in a sentence or two, with keys, clients, nodes and times.
 
 use itertools::Itertools;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::distance;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
-use super::story::{Fate, Story};
-use super::{Facts, client, if_any, seconds};
+use super::story::{AnomalyPattern, NewerValueFate};
+use super::{ErasedCase, client, if_any, seconds};
 use crate::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -14,12 +14,12 @@ use crate::spec::{Class, Erased, Spec};
 /// Maximum number of operations that a sentence lists.
 const LISTED_MAX: usize = 6;
 
-/// Returns the sentence for a story. For [`Story::Other`] it says why one of the `blocked` operations does not
+/// Returns the sentence for a pattern. For [`AnomalyPattern::Other`] it says why one of the `blocked` operations does not
 /// fit; their indexes are those in `ids`.
-pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usize]) -> String {
+pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocked], ids: &[usize]) -> String {
     let key = case.key();
     match story {
-        Story::Phantom {
+        AnomalyPattern::Phantom {
             observer,
             observed,
             is_part,
@@ -27,28 +27,28 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             later,
             failed,
         } => {
-            let seen = capital(&did(case, *observer)) + &made_of(observed, *is_part, value);
+            let seen = capital(&describe(case, *observer)) + &made_of(observed, *is_part, value);
             match failed {
                 Some(id) => format!(
                     "{seen}, but {}. The failed operation took effect.",
                     had_failed(case, *id)
                 ),
-                None => format!("{seen}, but {}.", unmade(case, value, *later)),
+                None => format!("{seen}, but {}.", never_written(case, value, *later)),
             }
         }
-        Story::Repeated { value, ins, outs, .. } => {
+        AnomalyPattern::Repeated { value, ins, outs, .. } => {
             format!(
                 "The value {value} was enqueued {}, but dequeued {}.",
                 times(*ins),
                 times(*outs)
             )
         }
-        Story::ExecutedTwice { operation, value } => format!(
+        AnomalyPattern::ExecutedTwice { operation, value } => format!(
             "{}. That is the value that this operation was itself writing, and no other client had tried to write \
              {value}, so the operation ran twice.",
-            capital(&did(case, *operation)),
+            capital(&describe(case, *operation)),
         ),
-        Story::Replaced {
+        AnomalyPattern::Replaced {
             observer,
             branch,
             newer,
@@ -56,10 +56,10 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
             fate,
         } => {
             let gap = gap(&case.operations[*newer], &case.operations[*observer]);
-            let (shown, did) = (had_been(case, *newer, new), did(case, *observer));
+            let (shown, did) = (describe_evidence(case, *newer, new), describe(case, *observer));
             let lineage = made_from(branch, new);
             match fate {
-                Fate::Lost => {
+                NewerValueFate::Lost => {
                     let lineage = match branch.as_slice() {
                         [old] => format!(" The value {old} was written before {new}."),
                         _ => lineage,
@@ -69,36 +69,36 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                         capital(&shown)
                     )
                 }
-                Fate::Overwritten | Fate::Hidden => format!(
+                NewerValueFate::Overwritten | NewerValueFate::Hidden => format!(
                     "{}, but {gap} before that, {shown}.{lineage} This is {}.",
                     capital(&did),
                     match fate {
-                        Fate::Hidden => "a stale read",
+                        NewerValueFate::Hidden => "a stale read",
                         _ => "a lost update",
                     }
                 ),
             }
         }
-        Story::LostUpdate { first, second, from } => format!(
+        AnomalyPattern::LostUpdate { first, second, from } => format!(
             "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
-            capital(&did(case, *first)),
-            did(case, *second),
+            capital(&describe(case, *first)),
+            describe(case, *second),
         ),
-        Story::Crossed { one, other } => format!(
+        AnomalyPattern::Crossed { one, other } => format!(
             "Clients saw the values {} and {} of {key} in opposite orders. {}, and then {}. \
              But {}, and then {}. This is {}.",
             one.value,
             other.value,
-            capital(&had_been(case, other.early, &other.value)),
-            did(case, one.late),
-            had_been(case, one.early, &one.value),
-            did(case, other.late),
+            capital(&describe_evidence(case, other.early, &other.value)),
+            describe(case, one.late),
+            describe_evidence(case, one.early, &one.value),
+            describe(case, other.late),
             match story.class(case) {
                 AnomalyClass::StaleRead => "a stale read",
                 _ => "a lost update",
             }
         ),
-        Story::Missing {
+        AnomalyPattern::Missing {
             observer,
             shown_by,
             token,
@@ -122,8 +122,8 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
                 gap(early, late),
             )
         }
-        Story::Lacks(missing) => lacks(case, missing),
-        Story::Other => {
+        AnomalyPattern::Lacks(missing) => lacks(case, missing),
+        AnomalyPattern::Other => {
             let key = case.partition.key.as_ref();
             let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
             let no_order = format!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
@@ -147,7 +147,7 @@ pub fn sentence(case: &Facts<'_>, story: &Story, blocked: &[Blocked], ids: &[usi
 }
 
 /// Describes a definite failure.
-fn had_failed(case: &Facts<'_>, id: usize) -> String {
+fn had_failed(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
     let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
@@ -159,19 +159,19 @@ fn had_failed(case: &Facts<'_>, id: usize) -> String {
 }
 
 /// Says that no client had written a value, which the operation `later` may have written afterwards.
-fn unmade(case: &Facts<'_>, value: &Value, later: Option<usize>) -> String {
+fn never_written(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let (who, when) = (client(later), seconds(later.invoked_ns));
         return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
-    match twin(case, value) {
+    match lookalike(case, value) {
         Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
         None => format!("no client ever tried to write {value}"),
     }
 }
 
 /// Describes the elements that a read lacks, and when they had been acknowledged.
-fn lacks(case: &Facts<'_>, missing: &Missing) -> String {
+fn lacks(case: &ErasedCase<'_>, missing: &Missing) -> String {
     let recorded = |index: usize| case.recorded(case.partition.entries[index]);
     let acknowledged = |index: usize| {
         let add = recorded(index);
@@ -208,7 +208,7 @@ fn lacks(case: &Facts<'_>, missing: &Missing) -> String {
 }
 
 /// Lists the first operations of a counterexample with their times, and counts the others.
-fn listed(case: &Facts<'_>) -> String {
+fn listed(case: &ErasedCase<'_>) -> String {
     let entries = &case.minimal.entries;
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded(entry);
@@ -220,7 +220,7 @@ fn listed(case: &Facts<'_>) -> String {
 }
 
 /// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
-fn had_been(case: &Facts<'_>, id: usize, value: &Value) -> String {
+fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String {
     let operation = &case.operations[id];
     let (who, key) = (client(operation), case.key());
     let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
@@ -241,7 +241,7 @@ fn times(count: usize) -> String {
 }
 
 /// Returns a written value that looks like `value` but has another type.
-fn twin(case: &Facts<'_>, value: &Value) -> Option<Value> {
+fn lookalike(case: &ErasedCase<'_>, value: &Value) -> Option<Value> {
     let plain = |value: &Value| value.as_text().map_or_else(|| value.to_string(), str::to_owned);
     let looks_alike = |other: &Value| other != value && plain(other) == plain(value);
     let written = case.partition.entries.iter().flat_map(|entry| {
@@ -281,7 +281,7 @@ fn made_from(branch: &[Value], new: &Value) -> String {
 }
 
 /// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
-fn did(case: &Facts<'_>, id: usize) -> String {
+fn describe(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let (who, when, key) = (client(operation), seconds(operation.invoked_ns), case.key());
     let is_open = operation.ending == Ending::Info;
@@ -306,7 +306,7 @@ fn did(case: &Facts<'_>, id: usize) -> String {
     }
 }
 
-fn class_of(case: &Facts<'_>, id: usize) -> Option<Class> {
+fn class_of(case: &ErasedCase<'_>, id: usize) -> Option<Class> {
     case.minimal
         .entries
         .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::lineage::{Lineage, Zone};
-use super::{Facts, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, strings};
+use super::{ErasedCase, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, strings};
 use crate::linearizability::brute;
 use crate::linearizability::elements::{self, Missing};
 use crate::sort::sort_by_number;
@@ -14,7 +14,7 @@ use crate::spec::{Class, Erased, Spec};
 
 /// The anomaly that a counterexample shows. Operations are given by their index in the list of recorded operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Story {
+pub enum AnomalyPattern {
     /// A value was observed that nobody could have made by then.
     Phantom {
         /// The operation that observed it, or a value made from it.
@@ -59,7 +59,7 @@ pub enum Story {
         /// The newer value.
         new: Value,
         /// The fate of the newer value.
-        fate: Fate,
+        fate: NewerValueFate,
     },
     /// Two updates were made on the same value.
     LostUpdate {
@@ -73,9 +73,9 @@ pub enum Story {
     /// Each of two values seems to have come after the other.
     Crossed {
         /// The value whose last evidence began first.
-        one: Crossing,
+        one: ContradictingValue,
         /// The other value.
-        other: Crossing,
+        other: ContradictingValue,
     },
     /// A string was read without a part that had been added to it.
     Missing {
@@ -94,10 +94,10 @@ pub enum Story {
     Other,
 }
 
-/// The fate of the newer value in [`Story::Replaced`], according to the whole history.
+/// The fate of the newer value in [`AnomalyPattern::Replaced`], according to the whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// It was lost for good.
+pub enum NewerValueFate {
+    /// It was permanently lost.
     Lost,
     /// It was there, but an update was made on the value before it.
     Overwritten,
@@ -107,7 +107,7 @@ pub enum Fate {
 
 /// One of two values that contradict each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Crossing {
+pub struct ContradictingValue {
     /// The value.
     pub value: Value,
     /// An operation that shows that the value had been held.
@@ -121,20 +121,20 @@ pub struct Crossing {
 const OPERATIONS_MAX: usize = 64;
 
 /// Returns the narrowest story that fits, and prefers one that needs no second operation.
-pub fn tell(case: &Facts<'_>) -> Story {
+pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
     // An opaque operation hides the value that it makes, so only strings can be traced to their origin.
     let is_opaque = |entry: &&Entry| entry.class().hides_values();
     if case.minimal.entries.len() > OPERATIONS_MAX {
-        return Story::Other;
+        return AnomalyPattern::Other;
     }
     if let Some(missing) = elements::missing(&case.partition.entries) {
-        return Story::Lacks(missing);
+        return AnomalyPattern::Lacks(missing);
     }
-    if let Some(story) = contents::tell(case) {
+    if let Some(story) = contents::classify(case) {
         return story;
     }
     if case.partition.entries.iter().any(is_opaque) {
-        return strings::tell(case).unwrap_or(Story::Other);
+        return strings::classify(case).unwrap_or(AnomalyPattern::Other);
     }
     let lineage = Lineage::new(&case.minimal.entries);
     phantom(case, &lineage)
@@ -146,10 +146,10 @@ pub fn tell(case: &Facts<'_>) -> Story {
         .or_else(|| replaced(case, &lineage))
         .or_else(|| lost_update(case, &lineage, |_, _| true))
         .or_else(|| crossed(case, &lineage))
-        .unwrap_or(Story::Other)
+        .unwrap_or(AnomalyPattern::Other)
 }
 
-fn phantom(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
+fn phantom(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     case.minimal.entries.iter().find_map(|entry| {
         let observed = entry.class().observed().cloned()?;
         let end = entry.end?;
@@ -162,7 +162,13 @@ fn phantom(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
 
 /// Returns the story if nobody can have made `value` by `end`, the end of `entry`, which observed it or a value made
 /// from it.
-fn phantom_value(case: &Facts<'_>, entry: &Entry, end: u64, observed: &Value, value: Value) -> Option<Story> {
+fn phantom_value(
+    case: &ErasedCase<'_>,
+    entry: &Entry,
+    end: u64,
+    observed: &Value,
+    value: Value,
+) -> Option<AnomalyPattern> {
     let mut makers = case.partition.entries.iter().filter(|other| makes(other, &value));
     if value == case.initial() || makers.clone().any(|other| other.call < end && other.id != entry.id) {
         return None;
@@ -174,13 +180,13 @@ fn phantom_value(case: &Facts<'_>, entry: &Entry, end: u64, observed: &Value, va
         // It was to set the value, and answered that it was already there.
         if observed == value && Erased::class(&entry.op, None).made() == Some(&value) && !makes(entry, &value) {
             let operation = observer;
-            return Some(Story::ExecutedTwice { operation, value });
+            return Some(AnomalyPattern::ExecutedTwice { operation, value });
         }
-        if let story @ Some(Story::Phantom { failed: Some(_), .. }) = strings::phantom(case, entry) {
+        if let story @ Some(AnomalyPattern::Phantom { failed: Some(_), .. }) = strings::phantom(case, entry) {
             return story;
         }
     }
-    Some(Story::Phantom {
+    Some(AnomalyPattern::Phantom {
         observer,
         observed,
         is_part: false,
@@ -196,7 +202,11 @@ fn makes(entry: &Entry, value: &Value) -> bool {
 
 /// Finds two updates that satisfy `concerns` and were made on a value that was there only once. An indeterminate one
 /// counts, since it would not be here if nothing depended on its effect.
-fn lost_update(case: &Facts<'_>, lineage: &Lineage<'_>, concerns: impl Fn(&Entry, &Entry) -> bool) -> Option<Story> {
+fn lost_update(
+    case: &ErasedCase<'_>,
+    lineage: &Lineage<'_>,
+    concerns: impl Fn(&Entry, &Entry) -> bool,
+) -> Option<AnomalyPattern> {
     let initial = case.initial();
     let updates: Vec<(&Entry, Value)> = case
         .minimal
@@ -225,7 +235,7 @@ fn lost_update(case: &Facts<'_>, lineage: &Lineage<'_>, concerns: impl Fn(&Entry
             made + usize::from(*value == initial) == 1
         };
         let certain = |entry: &&Entry| entry.is_required() || made_of(entry).is_some_and(|to| once(&to));
-        (once(from) && certain(first) && certain(second)).then(|| Story::LostUpdate {
+        (once(from) && certain(first) && certain(second)).then(|| AnomalyPattern::LostUpdate {
             first: first.id,
             second: second.id,
             from: from.clone(),
@@ -234,7 +244,7 @@ fn lost_update(case: &Facts<'_>, lineage: &Lineage<'_>, concerns: impl Fn(&Entry
 }
 
 /// Finds an observation of a value, or of one made from it, after another one had replaced it.
-fn replaced(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
+fn replaced(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     let entries = &case.minimal.entries;
     let mut observers: Vec<&Entry> = entries.iter().filter(|entry| entry.is_required()).collect();
     sort_by_number(&mut observers, |entry| u64::MAX - entry.end.unwrap_or_default());
@@ -250,7 +260,7 @@ fn replaced(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
                 .filter(|(entry, new)| !branch.contains(new) && lineage.was_before(&branch[length - 1], entry));
             // A write says more than a read, and the one that ended last is the closest.
             let (newer, new) = candidates.max_by_key(|(entry, _)| (entry.class().made().is_some(), entry.end))?;
-            Some(Story::Replaced {
+            Some(AnomalyPattern::Replaced {
                 observer: observer.id,
                 branch: branch.to_vec(),
                 newer: newer.id,
@@ -262,7 +272,7 @@ fn replaced(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
 }
 
 /// Finds two runs of values that were each held before the other was held for the last time.
-fn crossed(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
+fn crossed(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     let mut runs: Vec<(Vec<Value>, Zone<'_>)> = Vec::new();
     for value in case.minimal.entries.iter().filter_map(shown) {
         let ancestors = lineage.ancestors(&value);
@@ -277,7 +287,7 @@ fn crossed(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
     }
     // The shortest runs make the simplest story.
     sort_by_number(&mut runs, |(run, _)| run.len() as u64);
-    let crossing = |run: &[Value], zone: &Zone<'_>| Crossing {
+    let crossing = |run: &[Value], zone: &Zone<'_>| ContradictingValue {
         value: [zone.early.class().made(), zone.early.class().observed()]
             .into_iter()
             .flatten()
@@ -294,17 +304,17 @@ fn crossed(case: &Facts<'_>, lineage: &Lineage<'_>) -> Option<Story> {
         })?;
         let (one, other) = (crossing(run, zone), crossing(its_run, its_zone));
         // The value whose last evidence began later comes second.
-        let late = |crossing: &Crossing| case.operations[crossing.late].invoked;
+        let late = |crossing: &ContradictingValue| case.operations[crossing.late].invoked;
         Some(if late(&one) < late(&other) {
-            Story::Crossed { one, other }
+            AnomalyPattern::Crossed { one, other }
         } else {
-            Story::Crossed { one: other, other: one }
+            AnomalyPattern::Crossed { one: other, other: one }
         })
     })
 }
 
 /// Returns true if all operations on these values but a single read can be explained: then nothing need have been lost.
-fn is_one_stale_read(case: &Facts<'_>, branch: &[Value], new: &Value) -> bool {
+fn is_one_stale_read(case: &ErasedCase<'_>, branch: &[Value], new: &Value) -> bool {
     let concerns = |value: &Value| value == new || branch.contains(value);
     let is_about = |class: Class| class.made().is_some_and(concerns) || class.observed().is_some_and(concerns);
     let shown = case.partition.entries.iter().filter(|entry| is_about(entry.class()));
@@ -321,13 +331,13 @@ fn is_one_stale_read(case: &Facts<'_>, branch: &[Value], new: &Value) -> bool {
 /// Returns the fate of `new`, which `newer` shows, according to the whole history. Where that leaves it open, a stale
 /// read claims less than a lost write.
 fn fate(
-    case: &Facts<'_>,
+    case: &ErasedCase<'_>,
     lineage: &Lineage<'_>,
     branch: &[Value],
     newer: &Entry,
     new: &Value,
     observer: &Entry,
-) -> Fate {
+) -> NewerValueFate {
     // A compare-and-set is decided where writes are, so the value that it found is what the store holds.
     let is_compare = |entry: &Entry| matches!(Erased::class(&entry.op, None), Class::Update { .. });
     let has_swapped = |entry: &Entry| matches!(entry.class(), Class::Update { .. });
@@ -336,7 +346,11 @@ fn fate(
             .iter()
             .filter_map(|value| lineage.maker(value))
             .any(|maker| newer.precedes(maker) && has_swapped(maker));
-    let otherwise = if swapped { Fate::Overwritten } else { Fate::Hidden };
+    let otherwise = if swapped {
+        NewerValueFate::Overwritten
+    } else {
+        NewerValueFate::Hidden
+    };
     let whole = &case.partition.entries;
     let required = || whole.iter().copied().filter(|entry| entry.is_required());
     let ended = observer.end.unwrap_or(u64::MAX);
@@ -360,7 +374,7 @@ fn fate(
     };
     let came_back = nodes.len() > 1 || (!overwritten && reverted.len() > 1);
     if by_compare || by_revision || (came_back && !is_one_stale_read(case, branch, new)) {
-        Fate::Lost
+        NewerValueFate::Lost
     } else {
         otherwise
     }

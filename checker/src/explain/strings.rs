@@ -3,14 +3,14 @@
 //! An append does not name the string that results from it, so the origin of a whole string is unknown. But a string
 //! can be split into the parts that were added, which shows foreign and missing ones.
 
-use super::Facts;
-use super::story::Story;
+use super::ErasedCase;
+use super::story::AnomalyPattern;
 use crate::spec::Class;
 use crate::spec::erased::Entry;
 use crate::tokens::Tokens;
 
 /// Returns the story if a read has a part that nobody added, or lacks one.
-pub fn tell(case: &Facts<'_>) -> Option<Story> {
+pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let mut reads: Vec<(&Entry, String)> = case.minimal.entries.iter().filter_map(read).collect();
     reads.sort_by_key(|(entry, _)| std::cmp::Reverse(entry.end));
     let phantom = reads.iter().find_map(|(entry, _)| phantom(case, entry));
@@ -23,7 +23,7 @@ fn read(entry: &Entry) -> Option<(&Entry, String)> {
 }
 
 /// Finds a part of what `observer` read that nobody had requested to add by its end, or only with a definite failure.
-pub fn phantom(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
+pub fn phantom(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let whole = || case.partition.entries.iter().copied();
     let (_, observed) = whole().find(|entry| entry.id == observer.id).and_then(read)?;
     let tokens = Tokens::of(whole().filter(|entry| Some(entry.call) < observer.end))?;
@@ -33,7 +33,7 @@ pub fn phantom(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
     let failed = case.failure(observer, appends_it);
     let later = whole().find(|entry| begins_rest(entry));
     let token = failed.as_ref().or(later).and_then(|entry| entry.class().token());
-    Some(Story::Phantom {
+    Some(AnomalyPattern::Phantom {
         observer: observer.id,
         value: token.as_deref().unwrap_or(rest).into(),
         observed: observed.into(),
@@ -44,7 +44,7 @@ pub fn phantom(case: &Facts<'_>, observer: &Entry) -> Option<Story> {
 }
 
 /// Finds a part that had been added or read before `observer` read the string without it.
-fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
+fn missing(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<AnomalyPattern> {
     let entries = &case.minimal.entries;
     let tokens = Tokens::of(entries)?;
     let (there, _) = tokens.split(text);
@@ -70,7 +70,7 @@ fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
     });
     // A write says more than a read, and the one that ended last is the closest.
     let (shown_by, _, token) = earlier.max_by_key(|(entry, is_put, _)| (*is_put, entry.end))?;
-    Some(Story::Missing {
+    Some(AnomalyPattern::Missing {
         observer: observer.id,
         shown_by: shown_by.id,
         is_lost: is_lost(case, observer, &token),
@@ -79,7 +79,7 @@ fn missing(case: &Facts<'_>, observer: &Entry, text: &str) -> Option<Story> {
 }
 
 /// Returns true if the string went on without the token. If nobody read it again, a stale read claims less.
-fn is_lost(case: &Facts<'_>, observer: &Entry, token: &str) -> bool {
+fn is_lost(case: &ErasedCase<'_>, observer: &Entry, token: &str) -> bool {
     let reads = || case.partition.entries.iter().filter_map(|entry| read(entry));
     let Some((_, observed)) = reads().find(|(entry, _)| entry.id == observer.id) else {
         return false;

@@ -40,17 +40,17 @@ pub struct Writer<W: Write> {
     time_ns: u64,
     revision: i64,
     events: u64,
-    left: Left,
+    left: RemainingCapacity,
 }
 
 /// Remaining capacity of the current event.
 #[derive(Debug)]
-struct Left {
+struct RemainingCapacity {
     text_bytes: usize,
     values: usize,
 }
 
-impl Left {
+impl RemainingCapacity {
     const ALL: Self = Self {
         text_bytes: LINE_BYTES_MAX,
         values: EVENT_VALUES_MAX,
@@ -75,7 +75,7 @@ impl<W: Write> Writer<W> {
             time_ns: 0,
             revision: 0,
             events: 0,
-            left: Left::ALL,
+            left: RemainingCapacity::ALL,
         })
     }
 
@@ -150,7 +150,7 @@ impl<W: Write> Writer<W> {
     }
 
     fn put(&mut self, event: &Event) -> io::Result<()> {
-        self.left = Left::ALL;
+        self.left = RemainingCapacity::ALL;
         match event {
             Event::Invoke(invocation) => self.put_invocation(invocation),
             Event::Ok(completion) => self.put_completion(kind::OK, completion),
@@ -305,7 +305,7 @@ impl Writer<Vec<u8>> {
         if self.block.len() >= BLOCK_BYTES {
             self.end_block()?;
         }
-        self.left = Left::ALL;
+        self.left = RemainingCapacity::ALL;
         match event {
             Event::Invoke(invocation) => {
                 self.put_invocation_head(invocation)?;

@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use super::edn::{Edn, Position};
-use super::reading::{RowError, wrong};
+use super::reading::{RowError, row_error};
 
 /// Notation of a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Moment {
 /// it.
 pub(super) fn time(at: Position, name: &str, value: &Edn, unit_ns: Option<i64>) -> Result<Option<Moment>, RowError> {
     match (Moment::of(value, unit_ns), value) {
-        (None, Edn::Text(text)) => wrong(
+        (None, Edn::Text(text)) => row_error(
             at,
             format!("expected nanoseconds or a date such as 2024-05-01T10:00:00Z as :{name}, found {text:?}"),
         ),

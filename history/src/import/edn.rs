@@ -171,7 +171,7 @@ pub struct Reader<R> {
 }
 
 /// A form that is not complete yet.
-enum Open {
+enum OpenForm {
     List {
         close: u8,
         at: Position,
@@ -352,7 +352,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Reads a form; `None` if the file, or the list of rows, ends after discarded forms.
     fn form(&mut self) -> Result<Option<Edn>, EdnError> {
-        let mut open: Vec<Open> = Vec::new();
+        let mut open: Vec<OpenForm> = Vec::new();
         let mut values = 0usize;
         let begun = self.at;
         let mut discarded = false;
@@ -392,7 +392,7 @@ impl<R: BufRead> Reader<R> {
                 b'(' | b'[' => {
                     self.next()?;
                     let close = if byte == b'(' { b')' } else { b']' };
-                    open.push(Open::List {
+                    open.push(OpenForm::List {
                         close,
                         at,
                         items: Vec::new(),
@@ -401,12 +401,12 @@ impl<R: BufRead> Reader<R> {
                 }
                 b'{' => {
                     self.next()?;
-                    open.push(Open::Map { at, items: Vec::new() });
+                    open.push(OpenForm::Map { at, items: Vec::new() });
                     continue;
                 }
                 b'^' => {
                     self.next()?;
-                    open.push(Open::Discard { at });
+                    open.push(OpenForm::Discard { at });
                     continue;
                 }
                 b'\'' => {
@@ -435,15 +435,15 @@ impl<R: BufRead> Reader<R> {
             loop {
                 match open.last_mut() {
                     None => return Ok(Some(value)),
-                    Some(Open::Tag { .. }) => {
+                    Some(OpenForm::Tag { .. }) => {
                         open.pop();
                         continue;
                     }
-                    Some(Open::Discard { .. }) => {
+                    Some(OpenForm::Discard { .. }) => {
                         open.pop();
                         discarded = true;
                     }
-                    Some(Open::List { items, .. } | Open::Map { items, .. }) => items.push(value),
+                    Some(OpenForm::List { items, .. } | OpenForm::Map { items, .. }) => items.push(value),
                 }
                 break;
             }
@@ -451,11 +451,11 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads what follows the `#` at `at`; `None` if it is not a complete value.
-    fn dispatch(&mut self, at: Position, open: &mut Vec<Open>) -> Result<Option<Edn>, EdnError> {
+    fn dispatch(&mut self, at: Position, open: &mut Vec<OpenForm>) -> Result<Option<Edn>, EdnError> {
         match self.peek()? {
             Some(b'{') => {
                 self.next()?;
-                open.push(Open::List {
+                open.push(OpenForm::List {
                     close: b'}',
                     at,
                     items: Vec::new(),
@@ -464,7 +464,7 @@ impl<R: BufRead> Reader<R> {
             }
             Some(b'_') => {
                 self.next()?;
-                open.push(Open::Discard { at });
+                open.push(OpenForm::Discard { at });
                 Ok(None)
             }
             Some(b'"') => Ok(Some(Edn::Text(self.text()?))),
@@ -474,13 +474,13 @@ impl<R: BufRead> Reader<R> {
             }
             Some(b'\'' | b'^') => {
                 if self.next()? == Some(b'^') {
-                    open.push(Open::Discard { at });
+                    open.push(OpenForm::Discard { at });
                 }
                 Ok(None)
             }
             Some(byte) if byte == b':' || byte.is_ascii_alphabetic() => {
                 self.token()?;
-                open.push(Open::Tag { at });
+                open.push(OpenForm::Tag { at });
                 Ok(None)
             }
             _ => syntax(at, "expected a tag, a set or a discarded form after #"),
@@ -679,7 +679,7 @@ fn is_row(text: &[u8]) -> bool {
     !process.is_empty() && begins(process) && next().starts_with(b":")
 }
 
-impl Open {
+impl OpenForm {
     fn at(&self) -> Position {
         match self {
             Self::List { at, .. } | Self::Map { at, .. } | Self::Discard { at } | Self::Tag { at } => *at,
@@ -688,10 +688,10 @@ impl Open {
 }
 
 /// Returns the value that the bracket `byte` completes.
-fn close(open: &mut Vec<Open>, byte: u8, at: Position) -> Result<Edn, EdnError> {
+fn close(open: &mut Vec<OpenForm>, byte: u8, at: Position) -> Result<Edn, EdnError> {
     let found = char::from(byte);
     match open.pop() {
-        Some(Open::List { close, mut items, .. }) if close == byte => Ok(match byte {
+        Some(OpenForm::List { close, mut items, .. }) if close == byte => Ok(match byte {
             b'}' => {
                 items.sort_unstable();
                 items.dedup();
@@ -699,22 +699,22 @@ fn close(open: &mut Vec<Open>, byte: u8, at: Position) -> Result<Edn, EdnError> 
             }
             _ => Edn::List(items),
         }),
-        Some(Open::Map { items, at: begun }) if byte == b'}' => match plain::pairs(items.into_iter()) {
+        Some(OpenForm::Map { items, at: begun }) if byte == b'}' => match plain::pairs(items.into_iter()) {
             Some(pairs) => Ok(Edn::Map(pairs)),
             None => syntax(at, format!("the map that starts at {begun} has a key without a value")),
         },
-        Some(Open::List { close, at: begun, .. }) => {
+        Some(OpenForm::List { close, at: begun, .. }) => {
             let expected = char::from(close);
             syntax(
                 at,
                 format!("expected {expected:?} to close the form that starts at {begun}, found {found:?}"),
             )
         }
-        Some(Open::Map { at: begun, .. }) => syntax(
+        Some(OpenForm::Map { at: begun, .. }) => syntax(
             at,
             format!("expected '}}' to close the map that starts at {begun}, found {found:?}"),
         ),
-        Some(Open::Discard { at: begun } | Open::Tag { at: begun }) => syntax(
+        Some(OpenForm::Discard { at: begun } | OpenForm::Tag { at: begun }) => syntax(
             at,
             format!("expected a form after the prefix at {begun}, found {found:?}"),
         ),

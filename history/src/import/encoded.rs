@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::edn::Position;
-use super::guess::Shape;
+use super::guess::HistoryShape;
 use super::reading::packed::{PackedTransaction, StepNames};
 use super::reading::{EventSink, with_transaction};
 use crate::binary::bytes::{self, put_number, put_signed};
@@ -65,7 +65,7 @@ impl EncodedEvents {
 /// Collects events, and guesses their specification.
 pub(super) struct Encoder {
     writer: Writer<Vec<u8>>,
-    shape: Shape,
+    shape: HistoryShape,
     count: u64,
     outcomes: OutcomeCounts,
     positions: Vec<u8>,
@@ -79,7 +79,7 @@ impl Encoder {
     pub fn new() -> io::Result<Self> {
         Ok(Self {
             writer: Writer::new(Vec::new(), Compression::None)?,
-            shape: Shape::default(),
+            shape: HistoryShape::default(),
             count: 0,
             outcomes: OutcomeCounts::default(),
             positions: Vec::new(),
@@ -112,7 +112,7 @@ impl Encoder {
     }
 
     /// Returns all events, and what they say about their specification.
-    pub fn finish(self) -> io::Result<(EncodedEvents, Shape)> {
+    pub fn finish(self) -> io::Result<(EncodedEvents, HistoryShape)> {
         let bytes = self.writer.finish()?;
         Ok((
             EncodedEvents {

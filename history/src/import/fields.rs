@@ -16,7 +16,7 @@ use super::functions::is_function;
 use super::interpretation::{Ambiguity, Entry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::outcome::{Signal, Source, known_word};
-use super::reading::{RowError, of_json, shortened, wrong};
+use super::reading::{RowError, of_json, row_error, shortened};
 use super::vocabulary::{Role, meaning_of, normalized};
 use crate::names::UnknownName;
 
@@ -468,7 +468,7 @@ impl FieldTable {
                 .filter(|field| !field.is_stated && !field.has_stated_children);
             let unknown = UnknownName::new("field", name, unstated.map(|field| &field.path));
             if unknown.suggestion().is_some() {
-                return wrong(
+                return row_error(
                     Position { line: 1, column: 1 },
                     format!("the mapping has the {unknown}"),
                 );

@@ -46,7 +46,7 @@ const KAFKA: [&str; 9] = [
 
 /// Properties of a history that was seen so far.
 #[derive(Debug, Default)]
-pub(super) struct Shape {
+pub(super) struct HistoryShape {
     functions: BTreeSet<String>,
     /// Functions of the steps of transactions.
     steps: BTreeSet<String>,
@@ -74,7 +74,7 @@ pub(super) struct Shape {
 
 /// Guesses the specification of a history.
 pub fn guess(events: &[Event]) -> Guess {
-    let mut shape = Shape::default();
+    let mut shape = HistoryShape::default();
     events.iter().for_each(|event| shape.event(event));
     shape.guess()
 }
@@ -100,7 +100,7 @@ fn steps(input: &Value) -> Option<impl Iterator<Item = &str>> {
     }))
 }
 
-impl Shape {
+impl HistoryShape {
     /// Takes the next event into account.
     pub fn event(&mut self, event: &Event) {
         if self.functions.len() > FUNCTIONS_MAX {

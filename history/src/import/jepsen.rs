@@ -14,12 +14,12 @@ use super::direct;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
-use super::reading::{Rows, wrong};
+use super::reading::{Rows, row_error};
 use super::row::RowParser;
 use crate::event::Ending;
 
 #[expect(deprecated, reason = "programs written against earlier versions find them here")]
-pub use super::earlier::{Meaning, events, positions, process_of, specification};
+pub use super::deprecated::{Meaning, events, positions, process_of, specification};
 pub use super::reading::{Row, RowError, value_of};
 
 /// An error from reading rows.
@@ -75,8 +75,8 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
     parser.require_answers()?;
     match (rows.pop(), rows.is_empty()) {
         (Some((row, _)), true) => Ok(row),
-        (Some(_), false) => wrong(at, "expected an invocation or a completion, found both in one row"),
-        (None, _) => wrong(at, "expected an operation, found none"),
+        (Some(_), false) => row_error(at, "expected an invocation or a completion, found both in one row"),
+        (None, _) => row_error(at, "expected an operation, found none"),
     }
 }
 

@@ -19,8 +19,9 @@
 
 use std::collections::BTreeMap;
 
+use super::edn::Edn;
 use super::outcome::Meaning;
-use super::reading::ValueUse;
+use super::reading::{ValueUse, word};
 use super::vocabulary::Role;
 use crate::names::UnknownName;
 use crate::text::listed;
@@ -159,12 +160,14 @@ impl Mapping {
     }
 
     /// Returns the meaning of a word in a field of a function's row. The most specific entry applies.
-    pub(super) fn outcome(&self, function: &str, field: &str, word: &str) -> Option<Meaning> {
+    pub(super) fn outcome_of(&self, function: &str, field: &str, said: &Edn) -> Option<Meaning> {
+        self.names(Section::Outcomes).next()?;
+        let word = word(said);
         let entries = [
             format!("{function}: {field}={word}"),
             format!("{function}: {word}"),
             format!("{field}={word}"),
-            word.to_owned(),
+            word,
         ];
         let name = entries.iter().find_map(|entry| self.get(Section::Outcomes, entry))?;
         Meaning::ALL.into_iter().find(|meaning| meaning.name() == name)

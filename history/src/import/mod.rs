@@ -20,8 +20,8 @@ use crate::id::Seq;
 use crate::{binary, jsonl};
 
 mod clock;
+mod deprecated;
 mod direct;
-mod earlier;
 pub mod edn;
 mod encoded;
 pub mod etcd;
@@ -334,11 +334,11 @@ mod tests {
     use crate::value::Value;
 
     fn imported(text: &[u8]) -> Result<Imported, String> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("x");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("x");
         std::fs::write(&path, text).expect("writes");
-        let folder = format!("{}/", folder.path().display());
-        read_any(&path).map_err(|error| error.to_string().replace(&folder, ""))
+        let directory = format!("{}/", directory.path().display());
+        read_any(&path).map_err(|error| error.to_string().replace(&directory, ""))
     }
 
     /// Returns function, input, ending and output of each operation.
@@ -475,8 +475,8 @@ mod tests {
 
     #[test]
     fn an_event_is_found_again_in_its_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("x");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("x");
         let rows = "; c\n[{:process :nemesis, :type :info, :f :start}\n  {:process 0, :type :invoke, :f :read}]";
         let own = "{\"format\":\"tribunal-history\",\"version\":2}\n\n{\"type\":\"phase\",\"seq\":0,\"time_ns\":1,\"phase\":\"heal\"}\n";
         for (text, line, column) in [(rows, 2, 2), (own, 3, 1)] {

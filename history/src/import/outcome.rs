@@ -125,8 +125,11 @@ const NO_ERRORS: &str = "nil null none false 0 ok success noerror noerr errnone"
 
 /// Parts of the usual error messages.
 const ERRORS: &str = "err fail exception timeout timed deadline exceeded unavailable unreachable refuse reset closed \
-                      broken abort cancel denied conflict busy overload leader quorum conn eof retry network partition \
-                      crash kill stop shutdown down internal throttl interrupt unknown indeterminate maybe";
+                      broken abort cancel denied conflict busy overload leader quorum conn";
+
+/// More parts of error messages, which are too common in other words to tell an error from a value.
+const ERRORS_IN_MESSAGES: &str =
+    "eof retry network partition crash kill stop down internal throttl interrupt unknown indeterminate maybe";
 
 /// The words for a key that does not exist, after any of [`NOT_FOUND_PREFIXES`].
 const NOT_FOUND: &str = "notfound nokey missing absent doesnotexist notexist notexists enoent redisnil";
@@ -175,6 +178,13 @@ pub(super) fn is_error(said: &Edn) -> bool {
         || contains_any(ERRORS, &word(said).to_ascii_lowercase())
 }
 
+/// Like [`is_error`], for a value that is known to be a status or an error.
+fn is_usual_error(said: &Edn) -> bool {
+    is_error(said)
+        || status_code(said).is_some_and(|code| (500..600).contains(&code))
+        || contains_any(ERRORS_IN_MESSAGES, &word(said).to_ascii_lowercase())
+}
+
 /// Returns true if a value says that the key does not exist.
 pub(super) fn is_not_found(said: &Edn) -> bool {
     let text = normalized(&word(said));
@@ -182,6 +192,12 @@ pub(super) fn is_not_found(said: &Edn) -> bool {
         .iter()
         .fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
     status_code(said) == Some(404) || is_one_of(NOT_FOUND, rest) || contains_any(NOT_FOUND_PHRASES, &text)
+}
+
+/// Like [`is_not_found`], for a text that could also be a value.
+pub(super) fn is_not_found_phrase(text: &str) -> bool {
+    let text = normalized(text);
+    is_one_of("notfound errnotfound", &text) || is_one_of(NOT_FOUND_PHRASES, &text)
 }
 
 fn may_be_not_found(said: &Edn) -> bool {
@@ -211,8 +227,7 @@ struct WeightedMeaning {
 impl Signal {
     /// Returns the meaning that the mapping gives the signal.
     pub fn stated(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<Meaning> {
-        mapping.names(Section::Outcomes).next()?;
-        mapping.outcome(function, &fields[self.field].path, &word(&self.word))
+        mapping.outcome_of(function, &fields[self.field].path, &self.word)
     }
 
     /// Returns its meaning for a function; `None` if it says nothing about the outcome.
@@ -386,13 +401,18 @@ impl OutcomeTable {
         entries
     }
 
-    /// Returns the flags that occurred, and whether their meaning is known.
-    pub fn flags(&self) -> impl Iterator<Item = (FieldId, Position, bool)> {
-        self.cases.iter().flat_map(|case| {
-            let signals = case.signals.iter().zip(&case.meanings);
-            let flags = signals.filter(|(signal, _)| signal.source == Source::Flag);
-            flags.map(|(signal, weighted)| (signal.field, case.first, weighted.is_some()))
-        })
+    /// Returns the flags that occurred, each with its position and true if it may affect an outcome.
+    pub fn flags(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
+        let mut flags = Vec::new();
+        for case in &self.cases {
+            for (signal, weighted) in case.signals.iter().zip(&case.meanings) {
+                let is_varying = || self.varying_flags(case, fields).any(|flag| flag == signal);
+                if signal.source == Source::Flag {
+                    flags.push((signal.field, case.first, weighted.is_some() || is_varying()));
+                }
+            }
+        }
+        flags
     }
 
     /// Returns the signals whose meaning is a guess.
@@ -531,7 +551,7 @@ impl Case {
                 )
             }
             (Weight::Message, Edn::Nil) => (!has_succeeded, false, false),
-            (Weight::Message, word) if !is_error(word) && !is_not_found(word) => match signal.source {
+            (Weight::Message, word) if !is_usual_error(word) && !is_not_found(word) => match signal.source {
                 Source::Error => (
                     matches!(word, Edn::Int(_)) && !has_succeeded,
                     *word != Edn::Bool(true),

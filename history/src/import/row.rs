@@ -10,10 +10,10 @@ use super::fields::{Cells, FieldId, FieldTable, Scope, is_zero};
 use super::functions::{Function, FunctionTable, is_function};
 use super::interpretation::{Ambiguity, Interpretation};
 use super::mapping::{ReadOptions, Section};
-use super::outcome::{Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, known_word};
+use super::outcome::{Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, is_not_found_phrase, known_word};
 use super::reading::{
-    Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, shortened, with_whole_steps, word,
-    wrong,
+    Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, row_error, shortened,
+    with_whole_steps, word,
 };
 use super::vocabulary::{Role, normalized};
 use crate::event::Ending;
@@ -209,7 +209,7 @@ impl<'a> RowParser<'a> {
     fn skip(&mut self, at: Position, cells: &Cells) -> Result<ParsedRow, RowError> {
         if let Some(list) = cells.list {
             let name = &self.fields[list].path;
-            return wrong(
+            return row_error(
                 at,
                 format!("the operations are nested under {name}: save that list as a separate file and check it"),
             );
@@ -293,14 +293,14 @@ impl<'a> RowParser<'a> {
             end.ending,
         ) {
             (Some(finish), _) if finish.clock == start.clock && finish.ns < start.ns => {
-                return wrong(at, "the operation ends before it starts");
+                return row_error(at, "the operation ends before it starts");
             }
             (Some(finish), _) => {
                 end.time_ns = Some(finish.ns);
                 Some((end, finish.clock))
             }
             (None, Some(Ending::Ok)) => {
-                return wrong(
+                return row_error(
                     at,
                     "the operation succeeded, but has no end time: add an \"end\" field next to \"start\"",
                 );
@@ -375,7 +375,7 @@ impl<'a> RowParser<'a> {
             .signals
             .first()
             .filter(|first| self.fields[first.field].is_jepsen && first.source == Source::Type);
-        let jepsen_type = jepsen_type.filter(|_| !cells.signals.iter().any(is_stated));
+        let jepsen_type = jepsen_type.filter(|_| self.fields.is_jepsen() && !cells.signals.iter().any(is_stated));
         let (meaning, cause) = match jepsen_type.and_then(|signal| outcome_word(&signal.word)) {
             Some(meaning) => {
                 let error = cells.signals.iter().find(|signal| signal.source == Source::Error);
@@ -383,6 +383,7 @@ impl<'a> RowParser<'a> {
             }
             None => {
                 self.take_result_as_outcome(row.at, function, cells);
+                self.add_outcome_in_output(function, cells);
                 let outputs = [Role::Value, Role::Output, Role::Result];
                 let has_empty_output = outputs.into_iter().filter_map(|role| cells.get(role)).all(is_zero);
                 let signals = std::mem::take(&mut cells.signals);
@@ -453,6 +454,30 @@ impl<'a> RowParser<'a> {
             cells.signals.push(signal);
         } else if has_column && *result != Edn::Nil && !is_write && !has_own_value {
             self.result_as_value.get_or_insert((at, field));
+        }
+    }
+
+    /// Adds a signal if a read has a word such as `NotFound` in place of its value.
+    fn add_outcome_in_output(&self, function: &Function, cells: &mut Cells) {
+        if !matches!(function.usual, "read" | "get") || self.options.is_for_model {
+            return;
+        }
+        for role in [Role::Value, Role::Output] {
+            let (Some(field), Some(word @ Edn::Text(text))) = (cells.field(role), cells.get(role)) else {
+                continue;
+            };
+            // Shorter words, such as "missing" and "404", are likely enough to be stored values.
+            let is_phrase = || text.len() < 32 && text.contains(['N', 'n']) && is_not_found_phrase(text);
+            let is_stated = || {
+                self.options
+                    .mapping
+                    .outcome_of(&function.name, &self.fields[field].path, word)
+                    .is_some()
+            };
+            if is_phrase() || is_stated() {
+                let (source, word) = (Source::Error, word.clone());
+                cells.signals.push(Signal { field, source, word });
+            }
         }
     }
 
@@ -530,8 +555,8 @@ impl<'a> RowParser<'a> {
             self.fields.ignore(at, *id, value, false);
         }
         match self.fields.is_jepsen() && cells.unknown.is_empty() {
-            true => wrong(at, what),
-            false => wrong(at, format!("{what}\n{}", self.interpretation().template())),
+            true => row_error(at, what),
+            false => row_error(at, format!("{what}\n{}", self.interpretation().template())),
         }
     }
 
@@ -547,7 +572,7 @@ impl<'a> RowParser<'a> {
         same.get_or_insert(at);
         if let Some(other) = other {
             let line = other.line;
-            return wrong(
+            return row_error(
                 at,
                 format!(
                     "only one of this row and line {line} is a complete operation with a start time: give every \
@@ -582,8 +607,8 @@ impl<'a> RowParser<'a> {
 
     /// Returns how the rows so far were read.
     fn interpretation(&mut self) -> Interpretation {
-        for (id, at, is_known) in self.outcomes.flags() {
-            match is_known {
+        for (id, at, is_used) in self.outcomes.flags(&self.fields) {
+            match is_used {
                 true => self.fields.use_as(id, Role::Flag),
                 false => self.fields.ignore(at, id, &Edn::Nil, false),
             }
@@ -665,7 +690,7 @@ impl<'a> RowParser<'a> {
         let interpretation = self.interpretation();
         interpretation.require_guesses()?;
         if let Some(at) = self.pairs.other.filter(|_| !self.pairs.has_others) {
-            return wrong(
+            return row_error(
                 at,
                 "all values are pairs, and it is unclear whether their first elements are keys: move the keys to \
                  a separate \"key\" field",
@@ -689,7 +714,7 @@ fn pairs_of(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
             let names = names.map(|name| Edn::Keyword(name.to_owned()));
             Ok(names.into_iter().zip(parts).collect())
         }
-        other => wrong(
+        other => row_error(
             at,
             format!(
                 "expected an operation such as {{:process 0, :type :invoke, :f :read, :value nil}}, found {}",

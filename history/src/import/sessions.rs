@@ -19,7 +19,7 @@ use super::direct::DirectRow;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
 use super::reading::packed::{self, StepNames};
-use super::reading::{Row, RowError, Rows, Who, shortened, wrong};
+use super::reading::{Row, RowError, Rows, Who, row_error, shortened};
 use super::{HEAD_BYTES, is_comment};
 use crate::binary::bytes::Cursor;
 use crate::event::Ending;
@@ -164,7 +164,7 @@ fn each_line(
         let read = (&mut source).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes);
         match read.map_err(EdnError::from)? {
             0 => break,
-            LINE_BYTES_MAX => wrong(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?,
+            LINE_BYTES_MAX => row_error(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?,
             _ => {}
         }
         let text = str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::Borrowed);
@@ -178,7 +178,7 @@ fn each_line(
 
 fn unexpected<T>(at: Position, expected: &str, found: &str) -> Result<T, RowError> {
     let found = shortened(&Edn::Text(found.to_owned()));
-    wrong(at, format!("expected {expected}, found {found}"))
+    row_error(at, format!("expected {expected}, found {found}"))
 }
 
 /// Reads a line such as `w(1,2,0,7)`, and returns the step, its session and its transaction.
@@ -297,7 +297,7 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
     let open = |reader: &mut Reader<_>, what: &str| -> Result<(), RowsError> {
         match reader.take_bracket(b'[')? {
             true => Ok(()),
-            false => Ok(wrong(reader.position(), format!("expected an array of {what}"))?),
+            false => Ok(row_error(reader.position(), format!("expected an array of {what}"))?),
         }
     };
     let (mut transactions, mut session) = (Vec::new(), 0);
@@ -308,7 +308,7 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
         while !reader.take_bracket(b']')? {
             let at = reader.position();
             let Some(form) = reader.next_form()? else {
-                return Ok(wrong(at, "unexpected end of file in a session")?);
+                return Ok(row_error(at, "unexpected end of file in a session")?);
             };
             let steps = match member(&form, "events") {
                 Some(Edn::List(events)) => events.iter().map(event).collect(),
@@ -316,7 +316,7 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
             };
             let (Some(steps), Some(&Edn::Bool(is_committed))) = (steps, member(&form, "committed")) else {
                 let expected = r#"{"events": [{"Read": {"variable": 0, "version": 1}}], "committed": true}"#;
-                return Ok(wrong(
+                return Ok(row_error(
                     at,
                     format!("expected a transaction such as {expected}, found {}", shortened(&form)),
                 )?);

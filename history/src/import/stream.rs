@@ -79,9 +79,9 @@ impl Stream {
     }
 
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
-    pub fn of_reports(folder: &Path) -> Result<Self, ImportError> {
-        Self::encode(folder, Format::Etcd, |encoder| {
-            etcd::each_of_reports(folder, &mut |event| encoder.add(&event))?;
+    pub fn of_reports(directory: &Path) -> Result<Self, ImportError> {
+        Self::encode(directory, Format::Etcd, |encoder| {
+            etcd::each_of_reports(directory, &mut |event| encoder.add(&event))?;
             Ok(Metadata::default())
         })
     }

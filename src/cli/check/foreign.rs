@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, Options};
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options};
 use tribunal_history::import::{self, EventPositions, Stream};
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
@@ -47,12 +47,12 @@ pub fn model(
 
 /// Returns an error if a history violates `mutex` only because its values were not taken for the names of locks.
 pub fn require_one_lock(
-    judgement: &Judgement,
+    judgement: &HistoryVerdict,
     events: &[Event],
     options: &Options,
     history: &Path,
 ) -> anyhow::Result<()> {
-    let as_names = || tribunal_checker::judge("named-mutex", events, options);
+    let as_names = || tribunal_checker::check("named-mutex", events, options);
     if judgement.specification == "mutex"
         && judgement.outcome == Outcome::Fail
         && as_names().is_ok_and(|named| named.outcome != Outcome::Fail)
@@ -88,7 +88,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Adds the file and the position to an error. `inserted` is the number of events that were put before the file's.
-    pub fn locate(&self, error: JudgeError, inserted: u64) -> anyhow::Error {
+    pub fn locate(&self, error: CheckError, inserted: u64) -> anyhow::Error {
         let seq = error.event().and_then(|seq| seq.0.checked_sub(inserted)).map(Seq);
         let position = seq.and_then(|seq| {
             let of_row = self.positions.iter().find(|(other, _)| *other == seq);
@@ -99,7 +99,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
-    pub fn annotate(&self, judgement: &mut Judgement, inserted: u64) {
+    pub fn annotate(&self, judgement: &mut HistoryVerdict, inserted: u64) {
         for finding in &mut judgement.findings {
             for operation in &mut finding.operations {
                 operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);

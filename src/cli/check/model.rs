@@ -13,7 +13,7 @@ use tribunal_runner::{ExternalModel, ModelResult};
 
 use super::foreign::Origin;
 use super::mapping::Reading;
-use super::{CheckArgs, Turn, locate, open_quietly, say_how_read, say_if_truncated, watch};
+use super::{CheckArgs, Progress, locate, open_quietly, say_how_read, say_if_truncated, watch};
 use crate::cli::exit::{Fatal, usage};
 use crate::cli::limits::Limits;
 use crate::cli::results;
@@ -26,12 +26,12 @@ pub(super) fn check(
     model: &ExternalModel,
     given: &Path,
     policy: &ExitPolicy,
-    turn: Turn,
+    progress: Progress,
 ) -> Result<(RunOutcome, u8), Fatal> {
     let (history, manifest) = locate(given).map_err(usage)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
-    let watched = watch(limits, &history, String::new(), policy, turn);
+    let watched = watch(limits, &history, String::new(), policy, progress);
     let first = Loaded::read(&history, args.read_options()).map_err(usage)?;
     // The model enforces the time limit, and reports whether it was slow or hung.
     watched.is_judged();

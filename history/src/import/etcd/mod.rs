@@ -27,7 +27,7 @@ mod operations;
 mod watches;
 mod wire;
 
-use objects::{Found, Objects};
+use objects::{NextObject, Objects};
 use operations::Operations;
 use wire::{Answer, Content, Kv, Line, Operation, Range, Request, Txn, WatchEvent};
 
@@ -38,17 +38,17 @@ const HASHED_BYTES_MIN: usize = 20;
 const STALE: i64 = -1;
 
 /// A recorded operation.
-struct Recorded {
+struct RecordedOperation {
     /// The client; watches have their own numbers.
     client: Client,
     call: i64,
     end: i64,
     function: &'static str,
     input: Value,
-    ended: Ended,
+    ended: RecordedOutcome,
 }
 
-enum Ended {
+enum RecordedOutcome {
     Ok { output: Value, revision: Option<i64> },
     Fail(String),
     Info(String),
@@ -62,10 +62,10 @@ enum Client {
 }
 
 /// Receives an event, and may reject it with a reason.
-type Each<'a> = dyn FnMut(Event) -> Result<(), String> + 'a;
+type EventCallback<'a> = dyn FnMut(Event) -> Result<(), String> + 'a;
 
 /// Reads one file, and passes on its events.
-pub(super) fn read(path: &Path, source: impl BufRead, each: &mut Each<'_>) -> Result<(), ImportError> {
+pub(super) fn read(path: &Path, source: impl BufRead, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
     lines(path, source, Watches::AsRanges, &mut recorded)?;
     recorded.in_order(each).map_err(|what| foreign(path, 1, 1, what))
@@ -100,14 +100,14 @@ pub fn read_watches(path: &Path) -> Result<Vec<Event>, ImportError> {
 }
 
 /// Returns true if a directory has reports of clients.
-pub fn is_reports(folder: &Path) -> bool {
-    !files(folder).is_empty()
+pub fn is_reports(directory: &Path) -> bool {
+    !files(directory).is_empty()
 }
 
 /// Reads the reports of all clients in a directory. Errors name the affected file, or the directory.
-pub fn read_reports(folder: &Path) -> Result<Vec<Event>, ImportError> {
+pub fn read_reports(directory: &Path) -> Result<Vec<Event>, ImportError> {
     let mut events = Vec::new();
-    each_of_reports(folder, &mut |event| {
+    each_of_reports(directory, &mut |event| {
         events.push(event);
         Ok(())
     })?;
@@ -115,15 +115,15 @@ pub fn read_reports(folder: &Path) -> Result<Vec<Event>, ImportError> {
 }
 
 /// Like [`read_reports`], but passes on each event.
-pub(super) fn each_of_reports(folder: &Path, each: &mut Each<'_>) -> Result<(), ImportError> {
+pub(super) fn each_of_reports(directory: &Path, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
-    each_file(folder, Watches::AsRanges, &mut recorded)?;
-    recorded.in_order(each).map_err(|what| foreign(folder, 1, 1, what))
+    each_file(directory, Watches::AsRanges, &mut recorded)?;
+    recorded.in_order(each).map_err(|what| foreign(directory, 1, 1, what))
 }
 
-fn each_file(folder: &Path, watches: Watches, recorded: &mut Operations) -> Result<(), ImportError> {
-    for path in files(folder) {
-        let inside = within(folder, path.strip_prefix(folder).unwrap_or(&path));
+fn each_file(directory: &Path, watches: Watches, recorded: &mut Operations) -> Result<(), ImportError> {
+    for path in files(directory) {
+        let inside = within(directory, path.strip_prefix(directory).unwrap_or(&path));
         let file = inside
             .and_then(|_| File::open(&path))
             .map_err(|source| ImportError::io(&path, source))?;
@@ -133,9 +133,9 @@ fn each_file(folder: &Path, watches: Watches, recorded: &mut Operations) -> Resu
 }
 
 /// Returns the reports in a directory, sorted by name.
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("client-") {
             let names = ["operations.json", "watch.json"];
             found.extend(
@@ -166,10 +166,10 @@ fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Ope
             .next(&mut text)
             .map_err(|source| ImportError::io(path, source))?;
         let begun = match found {
-            Found::Object(line) => line,
-            Found::Other(line) => return Err(foreign(path, line, 1, "expected a JSON object")),
-            Found::TooLong(line) => return Err(foreign(path, line, 1, "the object is too large")),
-            Found::End => return Ok(()),
+            NextObject::Object(line) => line,
+            NextObject::Other(line) => return Err(foreign(path, line, 1, "expected a JSON object")),
+            NextObject::TooLong(line) => return Err(foreign(path, line, 1, "the object is too large")),
+            NextObject::End => return Ok(()),
         };
         let line: Line = serde_json::from_slice(&text).map_err(|error| {
             if let Err(wrong) = std::str::from_utf8(&text) {
@@ -216,29 +216,29 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
         return Ok(());
     };
     let ended = if !output.error.is_empty() {
-        Ended::Info(output.error)
+        RecordedOutcome::Info(output.error)
     } else if output.partial_response || output.persisted {
-        Ended::Info("it took effect, but its response was not recorded".to_owned())
+        RecordedOutcome::Info("it took effect, but its response was not recorded".to_owned())
     } else if !output.client_error.is_empty() {
-        Ended::Fail(output.client_error)
+        RecordedOutcome::Fail(output.client_error)
     } else {
         if output.revision == STALE
             && let Value::Map(fields) = &mut input
         {
             fields.insert("serializable", true.into());
         }
-        Ended::Ok {
+        RecordedOutcome::Ok {
             revision: Some(output.revision).filter(|revision| *revision > 0),
             output: answer(function, &requests, output)?,
         }
     };
-    if matches!(ended, Ended::Ok { .. }) && line.r#return < line.call {
+    if matches!(ended, RecordedOutcome::Ok { .. }) && line.r#return < line.call {
         return Err(format!(
             "the operation ends at {}, before it starts at {}",
             line.r#return, line.call
         ));
     }
-    recorded.push(&Recorded {
+    recorded.push(&RecordedOperation {
         client: Client::Id(client),
         call: line.call,
         end: line.r#return,
@@ -250,7 +250,7 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
 }
 
 /// Converts an event of a watch to a read of its key at its revision.
-fn seen(client: Client, time: i64, event: WatchEvent) -> Result<Recorded, String> {
+fn seen(client: Client, time: i64, event: WatchEvent) -> Result<RecordedOperation, String> {
     let event = event.flat();
     let revision: Value = event.revision.into();
     let kvs = match event.r#type.as_str() {
@@ -269,13 +269,13 @@ fn seen(client: Client, time: i64, event: WatchEvent) -> Result<Recorded, String
         "delete-operation" | "delete" => Vec::new(),
         other => return Err(format!("expected put-operation or delete-operation, found {other:?}")),
     };
-    Ok(Recorded {
+    Ok(RecordedOperation {
         client,
         call: time,
         end: time,
         function: "range",
         input: Value::map([("key", event.key.into()), ("serializable", true.into())]),
-        ended: Ended::Ok {
+        ended: RecordedOutcome::Ok {
             output: Value::map([("kvs", Value::List(kvs))]),
             revision: Some(event.revision),
         },
@@ -607,16 +607,16 @@ mod tests {
 
     #[test]
     fn a_directory_of_reports_is_put_together() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for (client, name, text) in [
             ("client-1", "watch.json", WATCH),
             ("client-2", "operations.json", OPERATIONS),
         ] {
-            std::fs::create_dir(folder.path().join(client)).expect("a folder");
-            std::fs::write(folder.path().join(client).join(name), text).expect("writes");
+            std::fs::create_dir(directory.path().join(client)).expect("a directory");
+            std::fs::write(directory.path().join(client).join(name), text).expect("writes");
         }
-        assert!(is_reports(folder.path()) && !is_reports(&folder.path().join("client-1")));
-        let described = described(&read_reports(folder.path()).expect("reads"));
+        assert!(is_reports(directory.path()) && !is_reports(&directory.path().join("client-1")));
+        let described = described(&read_reports(directory.path()).expect("reads"));
         assert_eq!(described.len(), 7, "{described:#?}");
         assert_eq!(
             described[3],

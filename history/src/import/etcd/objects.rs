@@ -13,7 +13,7 @@ pub(super) struct Objects<R> {
 }
 
 /// Result of looking for the next object.
-pub(super) enum Found {
+pub(super) enum NextObject {
     /// An object that begins on this line. It may be incomplete, which its parser reports best.
     Object(usize),
     /// Something else begins on this line.
@@ -30,7 +30,7 @@ impl<R: BufRead> Objects<R> {
     }
 
     /// Reads the next object into `text`.
-    pub fn next(&mut self, text: &mut Vec<u8>) -> io::Result<Found> {
+    pub fn next(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
         text.clear();
         let mut begun = 0;
         let (mut depth, mut is_text, mut is_escaped) = (0usize, false, false);
@@ -38,8 +38,8 @@ impl<R: BufRead> Objects<R> {
             let there = self.source.fill_buf()?;
             if there.is_empty() {
                 return Ok(match begun {
-                    0 => Found::End,
-                    line => Found::Object(line),
+                    0 => NextObject::End,
+                    line => NextObject::Object(line),
                 });
             }
             let mut from = 0;
@@ -51,7 +51,7 @@ impl<R: BufRead> Objects<R> {
                     match byte {
                         b' ' | b'\t' | b'\r' | b'\n' | b',' | b'[' | b']' => from = index + 1,
                         b'{' => (depth, begun) = (1, self.line),
-                        _ => return Ok(Found::Other(self.line)),
+                        _ => return Ok(NextObject::Other(self.line)),
                     }
                     continue;
                 }
@@ -71,10 +71,10 @@ impl<R: BufRead> Objects<R> {
             text.extend_from_slice(&there[from..until]);
             self.source.consume(until);
             if is_whole {
-                return Ok(Found::Object(begun));
+                return Ok(NextObject::Object(begun));
             }
             if text.len() > OBJECT_BYTES_MAX {
-                return Ok(Found::TooLong(begun));
+                return Ok(NextObject::TooLong(begun));
             }
         }
     }

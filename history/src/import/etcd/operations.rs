@@ -6,8 +6,8 @@ use std::mem;
 
 use serde::de::IgnoredAny;
 
-use super::super::reading::{Clients, Mark, Processes, Times, timed};
-use super::{Client, Each, Ended, Recorded};
+use super::super::reading::{Clients, Processes, TimedRow, Times, timed};
+use super::{Client, EventCallback, RecordedOperation, RecordedOutcome};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::id::{NodeId, Revision, Seq};
 use crate::value::Value;
@@ -15,7 +15,7 @@ use crate::value::Value;
 /// The operations in the order of the files.
 #[derive(Default)]
 pub(super) struct Operations {
-    heads: Vec<Head>,
+    heads: Vec<OperationHeader>,
     /// Input, output, revision and cause of each operation as JSON, which takes a tenth of the memory of values.
     values: Vec<u8>,
     /// The number of each client.
@@ -23,7 +23,7 @@ pub(super) struct Operations {
 }
 
 /// The part of an operation that determines the order. There are many, so it is small.
-struct Head {
+struct OperationHeader {
     call: i64,
     end: i64,
     function: &'static str,
@@ -42,16 +42,16 @@ impl Operations {
     }
 
     /// Appends an operation.
-    pub fn push(&mut self, one: &Recorded) {
+    pub fn push(&mut self, one: &RecordedOperation) {
         let next = self.clients.len() as u32;
         let (ending, output, revision, cause) = match &one.ended {
-            Ended::Ok { output, revision } => (Ending::Ok, output, *revision, None),
-            Ended::Fail(text) => (Ending::Fail, &Value::Null, None, Some(text)),
-            Ended::Info(text) => (Ending::Info, &Value::Null, None, Some(text)),
+            RecordedOutcome::Ok { output, revision } => (Ending::Ok, output, *revision, None),
+            RecordedOutcome::Fail(text) => (Ending::Fail, &Value::Null, None, Some(text)),
+            RecordedOutcome::Info(text) => (Ending::Info, &Value::Null, None, Some(text)),
         };
         let values = (&one.input, output, revision, cause);
         serde_json::to_writer(&mut self.values, &values).expect("values serialize");
-        self.heads.push(Head {
+        self.heads.push(OperationHeader {
             call: one.call,
             end: one.end,
             function: one.function,
@@ -64,7 +64,7 @@ impl Operations {
     }
 
     /// Passes on the events of all operations in one order. An error concerns the whole report.
-    pub fn in_order(&self, each: &mut Each<'_>) -> Result<(), String> {
+    pub fn in_order(&self, each: &mut EventCallback<'_>) -> Result<(), String> {
         let mut clients = Clients {
             free: self.clients.len() as u32,
             ..Clients::default()
@@ -72,7 +72,7 @@ impl Operations {
         // Invocation and completion of each operation, one after the other.
         let marks = self.heads.iter().flat_map(|head| {
             let end = if head.is_instant { head.call } else { head.end };
-            [(false, head.call), (true, end)].map(|(is_end, time_ns)| Mark {
+            [(false, head.call), (true, end)].map(|(is_end, time_ns)| TimedRow {
                 client: head.client,
                 is_end,
                 is_instant: head.is_instant,
@@ -80,7 +80,7 @@ impl Operations {
                 function: head.function,
             })
         });
-        let marks: Vec<Mark<'_>> = marks.collect();
+        let marks: Vec<TimedRow<'_>> = marks.collect();
         let mut times = Times::since_first(marks.iter().map(|mark| mark.time_ns));
         let order = timed(&marks, &mut clients);
         let mut processes = Processes::default();

@@ -1,7 +1,7 @@
 //! Converts watches of the robustness tests to the form of the workload `watch`.
 
 use super::wire::{Watch, WatchAnswer, WatchEvent};
-use super::{Client, Ended, Recorded, content, prefix_end};
+use super::{Client, RecordedOperation, RecordedOutcome, content, prefix_end};
 use crate::fields::Fields;
 use crate::value::Value;
 
@@ -16,7 +16,7 @@ impl WatchEvent {
 }
 
 /// Converts a watch with all its responses to one operation, on its own stream.
-pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>) -> Result<Recorded, String> {
+pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>) -> Result<RecordedOperation, String> {
     let times = || responses.iter().map(|response| response.time);
     let (call, end) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
     // A watch without a revision starts at the one at which it is created, which is not recorded. It cannot have missed
@@ -59,13 +59,13 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
         ("end", end_of_range.into()),
         ("revision", request.revision.into()),
     ]);
-    Ok(Recorded {
+    Ok(RecordedOperation {
         client,
         call,
         end,
         function: "watch",
         input: Value::map([("watches", Value::List(vec![watch]))]),
-        ended: Ended::Ok {
+        ended: RecordedOutcome::Ok {
             output: Value::map([("responses", Value::List(recorded))]),
             revision: None,
         },

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
-use super::rows::{Party, Rows};
+use super::rows::{ProcessKey, Rows};
 use crate::event::Ending;
 use crate::text::grouped;
 
@@ -88,9 +88,9 @@ impl Clients {
 }
 
 /// Numbers the clients that have names, and distinguishes them from the nemesis.
-pub(super) fn settle(rows: &mut Rows) -> Clients {
+pub(super) fn assign_numbers(rows: &mut Rows) -> Clients {
     let numbers = rows.heads.iter().filter_map(|head| match head.who {
-        Party::Number(number) => Some(number),
+        ProcessKey::Number(number) => Some(number),
         _ => None,
     });
     let mut clients = Clients {
@@ -100,7 +100,7 @@ pub(super) fn settle(rows: &mut Rows) -> Clients {
     // Processes with names: true for those that acted like a client, and their numbers.
     let mut known: BTreeMap<u32, (bool, Option<u32>)> = BTreeMap::new();
     for head in &rows.heads {
-        if let Party::Name(name) = head.who {
+        if let ProcessKey::Name(name) = head.who {
             let (is_client, _) = known.entry(name).or_default();
             *is_client =
                 *is_client || head.ending != Some(Ending::Info) || super::values::is_transaction(&rows.value(head));
@@ -111,13 +111,13 @@ pub(super) fn settle(rows: &mut Rows) -> Clients {
     }
     let mut heads = std::mem::take(&mut rows.heads);
     for head in &mut heads {
-        let Party::Name(name) = head.who else { continue };
+        let ProcessKey::Name(name) = head.who else { continue };
         let Some((is_client, number)) = known.get_mut(&name) else {
             continue;
         };
         head.who = match is_client {
-            false => Party::Nemesis,
-            true => Party::Number(*number.get_or_insert_with(|| {
+            false => ProcessKey::Nemesis,
+            true => ProcessKey::Number(*number.get_or_insert_with(|| {
                 let number = clients.next();
                 clients.named.push((number, rows.name(name).into()));
                 number

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::edn::Position;
 use super::clients::Clients;
-use super::{RowError, wrong};
+use super::{RowError, row_error};
 use crate::event::{Event, Invocation};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
@@ -197,7 +197,7 @@ impl PriorState {
         };
         let has = |name: &str| self.functions.contains(name);
         if has("append") || has("add") && self.has_numbers {
-            return wrong(
+            return row_error(
                 at,
                 "the history starts in the middle of a run, and later reads depend on the initial value of its \
                  counters or strings: add a first row that writes that value",

@@ -30,12 +30,12 @@ pub(super) struct Faults {
     /// Active faults, with their names.
     lasting: Vec<(u32, String)>,
     /// The action that the nemesis was told to take, until it reports the result.
-    pending: Option<Pending>,
+    pending: Option<PendingAction>,
 }
 
 /// An action that the nemesis was told to take.
 #[derive(Debug)]
-struct Pending {
+struct PendingAction {
     name: String,
     /// The faults that it begins or ends, with their names.
     steps: Vec<(u32, String)>,
@@ -79,21 +79,21 @@ impl Faults {
                         vec![(self.steps - 1, name.to_owned())]
                     }
                 };
-                self.pending = Some(Pending {
+                self.pending = Some(PendingAction {
                     name: row.function,
                     steps,
                     is_end,
                 });
             }
             // Healing takes time, too: the fault lasts until it is done.
-            Some(Pending {
+            Some(PendingAction {
                 steps, is_end: true, ..
             }) => {
                 for (step, name) in &steps {
                     add(*step, name, NemesisAction::Stop, Vec::new(), &said);
                 }
             }
-            Some(Pending { steps, .. }) => {
+            Some(PendingAction { steps, .. }) => {
                 let is_done = row.error.is_none() && row.ending != Some(Ending::Fail);
                 let action = if is_done {
                     NemesisAction::Effective

@@ -9,15 +9,15 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
-use super::rows::{Party, Rows};
+use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, needs_input};
-use super::{Row, RowError, Who, shortened, wrong};
+use super::{Row, RowError, Who, row_error, shortened};
 use crate::event::Ending;
 use crate::text::plural;
 
 /// Certainty that the value of an invocation is a pair of key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pair {
+pub(super) enum PairEvidence {
     /// It is a pair.
     Certain,
     /// It may be a pair.
@@ -26,7 +26,7 @@ pub(super) enum Pair {
     No,
 }
 
-impl Pair {
+impl PairEvidence {
     pub fn of(row: &Row) -> Self {
         match row.key {
             Some(_) => Self::No,
@@ -57,7 +57,7 @@ impl Pair {
 
 /// Returns true if an invocation names its object.
 pub(in super::super) fn has_key(row: &Row) -> bool {
-    row.key.is_some() || is_transaction(&row.value) || Pair::of(row) == Pair::Certain
+    row.key.is_some() || is_transaction(&row.value) || PairEvidence::of(row) == PairEvidence::Certain
 }
 
 /// Takes the keys out of the values, if they are there.
@@ -80,7 +80,7 @@ impl Keys {
             let begins = rows.of_clients().filter(|head| head.ending.is_none());
             begins.map(|head| head.pair)
         };
-        let is_keyed = pairs().any(|pair| pair == Pair::Certain);
+        let is_keyed = pairs().any(|pair| pair == PairEvidence::Certain);
         let has_key = |wanted| {
             rows.of_clients()
                 .any(|head| head.ending.is_none() && head.has_key == wanted)
@@ -90,7 +90,7 @@ impl Keys {
             is_keyed,
             lacks_members,
             open: BTreeMap::new(),
-            without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == Pair::No) {
+            without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == PairEvidence::No) {
                 true => without_effect(rows),
                 false => Vec::new(),
             },
@@ -122,13 +122,13 @@ impl Keys {
             return Ok(Some(row));
         }
         if row.ending.is_none() {
-            if Pair::of(&row) == Pair::No {
+            if PairEvidence::of(&row) == PairEvidence::No {
                 if self.without_effect[index] {
                     self.left_out += 1;
                     self.open.insert(row.who, None);
                     return Ok(None);
                 }
-                return wrong(
+                return row_error(
                     row.at,
                     format!(
                         "expected [key value] as :value, like the other operations, found {}: the key of this \
@@ -155,7 +155,7 @@ impl Keys {
                 row.value = Edn::Nil;
             }
             other => {
-                return wrong(
+                return row_error(
                     row.at,
                     format!(
                         "expected [{key} value] as :value, as in the invocation, found {}",
@@ -178,7 +178,7 @@ impl Keys {
         }
         if !self.without_effect[index] {
             let function = row.function;
-            return wrong(
+            return row_error(
                 row.at,
                 format!("this {function} has no key, but other operations do: add its \"key\", or remove the row"),
             );
@@ -203,7 +203,7 @@ fn split(pair: Edn) -> (Option<Edn>, Edn) {
 /// indeterminate and its arguments are unknown.
 fn without_effect(rows: &Rows) -> Vec<bool> {
     let mut without = vec![false; rows.heads.len()];
-    let mut open: BTreeMap<Party, usize> = BTreeMap::new();
+    let mut open: BTreeMap<ProcessKey, usize> = BTreeMap::new();
     let asks = |index: usize| {
         let head = &rows.heads[index];
         !matches!(rows.function(head), "acquire" | "release" | "delete") && rows.value(head) == Edn::Nil

@@ -42,7 +42,7 @@ pub use values::value_of;
 pub(super) use clients::Clients;
 pub(super) use keys::has_key;
 pub(super) use operations::{Processes, Times};
-pub(super) use order::{Mark, timed};
+pub(super) use order::{TimedRow, timed};
 pub(super) use rows::Rows;
 pub(super) use signatures::ValueUse;
 pub(super) use values::{WRITES, is_transaction, is_write, needs_input, of_json, request, with_whole_steps};
@@ -82,7 +82,7 @@ pub struct RowError {
     pub what: String,
 }
 
-pub(super) fn wrong<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
+pub(super) fn row_error<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
     Err(RowError { at, what: what.into() })
 }
 
@@ -159,10 +159,10 @@ pub(super) fn each_event(
     metadata: &mut Metadata,
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
-    let mut clients = clients::settle(&mut rows);
-    order::settle(&mut rows, &mut clients)?;
+    let mut clients = clients::assign_numbers(&mut rows);
+    order::sort(&mut rows, &mut clients)?;
     let label = options.has_labels.then(|| operations::label(&rows, metadata)).flatten();
-    let cut = operations::with_beginnings(&mut rows, &mut clients, options.is_for_model)?;
+    let cut = operations::add_invocations(&mut rows, &mut clients, options.is_for_model)?;
     let signatures = options.is_for_model.then(|| {
         let interpretation = metadata.interpretation.get_or_insert_default();
         signatures::Signatures::infer(&rows, &options.mapping, interpretation)

@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 
 use super::clients::Clients;
 use super::keys::Keys;
-use super::rows::{Head, Party, Rows};
+use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::Signatures;
 use super::values::{OpenOperation, empty_as_nil, input, invocation_value, is_transaction, output};
-use super::{EventSink, Metadata, Row, RowError, Who, faults, wrong};
+use super::{EventSink, Metadata, Row, RowError, Who, faults, row_error};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, ended};
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::time::{Label, untimed};
@@ -30,30 +30,30 @@ const CLIENTS_USUAL: usize = 10;
 
 /// Assigns all rows to clients, and adds the missing invocations. Returns the number of operations that were open when
 /// the history was cut; 0 if it was not.
-pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients, is_for_model: bool) -> Result<usize, RowError> {
-    let is_transaction = |head: &Head| is_transaction(&rows.value(head));
+pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_model: bool) -> Result<usize, RowError> {
+    let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.of_clients().all(|head| head.ending.is_some());
-    let anonymous = || rows.of_clients().filter(|head| head.who == Party::Nobody);
+    let anonymous = || rows.of_clients().filter(|head| head.who == ProcessKey::Nobody);
     let first_anonymous = anonymous()
         .find(|head| !is_transaction(head))
         .map(|head| rows.row(head).at);
     if anonymous().any(|head| head.ending.is_none()) || first_anonymous.is_some() && has_ends_only {
-        let all = Party::Number(clients.next());
-        for head in rows.heads.iter_mut().filter(|head| head.who == Party::Nobody) {
+        let all = ProcessKey::Number(clients.next());
+        for head in rows.heads.iter_mut().filter(|head| head.who == ProcessKey::Nobody) {
             head.who = all;
         }
     } else if let Some(at) = first_anonymous {
-        return wrong(at, "the operation has no :process");
+        return row_error(at, "the operation has no :process");
     }
     // The last row of each client, after which its next operation began.
-    let mut last: BTreeMap<Party, usize> = BTreeMap::new();
+    let mut last: BTreeMap<ProcessKey, usize> = BTreeMap::new();
     let mut first: Vec<usize> = Vec::new();
     let mut behind: BTreeMap<usize, usize> = BTreeMap::new();
     let mut cut = 0;
     for (index, head) in rows.heads.iter().enumerate() {
         match (head.who, head.ending) {
-            (Party::Nemesis, _) => {}
-            (Party::Nobody, _) => first.push(index),
+            (ProcessKey::Nemesis, _) => {}
+            (ProcessKey::Nobody, _) => first.push(index),
             (client, ending) => match (last.insert(client, index), ending) {
                 (None, Some(_)) => {
                     first.push(index);
@@ -70,15 +70,15 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients, is_for_mod
         return Ok(0);
     }
     // Before the first completion of a whole history there are only invocations, one for each client, and faults.
-    let faults = rows.heads.iter().filter(|head| head.who == Party::Nemesis).count();
-    let begin = rows.of_clients().next().and_then(Head::index);
+    let faults = rows.heads.iter().filter(|head| head.who == ProcessKey::Nemesis).count();
+    let begin = rows.of_clients().next().and_then(RowHeader::index);
     if has_ends_only && begin.is_some_and(|index| index > (first.len().max(CLIENTS_USUAL) + faults) as i64) {
         cut = first.len();
     }
     let mut heads = std::mem::take(&mut rows.heads);
     for &index in &first {
-        if heads[index].who == Party::Nobody {
-            heads[index].who = Party::Number(clients.next());
+        if heads[index].who == ProcessKey::Nobody {
+            heads[index].who = ProcessKey::Number(clients.next());
         }
     }
     let mut beginning = |index: usize, is_later: bool| {
@@ -111,7 +111,7 @@ pub(super) fn with_beginnings(rows: &mut Rows, clients: &mut Clients, is_for_mod
 
 /// Returns the label for the events of rows that are in order; `None` if they have times in a known unit.
 pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
-    let times = || rows.of_clients().map(Head::time_ns);
+    let times = || rows.of_clients().map(RowHeader::time_ns);
     if let (Some(earliest), Some(latest)) = (times().min().flatten(), times().max().flatten())
         && earliest < latest
     {
@@ -149,7 +149,7 @@ pub(super) fn read(
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut pairing = PairingState {
-        times: Times::of(rows.of_clients().map(Head::time_ns)),
+        times: Times::of(rows.of_clients().map(RowHeader::time_ns)),
         processes: Processes::default(),
         faults: faults::Faults::default(),
         open: BTreeMap::new(),
@@ -172,7 +172,7 @@ pub(super) fn read(
         }
         let at = row.at;
         // Each key has its own final reads, so the others may go on after them.
-        let is_client_invocation = head.ending.is_none() && head.who != Party::Nemesis;
+        let is_client_invocation = head.ending.is_none() && head.who != ProcessKey::Nemesis;
         if is_client_invocation && head.is_final != is_final && (head.is_final || row.key.is_some()) {
             is_final = head.is_final;
             let phase = if is_final { Phase::FinalReads } else { Phase::Safety };
@@ -230,7 +230,7 @@ impl PairingState<'_> {
         let Some(ending) = row.ending else {
             if let Some(before) = self.open.get(&client) {
                 let line = before.line;
-                return wrong(
+                return row_error(
                     row.at,
                     format!(
                         "process {client} invokes an operation while its operation on line {line} is still in \
@@ -251,13 +251,13 @@ impl PairingState<'_> {
             return Ok(());
         };
         let Some(begun) = self.open.remove(&client) else {
-            return wrong(
+            return row_error(
                 row.at,
                 format!("process {client} completes an operation that it never invoked"),
             );
         };
         if begun.function != row.function {
-            return wrong(
+            return row_error(
                 row.at,
                 format!(
                     "process {client} completes :{}, but its invocation on line {} was :{}",

@@ -14,15 +14,15 @@
 use std::collections::BTreeMap;
 
 use super::clients::Clients;
-use super::rows::{Head, Party, Rows};
-use super::{RowError, wrong};
+use super::rows::{ProcessKey, RowHeader, Rows};
+use super::{RowError, row_error};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
 
 /// The data that determines the position of a client's row.
 #[derive(Clone, Copy, Debug)]
-pub(in super::super) struct Mark<'a> {
+pub(in super::super) struct TimedRow<'a> {
     pub client: u32,
     pub is_end: bool,
     /// True for the end of an operation that takes no time: nothing comes between its two rows.
@@ -32,14 +32,14 @@ pub(in super::super) struct Mark<'a> {
 }
 
 /// Sorts the rows.
-pub(super) fn settle(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowError> {
-    rows.settle_units();
+pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowError> {
+    rows.unify_time_units();
     if rows.is_whole {
         whole(rows, clients);
         return Ok(());
     }
     let count = rows.of_clients().count();
-    let mut indices: Vec<i64> = rows.of_clients().map_while(Head::index).collect();
+    let mut indices: Vec<i64> = rows.of_clients().map_while(RowHeader::index).collect();
     let is_distinct = |indices: &[i64]| indices.is_sorted_by(|before, after| before < after);
     let is_numbered = indices.len() == count && {
         is_distinct(&indices) || {
@@ -50,14 +50,14 @@ pub(super) fn settle(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowEr
     drop(indices);
     let is_timed = rows.of_clients().all(|head| head.time_ns().is_some());
     if is_numbered {
-        let order = sorted(rows.heads.iter().map(Head::index));
+        let order = sorted(rows.heads.iter().map(RowHeader::index));
         arrange(rows, order);
         return match is_timed {
             true => by_both(rows),
             false => Ok(()),
         };
     }
-    if is_timed && !rows.of_clients().map(Head::time_ns).is_sorted() {
+    if is_timed && !rows.of_clients().map(RowHeader::time_ns).is_sorted() {
         by_time(rows, clients);
     }
     Ok(())
@@ -90,22 +90,22 @@ fn arrange(rows: &mut Rows, order: Option<Vec<u32>>) {
 /// of one client, and operations without a client, are assigned to new clients.
 fn whole(rows: &mut Rows, clients: &mut Clients) {
     let mut operations: Vec<usize> = (0..rows.heads.len())
-        .filter(|position| rows.heads[*position].ending.is_none() && rows.heads[*position].who != Party::Nemesis)
+        .filter(|position| rows.heads[*position].ending.is_none() && rows.heads[*position].who != ProcessKey::Nemesis)
         .collect();
     operations.sort_by_key(|position| rows.heads[*position].time_ns());
     // The current number of each client, and the time until which it is busy; none for ever.
-    let mut busy: BTreeMap<Party, (Party, Option<i64>)> = BTreeMap::new();
+    let mut busy: BTreeMap<ProcessKey, (ProcessKey, Option<i64>)> = BTreeMap::new();
     for begin in operations {
-        let Head { who: client, .. } = rows.heads[begin];
+        let RowHeader { who: client, .. } = rows.heads[begin];
         let begun = rows.heads[begin].time_ns();
-        let is_end = |head: &&Head| head.ending.is_some() && head.who != Party::Nemesis;
+        let is_end = |head: &&RowHeader| head.ending.is_some() && head.who != ProcessKey::Nemesis;
         let end = rows.heads.get(begin + 1).filter(is_end);
-        let (until, is_over) = (end.and_then(Head::time_ns), end.is_some());
-        let who = match busy.get(&client).filter(|_| client != Party::Nobody) {
+        let (until, is_over) = (end.and_then(RowHeader::time_ns), end.is_some());
+        let who = match busy.get(&client).filter(|_| client != ProcessKey::Nobody) {
             Some((who, Some(until))) if Some(*until) < begun => *who,
-            None if client != Party::Nobody => client,
-            _ => Party::Number(match client {
-                Party::Number(number) => clients.next_for(number),
+            None if client != ProcessKey::Nobody => client,
+            _ => ProcessKey::Number(match client {
+                ProcessKey::Number(number) => clients.next_for(number),
                 _ => clients.next(),
             }),
         };
@@ -123,10 +123,10 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
     // Completions that are later than all before them: position and time.
     let mut ends: Vec<(usize, i64)> = Vec::new();
     // The last completion of each client, before which its next operation cannot begin.
-    let mut own: BTreeMap<Party, usize> = BTreeMap::new();
+    let mut own: BTreeMap<ProcessKey, usize> = BTreeMap::new();
     let mut moved: Vec<(usize, usize)> = Vec::new();
     let heads = rows.heads.iter().enumerate();
-    for (position, head) in heads.filter(|(_, head)| head.who != Party::Nemesis) {
+    for (position, head) in heads.filter(|(_, head)| head.who != ProcessKey::Nemesis) {
         let time_ns = head.time_ns().unwrap_or(i64::MAX);
         if head.ending.is_some() {
             if ends.last().is_none_or(|(_, last)| *last < time_ns) {
@@ -141,7 +141,7 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
         let (before, _) = ends[ends.partition_point(|(_, end)| *end <= time_ns)];
         if latest.saturating_sub(time_ns) > JITTER_NS {
             let end = rows.row(&rows.heads[before]).at.line;
-            return wrong(
+            return row_error(
                 rows.row(head).at,
                 format!(
                     ":time and :index disagree about whether this operation started before the one on line {end} \
@@ -169,15 +169,15 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
 
 fn by_time(rows: &mut Rows, clients: &mut Clients) {
     // Rows without a process belong to one client.
-    let of = |head: &Head| match head.who {
-        Party::Number(number) => Some(number),
-        Party::Nobody => Some(u32::MAX),
-        Party::Name(_) | Party::Nemesis => None,
+    let of = |head: &RowHeader| match head.who {
+        ProcessKey::Number(number) => Some(number),
+        ProcessKey::Nobody => Some(u32::MAX),
+        ProcessKey::Name(_) | ProcessKey::Nemesis => None,
     };
-    let (positions, marks): (Vec<u32>, Vec<Mark<'_>>) = (0..)
+    let (positions, marks): (Vec<u32>, Vec<TimedRow<'_>>) = (0..)
         .zip(&rows.heads)
         .filter_map(|(position, head)| {
-            let mark = Mark {
+            let mark = TimedRow {
                 client: of(head)?,
                 is_end: head.ending.is_some(),
                 is_instant: false,
@@ -191,8 +191,8 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
     drop(marks);
     for &(mark, client) in &ordered {
         let head = &mut rows.heads[positions[mark as usize] as usize];
-        if head.who != Party::Nobody || client != u32::MAX {
-            head.who = Party::Number(client);
+        if head.who != ProcessKey::Nobody || client != u32::MAX {
+            head.who = ProcessKey::Number(client);
         }
     }
     // The other rows are merged by their own times.
@@ -225,7 +225,7 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
 
 /// Returns the order of rows with times, and the client of each. A client that begins an operation at the time at which
 /// it ended another one counts as two clients, since both may be in either order with other operations of that time.
-pub(in super::super) fn timed(marks: &[Mark<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
+pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
     let mut by_time: Vec<u32> = (0..marks.len() as u32).collect();
     by_time.sort_by_key(|position| marks[*position as usize].time_ns);
     // The completion of each invocation.

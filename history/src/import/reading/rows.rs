@@ -1,7 +1,7 @@
 //! All rows of a history in compact form.
 //!
 //! The meaning of a row may depend on any other, so all are held until they are paired. The data that determines their
-//! order is in a [`Head`]; the rest is serialized, since plain values would take ten times the memory, and becomes a
+//! order is in a [`RowHeader`]; the rest is serialized, since plain values would take ten times the memory, and becomes a
 //! [`Row`] again when it is needed.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::super::clock::{Clock, of_decimal};
 use super::super::direct::DirectRow;
 use super::super::edn::{Edn, Position};
 use super::super::row::ParsedRow;
-use super::keys::Pair;
+use super::keys::PairEvidence;
 use super::packed::{PackedTransaction, StepNames};
 use super::{Row, Who, packed};
 use crate::binary::bytes::{Cursor, put_number, put_pair};
@@ -20,12 +20,12 @@ use crate::id::NodeId;
 /// The rows in order.
 #[derive(Debug, Default)]
 pub(in super::super) struct Rows {
-    pub(super) heads: Vec<Head>,
+    pub(super) heads: Vec<RowHeader>,
     /// All other data of the rows, packed.
     rest: Vec<u8>,
-    functions: Names,
+    functions: Interner,
     /// Names of clients without a number.
-    names: Names,
+    names: Interner,
     /// True if rows are whole operations, ordered by their times only.
     pub(super) is_whole: bool,
     /// True if a time has decimals, and so counts seconds.
@@ -34,8 +34,8 @@ pub(in super::super) struct Rows {
 
 /// The data that determines the order of rows. There are many, so it is small.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
-    pub who: Party,
+pub(super) struct RowHeader {
+    pub who: ProcessKey,
     index: i64,
     time_ns: i64,
     /// Offset of the packed data.
@@ -44,7 +44,7 @@ pub(super) struct Head {
     /// True if the time is a whole number of an unknown unit.
     pub is_bare: bool,
     pub ending: Option<Ending>,
-    pub pair: Pair,
+    pub pair: PairEvidence,
     /// True if it has a key in a member of its own.
     pub has_key: bool,
     /// True if it is marked as a final read.
@@ -57,7 +57,7 @@ pub(super) struct Head {
 
 /// A [`Who`] with a number in place of the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Party {
+pub(super) enum ProcessKey {
     Number(u32),
     /// A process with a name, by the number of the name.
     Name(u32),
@@ -68,7 +68,7 @@ pub(super) enum Party {
 /// Stands for a missing index or time.
 const NONE: i64 = i64::MIN;
 
-impl Head {
+impl RowHeader {
     pub fn index(&self) -> Option<i64> {
         Some(self.index).filter(|index| *index != NONE)
     }
@@ -84,12 +84,12 @@ impl Head {
 
 /// Strings that occur in many rows, each stored once.
 #[derive(Debug, Default)]
-struct Names {
+struct Interner {
     texts: Vec<Box<str>>,
     numbers: BTreeMap<Box<str>, u32>,
 }
 
-impl Names {
+impl Interner {
     fn number(&mut self, text: &str) -> u32 {
         if self.texts.first().is_some_and(|first| **first == *text) {
             return 0;
@@ -133,11 +133,11 @@ impl Rows {
         put_pair(&mut self.rest, [0, 0]);
         self.rest.extend_from_slice(value);
         let pair = match row.steps.is_empty() {
-            true => Pair::of_value(function, &packed::take(&mut Cursor::new(value))),
-            false => Pair::No,
+            true => PairEvidence::of_value(function, &packed::take(&mut Cursor::new(value))),
+            false => PairEvidence::No,
         };
-        self.heads.push(Head {
-            who: Party::Number(row.client),
+        self.heads.push(RowHeader {
+            who: ProcessKey::Number(row.client),
             index: row.index.unwrap_or(NONE),
             time_ns: row.time.unwrap_or(NONE),
             rest,
@@ -154,11 +154,11 @@ impl Rows {
                 StepNames::default()
             },
         });
-        pair == Pair::Certain || !row.steps.is_empty()
+        pair == PairEvidence::Certain || !row.steps.is_empty()
     }
 
     /// Converts whole numbers to the unit of the decimal numbers beside them.
-    pub(super) fn settle_units(&mut self) {
+    pub(super) fn unify_time_units(&mut self) {
         if self.has_decimals {
             for head in self.heads.iter_mut().filter(|head| head.is_bare) {
                 head.set_time_ns(head.time_ns().map(|time| of_decimal(time as f64)));
@@ -168,7 +168,7 @@ impl Rows {
     }
 
     /// Packs a row whose position is not known yet.
-    pub(super) fn pack(&mut self, row: &Row) -> Head {
+    pub(super) fn pack(&mut self, row: &Row) -> RowHeader {
         let begin = self.rest.len();
         let node = row.node.map_or(0, |node| usize::from(node.0) + 1);
         for number in [row.at.line, row.at.column, node, usize::from(row.error.is_some())] {
@@ -178,12 +178,12 @@ impl Rows {
         for value in [&row.value].into_iter().chain(&row.key).chain(&error) {
             packed::put(&mut self.rest, value);
         }
-        Head {
+        RowHeader {
             who: match &row.who {
-                Who::Number(number) => Party::Number(*number),
-                Who::Name(name) => Party::Name(self.names.number(name)),
-                Who::Nobody => Party::Nobody,
-                Who::Nemesis => Party::Nemesis,
+                Who::Number(number) => ProcessKey::Number(*number),
+                Who::Name(name) => ProcessKey::Name(self.names.number(name)),
+                Who::Nobody => ProcessKey::Nobody,
+                Who::Nemesis => ProcessKey::Nemesis,
             },
             index: row.index.unwrap_or(NONE),
             time_ns: row.time_ns.unwrap_or(NONE),
@@ -191,7 +191,7 @@ impl Rows {
             function: self.functions.number(&row.function),
             is_bare: false,
             ending: row.ending,
-            pair: Pair::of(row),
+            pair: PairEvidence::of(row),
             has_key: row.key.is_some(),
             is_final: false,
             has_one_value: false,
@@ -200,7 +200,7 @@ impl Rows {
     }
 
     /// Returns the row of a head.
-    pub(super) fn row(&self, head: &Head) -> Row {
+    pub(super) fn row(&self, head: &RowHeader) -> Row {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
         let [line, column, node, has_error] = [(); 4].map(|()| cursor.number() as usize);
         let value = packed::take(&mut cursor);
@@ -212,10 +212,10 @@ impl Rows {
         Row {
             at: Position { line, column },
             who: match head.who {
-                Party::Number(number) => Who::Number(number),
-                Party::Name(name) => Who::Name(self.name(name).into()),
-                Party::Nobody => Who::Nobody,
-                Party::Nemesis => Who::Nemesis,
+                ProcessKey::Number(number) => Who::Number(number),
+                ProcessKey::Name(name) => Who::Name(self.name(name).into()),
+                ProcessKey::Nobody => Who::Nobody,
+                ProcessKey::Nemesis => Who::Nemesis,
             },
             ending: head.ending,
             function: self.function(head).to_owned(),
@@ -230,8 +230,8 @@ impl Rows {
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
     /// invocation or successful completion that was appended by [`push_direct`](Self::push_direct).
-    pub(super) fn transaction(&self, head: &Head) -> Option<(Row, PackedTransaction<'_>)> {
-        let (Party::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
+    pub(super) fn transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
+        let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {
             return None;
         };
@@ -264,12 +264,12 @@ impl Rows {
     }
 
     /// Returns the value of a row.
-    pub(super) fn value(&self, head: &Head) -> Edn {
+    pub(super) fn value(&self, head: &RowHeader) -> Edn {
         self.row(head).value
     }
 
     /// Returns the line of a row.
-    pub(super) fn line(&self, head: &Head) -> u64 {
+    pub(super) fn line(&self, head: &RowHeader) -> u64 {
         Cursor::new(&self.rest[head.rest..]).number()
     }
 
@@ -279,7 +279,7 @@ impl Rows {
     }
 
     /// Returns the function of a row.
-    pub(super) fn function(&self, head: &Head) -> &str {
+    pub(super) fn function(&self, head: &RowHeader) -> &str {
         &self.functions.texts[head.function as usize]
     }
 
@@ -289,7 +289,7 @@ impl Rows {
     }
 
     /// Returns the heads of all rows except those of the nemesis.
-    pub(super) fn of_clients(&self) -> impl Iterator<Item = &Head> + Clone {
-        self.heads.iter().filter(|head| head.who != Party::Nemesis)
+    pub(super) fn of_clients(&self) -> impl Iterator<Item = &RowHeader> + Clone {
+        self.heads.iter().filter(|head| head.who != ProcessKey::Nemesis)
     }
 }

@@ -13,7 +13,7 @@ use super::super::functions::usual_name;
 use super::super::interpretation::{Ambiguity, Entry, Interpretation};
 use super::super::mapping::{Mapping, Section};
 use super::Row;
-use super::rows::{Party, Rows};
+use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, key_field, value_of};
 use crate::event::Ending;
 use crate::value::Value;
@@ -153,7 +153,7 @@ fn is_cas(row: &Row) -> bool {
 
 fn evidence(rows: &Rows) -> BTreeMap<String, Evidence> {
     let mut all: BTreeMap<String, Evidence> = BTreeMap::new();
-    let mut inputs: BTreeMap<Party, Edn> = BTreeMap::new();
+    let mut inputs: BTreeMap<ProcessKey, Edn> = BTreeMap::new();
     for head in rows.of_clients() {
         let row = rows.row(head);
         if is_transaction(&row.value) {

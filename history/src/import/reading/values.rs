@@ -10,7 +10,7 @@
 //! with `"key"` in the input if there is one.
 
 use super::super::edn::{Edn, Reader};
-use super::{Row, RowError, shortened, wrong};
+use super::{Row, RowError, row_error, shortened};
 use crate::fields::Fields;
 use crate::value::{Value, reads_as_another};
 
@@ -153,7 +153,7 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
                 _ => None,
             };
             let Some([expect, value]) = pair else {
-                return wrong(
+                return row_error(
                     row.at,
                     format!(
                         "expected [expected new] as :value of :cas, found {}",
@@ -197,7 +197,7 @@ pub(super) fn output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError
     }
     let differs = || end.value != begun.value && value_of(&end.value) != value_of(&begun.value);
     if end.value != Edn::Nil && begun.value != Edn::Nil && differs() {
-        return wrong(
+        return row_error(
             end.at,
             format!(
                 "the operation completes with {}, but its invocation on line {} had {}",
