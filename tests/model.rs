@@ -231,3 +231,27 @@ fn a_report_directory_does_not_start_the_model_that_it_names() {
     let (code, _, stderr) = project.run(&[finding.to_str().unwrap()]);
     assert!(code == 64 && !marker.exists(), "{stderr}");
 }
+
+#[test]
+fn a_model_settles_the_values_of_a_table_and_hints_at_other_shapes() {
+    let stack = "if function == 'stash': return [((state or []) + [args['value']], None)]\n    \
+                 if function == 'top': return [(state, state[-1] if state else None)]";
+    let Some(project) = Project::new(stack) else { return };
+    let check = |table: &str| {
+        fs::write(project.0.path().join("ops.csv"), table).unwrap();
+        let (code, stdout, stderr) = project.run(&["--model", "model.py", "--json", "ops.csv"]);
+        (code, stdout + &stderr)
+    };
+    let one_column = "client,op,value,start,end\n1,stash,5,1,2\n1,stash,6,3,4\n2,stash,7,5,9\n1,top,6,6,8\n";
+    let (code, text) = check(one_column);
+    assert!(code == 0 && text.contains("stash = input"), "{text}");
+    // The third operation overlaps the last one, which did not have to see it.
+    let (code, text) = check(&one_column.replace("top,6", "top,5"));
+    assert!(
+        code == 1 && text.contains("the model returns 6 in state [5,6]"),
+        "{text}"
+    );
+    assert!(!text.contains("same shape"), "{text}");
+    let (code, text) = check("client,op,input,output,start,end\n1,stash,5,stored,1,2\n");
+    assert!(code == 1 && text.contains("same shape"), "{text}");
+}

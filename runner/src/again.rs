@@ -59,7 +59,11 @@ pub fn write_sampled(
     judged: impl Into<Vec<Judgement>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    write_report(runs_dir, source, (events, counts), sample, judged.into(), None, policy)
+    let extras = ReportExtras {
+        sample: Some(sample),
+        ..ReportExtras::default()
+    };
+    write_with(runs_dir, source, (events, counts), judged.into(), extras, policy)
 }
 
 /// Like [`write()`], for a history that was checked against the model that `source` names as its specification.
@@ -70,27 +74,36 @@ pub fn write_for_model(
     result: ModelResult,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let history = (events, HistoryCounts::of(events));
-    write_report(
-        runs_dir,
-        source,
-        history,
-        events,
-        vec![result.judgement.clone()],
-        Some(result),
-        policy,
-    )
+    let (history, results) = ((events, HistoryCounts::of(events)), vec![result.judgement.clone()]);
+    let extras = ReportExtras {
+        model: Some(result),
+        ..ReportExtras::default()
+    };
+    write_with(runs_dir, source, history, results, extras, policy)
 }
 
-fn write_report(
+/// The optional inputs of [`write_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReportExtras<'a> {
+    /// The events that errors are injected into, if they are not those of the report.
+    pub sample: Option<&'a [Event]>,
+    /// The result of the user's model, if the history was checked against one.
+    pub model: Option<ModelResult>,
+    /// The argument of `--mapping`, for the command that repeats the check.
+    pub mapping: Option<&'a str>,
+}
+
+/// Like [`write()`], with optional inputs.
+pub fn write_with(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),
-    sample: &[Event],
     judged: Vec<Judgement>,
-    of_model: Option<ModelResult>,
+    extras: ReportExtras<'_>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
+    let sample = extras.sample.unwrap_or(events);
     let mut judged = judged.into_iter();
     let judgement = judged.next().context("nothing was checked")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
@@ -139,9 +152,12 @@ fn write_report(
     if is_requested {
         command += &format!(" --consistency {model}");
     }
-    if let Some(result) = of_model {
+    if let Some(result) = extras.model {
         command = format!("{} check --model {}", program(), shell_word(source.specification));
         properties.extend(result.sensitivity);
+    }
+    if let Some(mapping) = extras.mapping {
+        command += &format!(" --mapping {}", shell_word(mapping));
     }
     let run = RunSummary {
         name: source.history.display().to_string(),

@@ -13,7 +13,7 @@ use clap::Args;
 use tribunal_checker::transactions::LongHistory;
 use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, online, watches};
 use tribunal_history::import::guess::guess_own;
-use tribunal_history::import::{self, Format, Guess, Interpretation, Mapping, ReadOptions, Stream};
+use tribunal_history::import::{self, Format, Guess, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
@@ -27,7 +27,7 @@ use super::values::{consistency, positive_duration, size, value};
 use super::{results, say_if_slow, terminal};
 use tribunal_reports::shell_word;
 use tribunal_runner::ExternalModel;
-use tribunal_runner::again::{self, Source};
+use tribunal_runner::again::{self, ReportExtras, Source};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
 use tribunal_runner::program::program;
 use tribunal_runner::run_dir;
@@ -42,7 +42,7 @@ mod model;
 
 use foreign::Origin;
 use initial::{put_first, write_function};
-use mapping::Reading;
+use mapping::{MappingArgument, Reading};
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
@@ -65,7 +65,7 @@ pub struct CheckArgs {
     /// Meanings of the fields, function numbers and error words in another tool's history: a TOML file, or entries such
     /// as 'functions.2="delete"'
     #[arg(long, value_parser = mapping::parse, value_name = "FILE", conflicts_with = "follow")]
-    mapping: Option<Mapping>,
+    mapping: Option<MappingArgument>,
     /// Initial value of each register, key or counter; for etcd-kv, the store's initial revision
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
@@ -107,11 +107,17 @@ pub struct CheckArgs {
 impl CheckArgs {
     fn read_options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
-        options.mapping = self.mapping.clone().unwrap_or_default();
+        options.mapping = self.mapping.clone().map(|given| given.mapping).unwrap_or_default();
         options.is_for_model = self.model.is_some();
         // An export keeps the times as numbers.
         options.has_labels = self.export.format().is_none();
         options
+    }
+
+    fn report_extras(&self) -> ReportExtras<'_> {
+        let mut extras = ReportExtras::default();
+        extras.mapping = self.mapping.as_ref().map(|given| given.text.as_str());
+        extras
     }
 
     fn checker_options(&self, limits: &Limits, model: Option<ConsistencyModel>) -> tribunal_checker::Options {
@@ -372,14 +378,9 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
         stamp: &stamp,
     };
     let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
-    let (report, dir) = again::write_sampled(
-        &args.runs_dir,
-        &source,
-        (&events, counted),
-        sample.as_ref().unwrap_or(&events),
-        checked,
-        policy,
-    )?;
+    let mut extras = args.report_extras();
+    extras.sample = sample.as_deref();
+    let (report, dir) = again::write_with(&args.runs_dir, &source, (&events, counted), checked, extras, policy)?;
     drop(watched);
     let is_unwritten = report
         .findings

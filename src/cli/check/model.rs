@@ -9,6 +9,7 @@ use tribunal_history::{Event, Outcome};
 use tribunal_runner::again::{self, Source};
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::run_dir::{self, STAMP};
+use tribunal_runner::streamed::HistoryCounts;
 use tribunal_runner::{ExternalModel, ModelResult};
 
 use super::foreign::Origin;
@@ -53,7 +54,10 @@ pub(super) fn check(
         sensitivity: None,
         stamp: &jiff::Timestamp::now().strftime(STAMP).to_string(),
     };
-    let (report, dir) = again::write_for_model(&args.runs_dir, &source, &loaded.events, result, policy)?;
+    let (results, mut extras) = (vec![result.judgement.clone()], args.report_extras());
+    extras.model = Some(result);
+    let events = (loaded.events.as_slice(), HistoryCounts::of(&loaded.events));
+    let (report, dir) = again::write_with(&args.runs_dir, &source, events, results, extras, policy)?;
     drop(watched);
     results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
@@ -97,12 +101,7 @@ struct ModelChecker<'a> {
 
 impl ModelChecker<'_> {
     fn options(&self) -> tribunal_checker::Options {
-        tribunal_checker::Options {
-            time: Some(self.limits.time_left()),
-            memory_bytes: self.limits.memory_left(),
-            steps: self.args.check_steps,
-            ..Default::default()
-        }
+        self.args.checker_options(&self.limits, None)
     }
 
     fn check(&self, loaded: &Loaded) -> anyhow::Result<ModelResult> {
