@@ -50,7 +50,7 @@ fn what_is_left_out_is_said() {
             "read as JSON, with 2 operations: 1 succeeded, 0 failed, 1 indeterminate",
             "fields: client = client, op = function, value = value, start = start, end = end, status = outcome, \
              region = ignore",
-            "outcomes: \"HTTP 503\" = info (1), ok = ok (1)",
+            "outcomes: \"HTTP 503\" = info (1)",
         ]
     );
     assert_eq!(described(text), ["write {value 1} Info", "read nil → 1"]);

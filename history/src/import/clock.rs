@@ -10,7 +10,7 @@ use super::reading::{RowError, row_error};
 /// Notation of a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Clock {
-    /// A whole number of an unknown unit.
+    /// A whole number of nanoseconds, or of an unknown unit.
     #[default]
     Bare,
     /// A decimal number of seconds. Whole numbers beside it are seconds, too.
@@ -45,7 +45,8 @@ impl Moment {
             })
         };
         match value {
-            Edn::Int(number) => Some(match unit_ns {
+            // Nanoseconds need no conversion, so findings can show them as they are written.
+            Edn::Int(number) => Some(match unit_ns.filter(|unit_ns| *unit_ns != 1) {
                 Some(unit_ns) => known(number.saturating_mul(unit_ns)),
                 None => Self {
                     ns: *number,

@@ -151,14 +151,36 @@ impl<'a> Scanner<'a> {
         (CLASSES[usize::from(*self.rest.first()?)] == ENDS_TOKEN).then_some(number)
     }
 
+    /// Reads a number of one or two digits and the separator after it, if they come next.
+    #[inline(always)]
+    fn small_element(&mut self) -> Option<u8> {
+        let (number, rest) = match self.rest {
+            [tens @ b'0'..=b'9', ones @ b'0'..=b'9', b' ' | b',', rest @ ..] => {
+                (10 * (tens - b'0') + (ones - b'0'), rest)
+            }
+            [ones @ b'0'..=b'9', b' ' | b',', rest @ ..] => (ones - b'0', rest),
+            _ => return None,
+        };
+        self.rest = rest;
+        Some(number)
+    }
+
     /// Appends a value to `out`. Returns the names of its steps if it is a transaction, and `None` for a value that
     /// needs the general reader.
+    #[inline(always)]
     fn value(&mut self, out: &mut Vec<u8>) -> Option<StepNames> {
         // The innermost open list: the offset of its header, and its length so far.
         let (mut header, mut length) = (0, 0);
         let (mut outer, mut depth) = ([(0, 0); DEPTH_MAX], 0);
         let (mut names, mut steps, mut step_name) = (StepNames::default(), 0, None);
         loop {
+            // Most of a long history is lists of small numbers.
+            while depth > 0
+                && let Some(number) = self.small_element()
+            {
+                packed::put_int(out, i64::from(number));
+                length += 1;
+            }
             let first = self.peek()?;
             if first.is_ascii_digit() {
                 packed::put_int(out, self.number()?);

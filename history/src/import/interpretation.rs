@@ -91,13 +91,13 @@ impl Interpretation {
         &self.usual_names
     }
 
-    /// Returns one line for each table of the mapping that was applied. Jepsen's formats have only those that differ
-    /// from Jepsen's own meanings.
+    /// Returns one line for each table of the mapping that was applied. It omits words that mean what they say, and the
+    /// fields of Jepsen's formats.
     pub fn summary(&self) -> Vec<String> {
         let line = |section: Section| {
             let is_shown = |entry: &&Entry| match section {
-                Section::Fields | Section::Outcomes => !self.is_jepsen,
-                Section::Functions => entry.name != entry.meaning,
+                Section::Fields => !self.is_jepsen,
+                Section::Functions | Section::Outcomes => entry.name != entry.meaning,
                 Section::Values => true,
             };
             let entries = self.entries.iter().filter(|entry| entry.section == section);
@@ -127,9 +127,9 @@ impl Interpretation {
             let open = open.iter().map(|one| {
                 let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
                 format!(
-                    "{} = \"{UNDECIDED}\"  # such as {}\n",
+                    "{} = \"{UNDECIDED}\"  # for example: {}\n",
                     key(&one.name),
-                    choices.join(" or ")
+                    choices.join(", ")
                 )
             });
             let lines: String = settled.chain(open).collect();

@@ -422,10 +422,16 @@ impl OutcomeTable {
             let function = &case.function.name;
             let has_succeeded = self.succeeded.contains(function);
             let mut found = case.alternatives(fields, has_succeeded, case.has_empty_output);
-            found.extend(
-                self.varying_flags(case, fields)
-                    .map(|signal| (signal, vec![Meaning::Info])),
-            );
+            found.extend(self.varying_flags(case, fields).map(|signal| {
+                let may_be_fail = is_write(case.function.usual) && fields[signal.field].scope == Scope::Output;
+                (
+                    signal,
+                    [Meaning::Info]
+                        .into_iter()
+                        .chain(may_be_fail.then_some(Meaning::Fail))
+                        .collect(),
+                )
+            }));
             for (signal, alternatives) in found {
                 let word = signal.entry_name(fields);
                 let name = format!("{function}: {word}");
@@ -550,6 +556,7 @@ impl Case {
                     is_unexplained && is_cas,
                 )
             }
+            (Weight::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
             (Weight::Message, Edn::Nil) => (!has_succeeded, false, false),
             (Weight::Message, word) if !is_usual_error(word) && !is_not_found(word) => match signal.source {
                 Source::Error => (
