@@ -243,7 +243,9 @@ fn values_that_may_name_locks_need_a_specification_if_it_matters() {
         "{text}"
     );
     assert_eq!(printed(&["--spec", "named-mutex"], &locks(":b")).0, 0);
-    assert_eq!(printed(&["--spec", "mutex"], &locks(":b")).0, 1);
+    assert_eq!(printed(&["--spec", "mutex"], &locks(":b")).0, 64);
+    let one_lock = ["--spec", "mutex", "--mapping", "fields.value='ignore'"];
+    assert_eq!(printed(&one_lock, &locks(":b")).0, 1);
     assert_eq!(printed(&[], &locks(":a")).0, 1);
     let ids = "[0 :invoke :acquire :a] [0 :ok :acquire {:id :a}] [1 :invoke :acquire :b] [1 :ok :acquire {:id :b}]";
     assert_eq!(printed(&[], ids).0, 1);
@@ -290,8 +292,7 @@ fn the_mapping_in_an_error_can_be_edited_and_passed_back() {
 #[test]
 fn a_finding_has_the_times_and_lines_of_the_file() {
     let table = "client,op,value,start,end\n1,write,7,10,20\n1,write,8,30,40\n2,read,7,55,60\n";
-    let (_, text) = printed(&[], table);
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (_, text) = printed(&["--json"], table);
     for expected in ["at time 55", "15 time units", "lines 2, 3 and 4"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }

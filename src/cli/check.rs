@@ -325,11 +325,13 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
             if let Some(value) = &initial {
                 inserted = put_first(&mut events, &specification, value).map_err(usage)?;
             }
+            origin.name_owners(&specification, &mut events);
             let options = args.checker_options(&limits, model);
             let checked = check_events(&specification, model, &events, &options);
             let mut judgement = checked.map_err(|error| usage(origin.locate(error, inserted)))?;
-            if args.spec.is_none() && manifest.is_none() {
-                foreign::require_one_lock(&judgement, &events, &options, &history).map_err(usage)?;
+            let value_field = interpretation.as_ref().and_then(Interpretation::inferred_value_field);
+            if manifest.is_none() && (args.spec.is_none() || value_field.is_some()) {
+                foreign::require_one_lock(&judgement, (&events, &options), &history, value_field).map_err(usage)?;
             }
             let counted = match of {
                 None => Counted::of(&events),

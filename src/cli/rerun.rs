@@ -71,7 +71,7 @@ struct RerunCommand {
 const RECORDED: [&str; 3] = ["check", "explore", "quorum"];
 
 /// Their flags that neither start a program nor write a file.
-const HARMLESS: &str = "spec initial consistency layer nodes terms entries no-pre-vote defect steps seed seeds recall \
+const HARMLESS: &str = "spec initial consistency mapping layer nodes terms entries no-pre-vote defect steps seed seeds recall \
     system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
     election-timeout";
 

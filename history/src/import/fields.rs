@@ -318,6 +318,13 @@ impl FieldTable {
             Role::Outcome => cells.signals.push(signal(Source::Outcome, value)),
             Role::Error => cells.signals.push(signal(Source::Error, value)),
             Role::Flag => cells.signals.push(signal(Source::Flag, value)),
+            Role::Pair => match value {
+                Edn::List(pair) if pair.len() == 2 => {
+                    let parts = [Role::Key, Role::Value].into_iter().zip(pair);
+                    parts.for_each(|(role, part)| cells.set(role, id, part));
+                }
+                other => cells.set(Role::Value, id, other),
+            },
             Role::Final => cells.is_final = value == Edn::Bool(true),
             Role::Ignore => {}
             _ => return self.assign_slot(cells, (id, role), value),
@@ -422,6 +429,13 @@ impl FieldTable {
                 problem: format!("the unknown field {:?} may be the key of the operation", field.path),
             })
         })
+    }
+
+    /// Returns the field that has the values of operations, unless the mapping states its role.
+    pub fn inferred_value_field(&self) -> Option<&str> {
+        let has_values = |field: &&Field| matches!(field.used_as, Some(Role::Value | Role::Input));
+        let field = self.fields.iter().find(has_values)?;
+        (!field.is_stated).then_some(&field.path)
     }
 
     /// Returns true if the operations were read from Jepsen's fields alone.

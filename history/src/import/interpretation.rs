@@ -75,6 +75,8 @@ pub struct Interpretation {
     pub(super) ambiguities: Vec<Ambiguity>,
     /// True if the file has only Jepsen's field names, whose meaning needs no explanation.
     pub(super) is_jepsen: bool,
+    /// The field with the values of operations, unless the mapping states its role.
+    pub(super) value_field: Option<String>,
     /// The usual names of functions that were kept as recorded, such as `put` for `SET`.
     pub(super) usual_names: Mapping,
 }
@@ -84,6 +86,11 @@ impl Interpretation {
     /// their [alternatives](Ambiguity::alternatives), and compare.
     pub fn ambiguities(&self) -> &[Ambiguity] {
         &self.ambiguities
+    }
+
+    /// Returns the field that was inferred to have the values of operations.
+    pub fn inferred_value_field(&self) -> Option<&str> {
+        self.value_field.as_deref()
     }
 
     /// Returns a mapping that gives functions their usual names, if they were kept as recorded for a model.

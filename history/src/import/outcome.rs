@@ -157,8 +157,9 @@ fn contains_any(parts: &str, text: &str) -> bool {
 fn status_code(said: &Edn) -> Option<i64> {
     match said {
         Edn::Int(code) => Some(*code),
-        Edn::Keyword(text) | Edn::Text(text) => {
-            let text = trimmed(text);
+        Edn::Keyword(text) | Edn::Text(text) | Edn::Other(text) => {
+            // A data frame writes the codes in a column with gaps as 404.0.
+            let text = trimmed(text.strip_suffix(".0").unwrap_or(text));
             text.split([' ', ':'])
                 .find(|word| !word.starts_with("http"))?
                 .parse()

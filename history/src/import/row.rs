@@ -76,6 +76,8 @@ struct PairValues {
     /// The first part of the first pair, and the position of a pair with another first part.
     first: Option<Edn>,
     other: Option<Position>,
+    /// The first acquire of a pair, which may be a key and an owner. Locks have no reads that would tell.
+    first_lock: Option<Position>,
 }
 
 impl<'a> RowParser<'a> {
@@ -134,6 +136,9 @@ impl<'a> RowParser<'a> {
         };
         let parsed = match (cells.start.filter(|_| is_whole), row_type) {
             (Some(start), _) => self.whole(row, function, start, &mut cells)?,
+            (None, _) if cells.end.is_some() && (row_type.is_none() || self.first_whole.is_some()) => {
+                return self.reject(at, &cells, "the operation has no start time");
+            }
             (None, Some(row_type)) => {
                 self.part(&mut row, &function, row_type, &mut cells)?;
                 let moment = cells.time.or(cells.start).or(cells.end);
@@ -144,7 +149,6 @@ impl<'a> RowParser<'a> {
                     ..ParsedRow::default()
                 }
             }
-            (None, None) if cells.end.is_some() => return self.reject(at, &cells, "the operation has no start time"),
             (None, None) => {
                 let found = cells.signals.iter().find(|signal| signal.source == Source::Type);
                 let found = found.map_or_else(|| "none".to_owned(), |signal| shortened(&signal.word));
@@ -582,6 +586,9 @@ impl<'a> RowParser<'a> {
         }
         let is_invocation = row.ending.is_none();
         self.has_keys = self.has_keys || is_invocation && has_key(row);
+        if row.function == "acquire" && matches!(&row.value, Edn::List(pair) if pair.len() == 2) {
+            self.pairs.first_lock.get_or_insert(at);
+        }
         let flags = cells.signals.iter().filter(|signal| signal.source == Source::Flag);
         let flags = flags.map(|signal| (signal.field, &signal.word));
         for (id, value) in cells.unknown.iter().map(|(id, value)| (*id, value)).chain(flags) {
@@ -603,6 +610,29 @@ impl<'a> RowParser<'a> {
             }
             _ => self.pairs.has_others = true,
         }
+    }
+
+    /// Returns the ambiguity of values that may be pairs of a key and a value, if nothing in the file settles it.
+    fn pair_ambiguity(&self) -> Option<Ambiguity> {
+        let (at, guess) = match self.pairs.other.filter(|_| !self.pairs.has_others) {
+            Some(at) => (at, None),
+            None => (
+                self.pairs.first_lock.filter(|_| !self.has_keys)?,
+                Some(Role::Value.name()),
+            ),
+        };
+        Some(Ambiguity {
+            at,
+            section: Section::Fields,
+            name: self.fields.inferred_value_field()?.to_owned(),
+            guess,
+            alternatives: [Role::Pair, Role::Value]
+                .map(Role::name)
+                .into_iter()
+                .filter(|name| Some(*name) != guess)
+                .collect(),
+            problem: "all values are pairs, and it is unclear whether their first elements are keys".to_owned(),
+        })
     }
 
     /// Returns how the rows so far were read.
@@ -629,6 +659,7 @@ impl<'a> RowParser<'a> {
                 alternatives: vec![Role::Outcome.name(), Role::Output.name()],
             });
         }
+        ambiguities.extend(self.pair_ambiguity());
         let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
         ambiguities.extend(self.fields.possible_keys().filter(is_new));
         ambiguities.extend(self.functions.ambiguities());
@@ -638,6 +669,7 @@ impl<'a> RowParser<'a> {
             entries: entries.chain(self.outcomes.entries(&self.fields)).collect(),
             ambiguities,
             is_jepsen: self.fields.is_jepsen(),
+            value_field: self.fields.inferred_value_field().map(str::to_owned),
             usual_names: self.functions.usual_names(&self.options.mapping),
         }
     }
@@ -689,13 +721,6 @@ impl<'a> RowParser<'a> {
         });
         let interpretation = self.interpretation();
         interpretation.require_guesses()?;
-        if let Some(at) = self.pairs.other.filter(|_| !self.pairs.has_others) {
-            return row_error(
-                at,
-                "all values are pairs, and it is unclear whether their first elements are keys: move the keys to \
-                 a separate \"key\" field",
-            );
-        }
         let notes = skipped
             .into_iter()
             .chain(self.fields.note())

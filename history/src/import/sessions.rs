@@ -39,15 +39,20 @@ impl Notation {
         let dense: String = lines
             .flat_map(str::chars)
             .filter(|char| !char.is_whitespace())
-            .take(256)
+            .take(4096)
             .collect();
         let inner = dense.trim_start_matches(['[', ']', ',']);
-        let is_transaction = inner.starts_with("{\"events\"") || inner.starts_with("{\"committed\"");
+        let has_sessions = |text: &str| {
+            let first = text.trim_start_matches(['[', ']', ',']);
+            text.starts_with("[[") && (first.starts_with("{\"events\"") || first.starts_with("{\"committed\""))
+        };
+        let is_wrapped = dense.starts_with('{')
+            && dense
+                .split_once("\"data\":")
+                .is_some_and(|(_, data)| has_sessions(data));
         let after_name = inner.trim_start_matches(|char: char| char.is_alphanumeric() || char == '_');
         let has_step = after_name.len() < inner.len() && (after_name.starts_with(":=") || after_name.starts_with("=="));
-        if dense.starts_with("[[") && is_transaction
-            || dense.starts_with("{\"params\":{") && dense.contains("\"n_node\"")
-        {
+        if has_sessions(&dense) || is_wrapped || dense.starts_with("{\"params\":{") && dense.contains("\"n_node\"") {
             Some(Self::DbcopJson)
         } else if dense.starts_with('[') && has_step {
             Some(Self::DbcopText)

@@ -19,6 +19,8 @@ pub(super) enum Role {
     Expected,
     Index,
     Node,
+    /// A key and a value together, as in Jepsen's independent tests.
+    Pair,
     /// The type of the row: an invocation, a completion with its outcome, or something else.
     Type,
     Outcome,
@@ -36,7 +38,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -47,6 +49,7 @@ impl Role {
         Self::Expected,
         Self::Index,
         Self::Node,
+        Self::Pair,
         Self::Type,
         Self::Outcome,
         Self::Error,
@@ -71,6 +74,7 @@ impl Role {
             Self::Expected => "expected",
             Self::Index => "index",
             Self::Node => "node",
+            Self::Pair => "pair",
             Self::Type => "type",
             Self::Outcome => "outcome",
             Self::Error => "error",

@@ -9,7 +9,8 @@ use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict
 use tribunal_history::import::{self, EventPositions, Stream};
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq};
+use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
+use tribunal_reports::shell_word;
 
 /// Returns the model to check against; `None` for the default of the specification.
 pub fn model(
@@ -46,21 +47,25 @@ pub fn model(
 }
 
 /// Returns an error if a history violates `mutex` only because its values were not taken for the names of locks.
+/// `value_field` is the field with those values, if a mapping could state its role.
 pub fn require_one_lock(
     judgement: &HistoryVerdict,
-    events: &[Event],
-    options: &Options,
+    (events, options): (&[Event], &Options),
     history: &Path,
+    value_field: Option<&str>,
 ) -> anyhow::Result<()> {
     let as_names = || tribunal_checker::check("named-mutex", events, options);
     if judgement.specification == "mutex"
         && judgement.outcome == Outcome::Fail
         && as_names().is_ok_and(|named| named.outcome != Outcome::Fail)
     {
+        let ignoring =
+            value_field.map(|field| format!(" --mapping {}", shell_word(&format!("fields.{field:?}=\"ignore\""))));
         bail!(
             "{}: the history is ambiguous. If the values in it are names of different locks, use --spec named-mutex. If \
-             there is only one lock, use --spec mutex, which reports a violation",
-            history.display()
+             there is only one lock, use --spec mutex{}, which reports a violation",
+            history.display(),
+            ignoring.unwrap_or_default()
         );
     }
     Ok(())
@@ -96,6 +101,20 @@ impl<'a> Origin<'a> {
         });
         let position = position.map_or_else(String::new, |position| format!(":{position}"));
         anyhow!(error).context(format!("{}{position}: cannot be checked", self.history.display()))
+    }
+
+    /// Keeps a client the owner of its reentrant locks after it continued as another process.
+    pub fn name_owners(&self, specification: &str, events: &mut [Event]) {
+        for event in events.iter_mut().filter(|_| specification == "reentrant-mutex") {
+            if let Event::Invoke(call) = event
+                && let Some(client) = self.clients.get(&call.process)
+                && call.input.get("value").is_none()
+            {
+                let key = call.input.get("key").map(|key| ("key", key.clone()));
+                let owner = ("value", Value::Int(i64::from(client.0)));
+                call.input = Value::Map(key.into_iter().chain([owner]).collect());
+            }
+        }
     }
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
