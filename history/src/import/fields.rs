@@ -124,6 +124,8 @@ pub(super) struct FieldTable {
     next: FieldId,
     /// Scratch memory for the fields of a row.
     row: Vec<(FieldId, Edn)>,
+    /// The fields that the current row is the first to use.
+    newly_used: Vec<FieldId>,
 }
 
 impl std::ops::Index<FieldId> for FieldTable {
@@ -138,6 +140,7 @@ impl FieldTable {
     /// Sorts the fields of a row by their roles.
     pub fn cells(&mut self, at: Position, pairs: Vec<(Edn, Edn)>, options: &ReadOptions) -> Result<Cells, RowError> {
         let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
+        self.newly_used.clear();
         let mut row = std::mem::take(&mut self.row);
         self.append(&mut row, None, pairs, &options.mapping);
         if row.iter().any(|(_, value)| matches!(value, Edn::Map(_))) {
@@ -399,7 +402,16 @@ impl FieldTable {
 
     /// Records the role in which a field was used.
     pub fn use_as(&mut self, id: FieldId, role: Role) {
-        self.fields[id].used_as = Some(role);
+        if self.fields[id].used_as.replace(role).is_none() {
+            self.newly_used.push(id);
+        }
+    }
+
+    /// Forgets the fields of the current row, which is not an operation.
+    pub fn forget_row(&mut self) {
+        for id in self.newly_used.drain(..) {
+            self.fields[id].used_as = None;
+        }
     }
 
     /// Records the value of an unknown field in a client's row.

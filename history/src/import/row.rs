@@ -222,6 +222,7 @@ impl<'a> RowParser<'a> {
         if self.skipped.is_none() && self.operations == 0 {
             self.first_unknown = cells.unknown.clone();
         }
+        self.fields.forget_row();
         self.skipped.get_or_insert((0, at)).0 += 1;
         Ok(ParsedRow::default())
     }
