@@ -13,7 +13,7 @@ use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
 use tribunal_store::defect::Defect;
 use tribunal_store::flags::{FlagKind, Translator};
-use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, Upkeep, run_with_options};
+use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, ServerSettings, run_with_options};
 use tribunal_store::service::ETCD_VERSION;
 
 use super::exit::{Exit, usage};
@@ -166,17 +166,17 @@ pub(super) fn translator() -> Translator {
 }
 
 fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
-    let options = NodeOptions::from(upkeep(args)?)
+    let options = NodeOptions::from(server_settings(args)?)
         .listen_client_http_urls(args.listen_client_http_urls.clone())
         .enable_grpc_gateway(args.enable_grpc_gateway)
         .host_whitelist(args.host_whitelist.clone());
     args.security.add_to(args.monitoring.apply(options))
 }
 
-fn upkeep(args: &NodeArgs) -> anyhow::Result<Upkeep> {
+fn server_settings(args: &NodeArgs) -> anyhow::Result<ServerSettings> {
     let [client_tls, peer_tls] = args.security.files();
     let (token_ttl, bcrypt_cost) = args.security.of_users();
-    Ok(Upkeep {
+    Ok(ServerSettings {
         client_tls,
         peer_tls,
         token_ttl: Some(token_ttl),

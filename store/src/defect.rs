@@ -75,7 +75,7 @@ named_enum! {
         /// A follower whose forwarded write is not answered within an election timeout sends it again, although the
         /// first one may still take effect. Acts in `consensus::write`, where writes are forwarded.
         ForwardTwice = "forward-twice" => ("a follower forwards a write again if the leader does not respond", &[SIMULATION]),
-        /// A follower that gets no answer to a forwarded write, because the leader died or time ran out, tells the
+        /// A follower that gets no response to a forwarded write, because the leader died or time ran out, tells the
         /// client that the write was refused (`too many requests`), although it may take effect. Acts in
         /// `consensus::write`, where writes are forwarded.
         LostAnswerTakenForRefusal = "lost-answer-taken-for-refusal" => (
@@ -117,9 +117,9 @@ named_enum! {
             "a revision is reused after a snapshot is loaded",
             &[SIMULATION],
         ),
-        /// The folder is not synced when the log starts a new segment: a node that loses power loses the whole segment,
-        /// however often the file itself was synced. Acts in the writer of the log (`wal::writer`), where segments are
-        /// created.
+        /// The directory is not synced when the log starts a new segment: a node that loses power loses the whole
+        /// segment, however often the file itself was synced. Acts in the writer of the log (`wal::writer`), where
+        /// segments are created.
         LostDirectorySync = "lost-directory-sync" => (
             "the directory is not synced after a log segment is created",
             &[SIMULATION],
@@ -150,16 +150,16 @@ named_enum! {
             "a member that was removed still counts toward the quorum of a write",
             &[SIMULATION],
         ),
-        /// A member starts from its folder without checking it. If the folder was emptied, or its log was truncated or
-        /// replaced by an older copy, the member votes and acknowledges as if it had never promised anything else. Acts
-        /// in `consensus::node`, where the folder is opened.
+        /// A member starts from its directory without checking it. If the directory was emptied, or its log was
+        /// truncated or replaced by an older copy, the member votes and acknowledges as if it had never promised
+        /// anything else. Acts in `consensus::node`, where the directory is opened.
         FolderNotChecked = "folder-not-checked" => (
             "a member starts from an emptied, truncated or outdated data directory",
             &[SIMULATION],
         ),
         /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
-        /// effects: from then on the members differ. This requires folders that were replaced by older copies. Acts in
-        /// `consensus::log`, where a leader's entries are compared with the committed ones.
+        /// effects: from then on the members differ. This requires directories that were replaced by older copies. Acts
+        /// in `consensus::log`, where a leader's entries are compared with the committed ones.
         OtherPastKept = "other-past-kept" => (
             "a member keeps the effects of applied entries that differ from its leader's",
             &[SIMULATION],

@@ -1,7 +1,7 @@
 //! Fault points: named points in the store where a crash or a delay is interesting.
 //!
 //! Most of a node's time is uneventful: a crash between two heartbeats proves little. The critical moments are short,
-//! between a write and its sync, or between an event and the answer that depends on it. Each has a name here, and the
+//! between a write and its sync, or between an event and the response that depends on it. Each has a name here, and the
 //! code calls `pass` or `linger` there. In simulation a node can be made to crash at a point
 //! (`tribunal_simulation::World::crash_at`), and a lingering point sometimes adds a delay ([`Env::buggify`]), so that
 //! other nodes can act meanwhile. Outside of simulation a point costs one call that returns `false`.
@@ -99,13 +99,13 @@ pub const PURGE_BEFORE_SYNC: Point = lingering(
 .rare();
 /// A purge is durable, but the segments that it empties still exist.
 pub const PURGE_BEFORE_REMOVE: Point = point("wal.purge.before-remove", "segments that nobody needs").rare();
-/// A segment is removed, but its folder is not synced.
+/// A segment is removed, but its directory is not synced.
 pub const PURGE_BEFORE_DIR_SYNC: Point = point(
     "wal.purge.before-dir-sync",
     "a segment that may come back in front of the log",
 )
 .rare();
-/// A new segment is synced, but its folder is not: the file may vanish.
+/// A new segment is synced, but its directory is not: the file may vanish.
 pub const SEGMENT_BEFORE_DIR_SYNC: Point = point(
     "wal.segment.before-dir-sync",
     "a segment that may vanish with all that is in it",
@@ -151,12 +151,12 @@ pub const COMMIT_BEFORE_WRITE: Point = point(
 );
 /// An entry is committed but not applied.
 pub const APPLY_BEFORE: Point = lingering("machine.apply.before", "a state that is behind what is committed");
-/// An entry is applied, but its proposer has no answer yet.
+/// An entry is applied, but its proposer has no response yet.
 pub const APPLY_BEFORE_REPLY: Point = point(
     "machine.apply.before-reply",
     "a write that took effect and whose client hears nothing",
 );
-/// A write is applied and its evidence is written, but its client has no answer yet.
+/// A write is applied and its evidence is written, but its client has no response yet.
 pub const WRITE_BEFORE_REPLY: Point = lingering(
     "write.before-reply",
     "an acknowledgement in the evidence that no client got",
@@ -168,7 +168,7 @@ pub const READ_AFTER_CONFIRMATION: Point = lingering(
     "read.after-confirmation",
     "nothing: a read has no effect. A delay lets other writes and leaders pass",
 );
-/// Another member's call is executed, but the answer is not sent.
+/// Another member's call is executed, but the response is not sent.
 pub const PEER_BEFORE_ANSWER: Point = lingering(
     "peer.before-answer",
     "a member that executed a request and never answers",

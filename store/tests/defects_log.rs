@@ -8,7 +8,7 @@ use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{LogIndex, MemberId, Term};
 use tribunal_store::Defect;
-use tribunal_store::wal::{self, Ballot, Done, Entry, Image, Position, Settings, Wal, WalError};
+use tribunal_store::wal::{self, Ballot, DurableCallback, Entry, LogImage, Position, Settings, Wal, WalError};
 
 const FIRST_SEGMENT: &str = "wal/0000000000000001.wal";
 
@@ -30,12 +30,12 @@ fn settings(defect: Option<Defect>, segment_bytes: u64) -> Settings {
     }
 }
 
-async fn open(disk: MemoryDisk, defect: Option<Defect>) -> Result<(Wal<MemoryEnv>, Image), WalError> {
+async fn open(disk: MemoryDisk, defect: Option<Defect>) -> Result<(Wal<MemoryEnv>, LogImage), WalError> {
     Wal::open(&MemoryEnv::on(disk), settings(defect, 4096)).await
 }
 
 /// Makes a request and waits for its answer.
-async fn answered(ask: impl AsyncFnOnce(Done)) {
+async fn answered(ask: impl AsyncFnOnce(DurableCallback)) {
     let (sender, answer) = tokio::sync::oneshot::channel::<Result<(), WalError>>();
     ask(Box::new(move |result| sender.send(result).expect("the test waits"))).await;
     answer.await.expect("answered").expect("durable, or so it says");
@@ -66,7 +66,7 @@ fn entries(last: Option<Position>, term: u64, count: usize) -> Vec<Entry> {
 }
 
 /// Recovers what a node would find after losing power now.
-async fn found(disk: &MemoryDisk, defect: Option<Defect>) -> Image {
+async fn found(disk: &MemoryDisk, defect: Option<Defect>) -> LogImage {
     open(disk.after(|_, _| {}), defect).await.expect("recovers").1
 }
 

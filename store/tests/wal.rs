@@ -12,8 +12,10 @@ use tribunal_env::{AsyncRuntime as _, Disk as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 use tribunal_store::folder::Watermark;
 use tribunal_store::wal::frame::SEGMENT_HEAD_BYTES;
-use tribunal_store::wal::snapshot::Stored;
-use tribunal_store::wal::{self, Ballot, Done, Entry, Image, Position, Record, Settings, SnapshotStore, Wal, WalError};
+use tribunal_store::wal::snapshot::StoredSnapshot;
+use tribunal_store::wal::{
+    self, Ballot, DurableCallback, Entry, LogImage, Position, Record, Settings, SnapshotStore, Wal, WalError,
+};
 
 const FIRST_SEGMENT: &str = "wal/0000000000000001.wal";
 
@@ -29,9 +31,9 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Returns a callback and the receiver of its result.
-fn callback() -> (Done, tokio::sync::oneshot::Receiver<Result<(), WalError>>) {
+fn callback() -> (DurableCallback, tokio::sync::oneshot::Receiver<Result<(), WalError>>) {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    let done: Done = Box::new(move |result| sender.send(result).expect("the test waits"));
+    let done: DurableCallback = Box::new(move |result| sender.send(result).expect("the test waits"));
     (done, receiver)
 }
 
@@ -83,7 +85,7 @@ impl Ask {
         answer.await.expect("answered").expect("durable");
     }
 
-    fn fold(&self, image: &mut Image) {
+    fn fold(&self, image: &mut LogImage) {
         let records = match self.clone() {
             Self::Append(entries) => entries.into_iter().map(Record::Entry).collect(),
             Self::Vote(ballot) => vec![Record::Vote(ballot)],
@@ -114,7 +116,7 @@ fn story() -> Vec<Ask> {
 }
 
 /// Makes all requests without a restart. Returns the disk and the expected log after each.
-async fn live(asks: &[Ask], segment_bytes: u64) -> Vec<(MemoryDisk, Image)> {
+async fn live(asks: &[Ask], segment_bytes: u64) -> Vec<(MemoryDisk, LogImage)> {
     let env = MemoryEnv::default();
     let (wal, mut image) = Wal::open(&env, settings(segment_bytes)).await.expect("opens");
     let mut states = vec![(env.disk.after(|_, _| {}), image.clone())];
@@ -126,7 +128,7 @@ async fn live(asks: &[Ask], segment_bytes: u64) -> Vec<(MemoryDisk, Image)> {
     states
 }
 
-async fn recover(disk: MemoryDisk, segment_bytes: u64) -> Result<Image, WalError> {
+async fn recover(disk: MemoryDisk, segment_bytes: u64) -> Result<LogImage, WalError> {
     let env = MemoryEnv::on(disk);
     Wal::open(&env, settings(segment_bytes)).await.map(|(_, image)| image)
 }
@@ -148,7 +150,7 @@ fn a_log_goes_on_after_any_restart() {
     block_on(async {
         for segment_bytes in [4096, 256] {
             let mut disk = MemoryDisk::default();
-            let mut expected = Image::default();
+            let mut expected = LogImage::default();
             for ask in story() {
                 let env = MemoryEnv::on(disk.after(|_, _| {}));
                 let (wal, image) = Wal::open(&env, settings(segment_bytes)).await.expect("opens");
@@ -203,7 +205,7 @@ fn a_batch_cut_by_a_crash_is_dropped_as_a_whole() {
 #[test]
 fn a_new_segment_without_a_batch_leaves_the_watermark_as_it_was() {
     block_on(async {
-        async fn open(disk: &MemoryDisk) -> (MemoryEnv, Wal<MemoryEnv>, Image) {
+        async fn open(disk: &MemoryDisk) -> (MemoryEnv, Wal<MemoryEnv>, LogImage) {
             let env = MemoryEnv::on(disk.after(|_, _| {}));
             let watermark = Watermark::open(&env).await.expect("it can be read");
             let opened = Wal::open_watched(&env, settings(256), watermark).await;
@@ -401,7 +403,7 @@ fn callbacks_come_in_order() {
         let order = Arc::new(Mutex::new(Vec::new()));
         for (number, entry) in entries(None, 1, &["payload"; 40]).into_iter().enumerate() {
             let order = Arc::clone(&order);
-            let done: Done = Box::new(move |result| {
+            let done: DurableCallback = Box::new(move |result| {
                 result.expect("durable");
                 order.lock().expect("unpoisoned").push(number);
             });
@@ -450,7 +452,7 @@ fn purged_segments_are_removed_and_the_rest_recovers() {
     });
 }
 
-async fn content_of(stored: &Stored<MemoryEnv>) -> Vec<Bytes> {
+async fn content_of(stored: &StoredSnapshot<MemoryEnv>) -> Vec<Bytes> {
     let (mut chunks, mut all) = (stored.chunks(), Vec::new());
     while let Some(chunk) = chunks.next().await.expect("reads") {
         all.push(chunk);

@@ -2,7 +2,7 @@
 
 use tonic::{Request, Response, Status};
 
-use super::gate::Gate;
+use super::gate::RequestGate;
 use super::status;
 use crate::service::{ApiError, Consensus, Context};
 
@@ -11,12 +11,12 @@ pub(super) type Reply<T> = Result<Response<T>, Status>;
 
 /// Implements a gRPC service with the service `S` of [`crate::service`].
 pub(super) struct Adapter<C, S> {
-    pub gate: Gate<C>,
+    pub gate: RequestGate<C>,
     pub service: S,
 }
 
 impl<C: Consensus, S> Adapter<C, S> {
-    pub fn new(gate: &Gate<C>, service: fn(C) -> S) -> Self {
+    pub fn new(gate: &RequestGate<C>, service: fn(C) -> S) -> Self {
         Self {
             gate: gate.clone(),
             service: service(gate.consensus.clone()),

@@ -15,15 +15,15 @@ use crate::service::ApiError;
 
 /// A service that answers such a request with etcd's error, the same as for a slightly less deep one.
 #[derive(Clone)]
-pub(super) struct Bounded<S>(pub S);
+pub(super) struct DepthLimited<S>(pub S);
 
-impl<S: NamedService> NamedService for Bounded<S> {
+impl<S: NamedService> NamedService for DepthLimited<S> {
     const NAME: &'static str = S::NAME;
 }
 
 type Response = http::Response<Body>;
 
-impl<S> Service<http::Request<Body>> for Bounded<S>
+impl<S> Service<http::Request<Body>> for DepthLimited<S>
 where
     S: Service<http::Request<Body>, Response = Response, Error = Infallible>,
 {
@@ -36,12 +36,12 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        self.0.call(request).map_ok(in_etcds_words)
+        self.0.call(request).map_ok(translate_depth_error)
     }
 }
 
 /// Replaces tonic's error for a message that it cannot decode.
-fn in_etcds_words(response: Response) -> Response {
+fn translate_depth_error(response: Response) -> Response {
     match Status::from_header_map(response.headers()) {
         Some(refused) if ApiError::is_too_deep(refused.message()) => {
             status(ApiError::too_many_operations()).into_http()

@@ -23,13 +23,13 @@ pub struct CertificateName(pub Option<Arc<str>>);
 
 /// Builds a [`Context`] from metadata.
 #[derive(Clone)]
-pub(super) struct Gate<C> {
+pub(super) struct RequestGate<C> {
     pub consensus: C,
     pub users: Arc<Users>,
     pub now: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
-impl<C: Consensus> Gate<C> {
+impl<C: Consensus> RequestGate<C> {
     pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: Users) -> Self {
         Self {
             consensus,
@@ -48,8 +48,8 @@ impl<C: Consensus> Gate<C> {
         Ok((context, request.into_inner()))
     }
 
-    /// Like [`Gate::enter`], for a stream of requests. Everybody may open one. It can outlast a token or a password, so
-    /// its credentials are checked for each request, with [`Gate::caller_on_stream`].
+    /// Like [`RequestGate::enter`], for a stream of requests. Everybody may open one. It can outlast a token or a
+    /// password, so its credentials are checked for each request, with [`RequestGate::caller_on_stream`].
     pub fn enter_stream<T>(&self, request: Request<T>) -> Result<(Claims, T), Status> {
         self.context(request.metadata()).map_err(status)?;
         let claims = self.users.claims(request.metadata(), request.extensions().get());
@@ -73,7 +73,7 @@ impl<C: Consensus> Gate<C> {
         self.consensus.with_state(|kv| kv.auth().is_enabled())
     }
 
-    /// Like [`Gate::enter`], without checking the caller.
+    /// Like [`RequestGate::enter`], without checking the caller.
     pub fn enter_unknown<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
         let context = self.context(request.metadata()).map_err(status)?;
         Ok((context, request.into_inner()))

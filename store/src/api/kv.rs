@@ -10,7 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
-use super::large::marked;
+use super::large::mark_if_large;
 use super::status;
 use crate::service::{Consensus, KvService, range_stream};
 
@@ -25,7 +25,7 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
-        marked(self.unary(request, KvService::range).await)
+        mark_if_large(self.unary(request, KvService::range).await)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
@@ -33,11 +33,11 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Reply<DeleteRangeResponse> {
-        marked(self.unary(request, KvService::delete_range).await)
+        mark_if_large(self.unary(request, KvService::delete_range).await)
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Reply<TxnResponse> {
-        marked(self.unary(request, KvService::txn).await)
+        mark_if_large(self.unary(request, KvService::txn).await)
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Reply<CompactionResponse> {

@@ -14,33 +14,33 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 
 use super::adapter::Reply;
-use crate::kv::Weighed;
+use crate::kv::ResponseSize;
 use crate::service::Consensus;
 
 /// The extension that marks a large unary response.
 #[derive(Clone, Copy)]
-struct Large;
+struct LargeResponse;
 
-/// Marks a response for [`Offloaded`] if it is large.
-pub(super) fn marked<T: Weighed>(reply: Reply<T>) -> Reply<T> {
+/// Marks a response for [`OffloadingService`] if it is large.
+pub(super) fn mark_if_large<T: ResponseSize>(reply: Reply<T>) -> Reply<T> {
     let mut response = reply?;
     if response.get_ref().is_large() {
-        response.extensions_mut().insert(Large);
+        response.extensions_mut().insert(LargeResponse);
     }
     Ok(response)
 }
 
 /// A gRPC service whose marked responses are encoded on another thread.
 #[derive(Clone)]
-pub(super) struct Offloaded<C, S>(pub C, pub S);
+pub(super) struct OffloadingService<C, S>(pub C, pub S);
 
-impl<C, S: NamedService> NamedService for Offloaded<C, S> {
+impl<C, S: NamedService> NamedService for OffloadingService<C, S> {
     const NAME: &'static str = S::NAME;
 }
 
 type Response = http::Response<Body>;
 
-impl<C: Consensus, S> Service<http::Request<Body>> for Offloaded<C, S>
+impl<C: Consensus, S> Service<http::Request<Body>> for OffloadingService<C, S>
 where
     S: Service<http::Request<Body>, Response = Response, Error = Infallible>,
     S::Future: Send + 'static,
@@ -57,7 +57,7 @@ where
         let (consensus, response) = (self.0.clone(), self.1.call(request));
         Box::pin(async move {
             let response = response.await?;
-            if response.extensions().get::<Large>().is_none() {
+            if response.extensions().get::<LargeResponse>().is_none() {
                 return Ok(response);
             }
             let (head, mut body) = response.into_parts();
@@ -72,23 +72,23 @@ where
 }
 
 /// Streams the items of an iterator that holds much memory, and frees it on another thread.
-pub(super) fn freed_elsewhere<C: Consensus, I>(consensus: C, items: I) -> impl Stream<Item = I::Item>
+pub(super) fn drop_in_background<C: Consensus, I>(consensus: C, items: I) -> impl Stream<Item = I::Item>
 where
     I: Iterator + Send + 'static,
 {
-    stream::iter(FreedElsewhere {
+    stream::iter(OffloadedDrop {
         consensus,
         items: Some(items),
     })
 }
 
-struct FreedElsewhere<C: Consensus, I: Send + 'static> {
+struct OffloadedDrop<C: Consensus, I: Send + 'static> {
     consensus: C,
     /// `None` only while this is dropped.
     items: Option<I>,
 }
 
-impl<C: Consensus, I: Iterator + Send> Iterator for FreedElsewhere<C, I> {
+impl<C: Consensus, I: Iterator + Send> Iterator for OffloadedDrop<C, I> {
     type Item = I::Item;
 
     fn next(&mut self) -> Option<I::Item> {
@@ -96,7 +96,7 @@ impl<C: Consensus, I: Iterator + Send> Iterator for FreedElsewhere<C, I> {
     }
 }
 
-impl<C: Consensus, I: Send> Drop for FreedElsewhere<C, I> {
+impl<C: Consensus, I: Send> Drop for OffloadedDrop<C, I> {
     fn drop(&mut self) {
         let (consensus, items) = (self.consensus.clone(), self.items.take());
         let free = async move { consensus.offload(move || drop(items)).await };

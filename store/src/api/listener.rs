@@ -37,8 +37,8 @@ impl ListenerService {
         Self { pages: None, ..self }
     }
 
-    /// Rejects HTTP requests for other hosts, which protects a listener without TLS against DNS rebinding. An empty list
-    /// and `*` allow all hosts.
+    /// Rejects HTTP requests for other hosts, which protects a listener without TLS against DNS rebinding. An empty
+    /// list and `*` allow all hosts.
     pub fn with_host_whitelist(self, hosts: &[String]) -> Self {
         let allows_all = hosts.is_empty() || hosts.iter().any(|host| host == "*");
         Self {

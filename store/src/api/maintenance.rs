@@ -10,7 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
-use super::large::freed_elsewhere;
+use super::large::drop_in_background;
 use super::status;
 use crate::service::{ApiError, Consensus, MaintenanceService};
 
@@ -41,7 +41,7 @@ impl<C: Consensus> Maintenance for Adapter<C, MaintenanceService<C>> {
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let (context, request) = self.gate.enter(request).await?;
         let file = self.service.snapshot(context, request).await.map_err(status)?;
-        Ok(Response::new(Box::pin(freed_elsewhere(
+        Ok(Response::new(Box::pin(drop_in_background(
             self.gate.consensus.clone(),
             file.map(Ok),
         ))))

@@ -51,16 +51,20 @@ pub use gate::{CertificateName, OPERATION_KEY};
 pub(crate) use http::gateway::{PATHS, PREFIXES};
 pub(crate) use jwt::JwtKey;
 pub(crate) use listener::ListenerService;
-pub use users::{Credentials, Later, TOKEN_TTL, UserSettings};
+pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::Adapter;
-use depth::Bounded;
-use gate::Gate;
+use depth::DepthLimited;
+use gate::RequestGate;
 use health::HealthService;
-use large::Offloaded;
+use large::OffloadingService;
 pub(crate) use observed::GrpcMetrics;
-use observed::Observed;
+use observed::MeteredService;
 use users::Users;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::BoxedFuture as Later;
 
 /// Maximum size in bytes of a message from a client: etcd's limit of a request and its allowance for overhead, so that
 /// a request slightly above the limit gets etcd's own error.
@@ -103,7 +107,7 @@ pub(crate) fn client_service<C: Consensus>(
     now: impl Fn() -> Duration + Send + Sync + 'static,
     settings: ApiSettings,
 ) -> ListenerService {
-    let gate = Gate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
+    let gate = RequestGate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
     let kv = KvServer::new(Adapter::new(&gate, KvService::new));
     let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
     let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
@@ -112,28 +116,40 @@ pub(crate) fn client_service<C: Consensus>(
     let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
     let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
     let watch = WatchServer::new(watch::Adapter::new(gate.clone(), settings.watches));
-    let kv = Offloaded(
+    let kv = OffloadingService(
         consensus.clone(),
-        Bounded(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)),
+        DepthLimited(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)),
     );
-    let routes = Routes::new(Observed::new(&gate, kv))
+    let routes = Routes::new(MeteredService::new(&gate, kv))
         .add_service(HealthServer::new(HealthService))
-        .add_service(Observed::new(&gate, auth.max_decoding_message_size(MESSAGE_BYTES_MAX)))
-        .add_service(Observed::new(
+        .add_service(MeteredService::new(
+            &gate,
+            auth.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(MeteredService::new(
             &gate,
             cluster.max_decoding_message_size(MESSAGE_BYTES_MAX),
         ))
-        .add_service(Observed::new(&gate, lock.max_decoding_message_size(MESSAGE_BYTES_MAX)))
-        .add_service(Observed::new(
+        .add_service(MeteredService::new(
+            &gate,
+            lock.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(MeteredService::new(
             &gate,
             election.max_decoding_message_size(MESSAGE_BYTES_MAX),
         ))
-        .add_service(Observed::new(&gate, lease.max_decoding_message_size(MESSAGE_BYTES_MAX)))
-        .add_service(Observed::new(
+        .add_service(MeteredService::new(
+            &gate,
+            lease.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ))
+        .add_service(MeteredService::new(
             &gate,
             maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX),
         ))
-        .add_service(Observed::new(&gate, watch.max_decoding_message_size(MESSAGE_BYTES_MAX)));
+        .add_service(MeteredService::new(
+            &gate,
+            watch.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        ));
     let grpc = routes.into_axum_router().fallback(unknown).with_state(());
     let mut pages = http::client_pages(consensus.clone());
     if settings.has_gateway {

@@ -18,7 +18,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::codegen::{Body as _, Service};
 use tonic::server::NamedService;
 
-use super::gate::Gate;
+use super::gate::RequestGate;
 use crate::metrics::{VALID, collect_all};
 use crate::service::Consensus;
 
@@ -133,14 +133,14 @@ impl GrpcMetrics {
 type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// A request in progress. It is counted as handled when its status is known, or as canceled when it is dropped before.
-struct Call {
+struct CallTimer {
     method: Arc<MethodMetrics>,
     now: Clock,
     /// `None` once the call is counted.
     began: Option<Duration>,
 }
 
-impl Call {
+impl CallTimer {
     /// Ends the call if these headers or trailers have its status.
     fn read_status(&mut self, headers: &HeaderMap) {
         if let Some(status) = headers.get("grpc-status") {
@@ -161,7 +161,7 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for CallTimer {
     fn drop(&mut self) {
         self.end(Code::Cancelled);
     }
@@ -169,14 +169,14 @@ impl Drop for Call {
 
 /// A gRPC service whose requests are counted.
 #[derive(Clone)]
-pub(super) struct Observed<S> {
+pub(super) struct MeteredService<S> {
     service: S,
     metrics: Option<Arc<GrpcMetrics>>,
     now: Clock,
 }
 
-impl<S> Observed<S> {
-    pub fn new<C: Consensus>(gate: &Gate<C>, service: S) -> Self {
+impl<S> MeteredService<S> {
+    pub fn new<C: Consensus>(gate: &RequestGate<C>, service: S) -> Self {
         Self {
             service,
             metrics: gate.consensus.metrics().map(|metrics| Arc::clone(metrics.grpc())),
@@ -185,11 +185,11 @@ impl<S> Observed<S> {
     }
 }
 
-impl<S: NamedService> NamedService for Observed<S> {
+impl<S: NamedService> NamedService for MeteredService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S> Service<Request<Body>> for Observed<S>
+impl<S> Service<Request<Body>> for MeteredService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S::Future: Send + 'static,
@@ -211,7 +211,7 @@ where
             return self.service.call(request).boxed();
         };
         method.started.inc();
-        let mut call = Call {
+        let mut call = CallTimer {
             method,
             began: Some((self.now)()),
             now: Arc::clone(&self.now),

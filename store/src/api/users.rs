@@ -1,8 +1,9 @@
 //! Identification of the user who sends a request, by a token or a certificate.
 //!
-//! [JSON Web Tokens](super::jwt) are optional. A simple token contains its user and its time of issue, and is signed with a key that all members share. So every member
-//! accepts the others' tokens, even after a restart, and none of them is stored. The signature covers the hash of the
-//! user's password: with another password, or for another user of the same name, old tokens are invalid.
+//! [JSON Web Tokens](super::jwt) are optional. A simple token contains its user and its time of issue, and is signed
+//! with a key that all members share. So every member accepts the others' tokens, even after a restart, and none of
+//! them is stored. The signature covers the hash of the user's password: with another password, or for another user of
+//! the same name, old tokens are invalid.
 //!
 //! A token expires some time after its last use, which each member tracks separately, as in etcd. A member that has not
 //! seen the token yet uses the time of issue; so the members' clocks may differ, but by less than that time.
@@ -32,15 +33,15 @@ const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
 const USED_MIN: usize = 10_000;
 
 /// A boxed future.
-pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The cryptography and the clock for users, provided by the environment: slow hashes, randomness, the time of day.
 pub trait Credentials: Send + Sync + 'static {
     /// Hashes a password for storage.
-    fn hash(&self, password: String) -> Later<Result<String, ApiError>>;
+    fn hash(&self, password: String) -> BoxedFuture<Result<String, ApiError>>;
 
     /// Returns true if a password has this hash. Without a hash it returns false after the same time.
-    fn is_right(&self, password: String, hash: Option<Bytes>) -> Later<bool>;
+    fn is_right(&self, password: String, hash: Option<Bytes>) -> BoxedFuture<bool>;
 
     /// Creates a key for tokens.
     fn draw_key(&self) -> Vec<u8>;
@@ -85,12 +86,12 @@ pub(super) enum Claims {
 pub(super) struct Users {
     pub settings: UserSettings,
     pub jwt: Option<Arc<dyn JwtKey>>,
-    used: Mutex<Used>,
+    used: Mutex<TokenUsage>,
 }
 
 /// The time of each token's last use, by its signature.
 #[derive(Default)]
-struct Used {
+struct TokenUsage {
     last: BTreeMap<String, Duration>,
     /// Number of tokens left by the last removal of expired ones. The next removal follows when there are twice as
     /// many.

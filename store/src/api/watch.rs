@@ -9,18 +9,18 @@ use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::etcdserverpb::watch_server::Watch;
 use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
-use super::gate::Gate;
+use super::gate::RequestGate;
 use super::status;
 use crate::service::{ApiError, Code, Consensus, WatchService, WatchSettings};
 
 pub(super) struct Adapter<C> {
-    gate: Gate<C>,
+    gate: RequestGate<C>,
     service: WatchService<C>,
     settings: WatchSettings,
 }
 
 impl<C: Consensus> Adapter<C> {
-    pub fn new(gate: Gate<C>, settings: WatchSettings) -> Self {
+    pub fn new(gate: RequestGate<C>, settings: WatchSettings) -> Self {
         Self {
             service: WatchService::new(gate.consensus.clone()),
             gate,
@@ -34,7 +34,7 @@ impl<C: Consensus> Watch for Adapter<C> {
     type WatchStream = BoxStream<WatchResponse>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let requires_leader = Gate::<C>::requires_leader(request.metadata());
+        let requires_leader = RequestGate::<C>::requires_leader(request.metadata());
         let (claims, requests) = self.gate.enter_stream(request)?;
         let session = Arc::new((self.gate.clone(), claims));
         let requests = requests.and_then(move |request| {
@@ -61,8 +61,8 @@ impl<C: Consensus> Watch for Adapter<C> {
     }
 }
 
-/// Reports a token that cannot be confirmed without a leader as invalid. etcd's client then logs in and creates the watch
-/// again, whereas it would give up after any other reason.
+/// Reports a token that cannot be confirmed without a leader as invalid. etcd's client then logs in and creates the
+/// watch again, whereas it would give up after any other reason.
 fn retryable(error: ApiError) -> ApiError {
     match error.code {
         Code::Unavailable => ApiError::invalid_auth_token(),

@@ -56,7 +56,7 @@ pub fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
         buckets,
         layouts,
         pages: next,
-        at: At::Front,
+        at: PageCursor::Front,
     }
 }
 
@@ -136,12 +136,12 @@ pub struct Pages<E> {
     buckets: Vec<Bucket<E>>,
     layouts: Vec<Layout>,
     pages: u64,
-    at: At,
+    at: PageCursor,
 }
 
 /// The next part.
 #[derive(Clone, Copy)]
-enum At {
+enum PageCursor {
     Front,
     Node { bucket: usize, level: usize, node: usize },
 }
@@ -220,11 +220,11 @@ impl<E: Entry> Pages<E> {
     }
 
     /// Returns the first node at or after this position.
-    fn next_node(&self, mut bucket: usize, mut level: usize, mut node: usize) -> Option<At> {
+    fn next_node(&self, mut bucket: usize, mut level: usize, mut node: usize) -> Option<PageCursor> {
         loop {
             let levels = &self.layouts.get(bucket)?.levels;
             match levels.get(level) {
-                Some(nodes) if node < nodes.len() => return Some(At::Node { bucket, level, node }),
+                Some(nodes) if node < nodes.len() => return Some(PageCursor::Node { bucket, level, node }),
                 Some(_) => (level, node) = (level + 1, 0),
                 None => (bucket, level, node) = (bucket + 1, 0, 0),
             }
@@ -237,19 +237,19 @@ impl<E: Entry> Iterator for Pages<E> {
 
     fn next(&mut self) -> Option<Bytes> {
         match self.at {
-            At::Front => {
-                self.at = At::Node {
+            PageCursor::Front => {
+                self.at = PageCursor::Node {
                     bucket: 0,
                     level: 0,
                     node: 0,
                 };
                 Some(self.front())
             }
-            At::Node { bucket, level, node } => {
-                let At::Node { bucket, level, node } = self.next_node(bucket, level, node)? else {
+            PageCursor::Node { bucket, level, node } => {
+                let PageCursor::Node { bucket, level, node } = self.next_node(bucket, level, node)? else {
                     return None;
                 };
-                self.at = At::Node {
+                self.at = PageCursor::Node {
                     bucket,
                     level,
                     node: node + 1,

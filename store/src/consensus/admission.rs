@@ -1,21 +1,21 @@
 //! Decides whether a member may begin, or continue.
 //!
-//! **An empty folder** belongs to a new member, or to one that lost everything. Such a member makes no promises before
-//! the others have said which it is. It introduces itself with its folder's id ([`crate::folder`]), and each of them
-//! remembers the first id of every member permanently. It begins when more than half of the others know it by its
-//! current folder: any two such groups share a member, so once it has begun, no other folder of the same member ever
-//! gets that far. If one of them knows another folder, the member has lost its data, and refuses.
+//! **An empty directory** belongs to a new member, or to one that lost everything. Such a member makes no promises
+//! before the others have said which it is. It introduces itself with its directory's id ([`crate::folder`]), and each
+//! of them remembers the first id of every member permanently. It begins when more than half of the others know it by
+//! its current folder: any two such groups share a member, so once it has begun, no other directory of the same member
+//! ever gets that far. If one of them knows another directory, the member has lost its data, and refuses.
 //!
-//! **In a new cluster** no member knows any folder yet. There a majority of the founders is enough, itself included, as
-//! long as none of them holds anything but the founding; it waits a little for the others. That leaves one gap, which
-//! no member could close: two founders serve and a third was never started, one of the two loses its folder and the
-//! other one is down. So every founder should be started once before a cluster is relied upon.
+//! **In a new cluster** no member knows any directory yet. There a majority of the founders is enough, itself included,
+//! as long as none of them holds anything but the founding; it waits a little for the others. That leaves one gap,
+//! which no member could close: two founders serve and a third was never started, one of the two loses its directory
+//! and the other one is down. So every founder should be started once before a cluster is relied upon.
 //!
-//! **A folder with a log** may be an older copy as a whole. A leader knows what a member has acknowledged to it, so a
-//! starting member asks the others once, and refuses if it has less. It does not wait for those that do not answer at
+//! **A directory with a log** may be an older copy as a whole. A leader knows what a member has acknowledged to it, so
+//! a starting member asks the others once, and refuses if it has less. It does not wait for those that do not answer at
 //! once: when a whole cluster restarts, nobody answers.
 //!
-//! Members of an earlier version do not support this. They count as if they knew the new member's folder.
+//! Members of an earlier version do not support this. They count as if they knew the new member's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,16 +31,16 @@ use super::handler::unknown_method;
 use super::membership::matched;
 use super::node::Node;
 use super::progress::Progress;
-use super::wire::{self, Acquaintance, Introduction};
+use super::wire::{self, HandshakeRequest, HandshakeResponse};
 use crate::folder::Folder;
 use crate::wal::WalError;
 
 /// Number of election timeouts for which a founder waits for silent members, before it begins without them.
-const PATIENCE: u32 = 2;
+const FOUNDER_WAIT_ELECTIONS: u32 = 2;
 
 /// The decision whether a member takes part.
-pub(super) struct Gate<E: Env> {
-    state: Mutex<State>,
+pub(super) struct AdmissionGate<E: Env> {
+    state: Mutex<AdmissionState>,
     /// [`DECIDED`], [`REFUSED`], or 0 before a decision.
     decided: Progress<E>,
 }
@@ -50,72 +50,74 @@ const DECIDED: u64 = 1;
 /// The member refuses, perhaps after it took part for a while.
 const REFUSED: u64 = 2;
 
-enum State {
+enum AdmissionState {
     Waits(String),
     Begun,
     Refused(String),
 }
 
-impl<E: Env> Gate<E> {
+impl<E: Env> AdmissionGate<E> {
     pub(super) fn new() -> Self {
         Self {
-            state: Mutex::new(State::Waits("it has not asked anybody yet".to_owned())),
+            state: Mutex::new(AdmissionState::Waits("it has not asked anybody yet".to_owned())),
             decided: Progress::new(0),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn open(&self) {
-        *self.lock() = State::Begun;
+        *self.lock() = AdmissionState::Begun;
         self.decided.set(DECIDED);
     }
 
     /// Makes the member refuse to take part from now on; the first reason is kept.
     pub(super) fn refuse(&self, why: String) {
         let mut state = self.lock();
-        if !matches!(*state, State::Refused(_)) {
-            *state = State::Refused(why);
+        if !matches!(*state, AdmissionState::Refused(_)) {
+            *state = AdmissionState::Refused(why);
         }
         drop(state);
         self.decided.set(REFUSED);
     }
 
     fn wait(&self, what: String) {
-        *self.lock() = State::Waits(what);
+        *self.lock() = AdmissionState::Waits(what);
     }
 }
 
 /// The other members' answers so far.
 #[derive(Debug, Default)]
-struct Heard {
-    /// Members that know this one by its current folder.
-    vouching: BTreeSet<u64>,
+struct HandshakeResults {
+    /// Members that know this one by its current directory.
+    confirmed_by: BTreeSet<u64>,
     /// Members that confirmed this in the last round.
     present: BTreeSet<u64>,
     /// The members, after the index of the entry that lists them.
     members: (u64, Vec<u64>),
     has_data: bool,
     /// Members that did not answer, with the reason.
-    silent: BTreeMap<u64, String>,
+    unreachable: BTreeMap<u64, String>,
 }
 
-/// The decision that follows from the answers.
+/// The decision that follows from the responses.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
     Begin,
     Wait,
 }
 
-impl Heard {
-    fn decide(&self, others: &BTreeSet<u64>, founds: bool, is_patient: bool) -> Decision {
-        let vouching = self.vouching.intersection(others).count();
-        let is_known = 2 * vouching > others.len();
+impl HandshakeResults {
+    fn decide(&self, others: &BTreeSet<u64>, founds: bool, in_grace_period: bool) -> Decision {
+        let confirmed_by = self.confirmed_by.intersection(others).count();
+        // Two majorities of the other members overlap, so at most one directory per member ever passes this test.
+        let is_known = 2 * confirmed_by > others.len();
         let present = self.present.intersection(others).count();
         let is_majority = 2 * (present + 1) > others.len() + 1;
-        if is_known || founds && (others.is_empty() || is_majority && !self.has_data && !is_patient) {
+        // In a new cluster nothing can have been lost yet, so a quorum that includes this member is enough.
+        if is_known || founds && (others.is_empty() || is_majority && !self.has_data && !in_grace_period) {
             Decision::Begin
         } else {
             Decision::Wait
@@ -126,12 +128,12 @@ impl Heard {
 impl<E: Env> Node<E> {
     /// Returns true if the member takes part. Before that it makes no promises.
     pub fn has_begun(&self) -> bool {
-        matches!(*self.inner.gate.lock(), State::Begun)
+        matches!(*self.inner.gate.lock(), AdmissionState::Begun)
     }
 
-    /// Returns true if the member refuses to take part, because its folder or its data are not fit.
+    /// Returns true if the member refuses to take part, because its directory or its data are not fit.
     pub fn has_refused(&self) -> bool {
-        matches!(*self.inner.gate.lock(), State::Refused(_))
+        matches!(*self.inner.gate.lock(), AdmissionState::Refused(_))
     }
 
     /// Waits until the member takes part; never returns if it refuses to.
@@ -146,8 +148,8 @@ impl<E: Env> Node<E> {
     /// Describes what the member waits for before it takes part, or returns `None` if it does not wait.
     pub fn waits_for(&self) -> Option<String> {
         match &*self.inner.gate.lock() {
-            State::Waits(what) => Some(what.clone()),
-            State::Begun | State::Refused(_) => None,
+            AdmissionState::Waits(what) => Some(what.clone()),
+            AdmissionState::Begun | AdmissionState::Refused(_) => None,
         }
     }
 
@@ -155,8 +157,8 @@ impl<E: Env> Node<E> {
     pub(super) async fn refused(&self) -> String {
         let _ = self.inner.gate.decided.reaches(REFUSED).await;
         let refused = match &*self.inner.gate.lock() {
-            State::Refused(why) => Some(why.clone()),
-            State::Waits(_) | State::Begun => None,
+            AdmissionState::Refused(why) => Some(why.clone()),
+            AdmissionState::Waits(_) | AdmissionState::Begun => None,
         };
         match refused {
             Some(why) => why,
@@ -169,42 +171,42 @@ impl<E: Env> Node<E> {
         let Some(folder) = &self.inner.folder else { return };
         let (own, election) = (self.inner.own.0, self.inner.settings.election);
         let founds = self.inner.settings.joining.is_none();
-        let patient_until = self.now() + PATIENCE * election;
+        let grace_period_end = self.now() + FOUNDER_WAIT_ELECTIONS * election;
         let mut metrics = self.raft().server_metrics();
-        let mut heard = Heard::default();
+        let mut results = HandshakeResults::default();
         while !self.has_refused() {
-            let others = self.others(&heard);
-            let introduction = Introduction {
+            let others = self.others(&results);
+            let introduction = HandshakeRequest {
                 member: own,
                 instance: folder.instance(),
                 has_begun: self.has_begun(),
             };
-            // Before it begins, it asks all again: they may have received data meanwhile.
-            let is_met = |other: &u64| introduction.has_begun && heard.vouching.contains(other);
+            // Until it is admitted, it asks every member again, because they may have received data since.
+            let is_met = |other: &u64| introduction.has_begun && results.confirmed_by.contains(other);
             let unmet: Vec<u64> = others.iter().copied().filter(|other| !is_met(other)).collect();
-            let answers = ask_all(self.env(), &unmet, introduction, election / 2).await;
-            heard.present.clear();
+            let answers = handshake_with_all(self.env(), &unmet, introduction, election / 2).await;
+            results.present.clear();
             for (other, answer) in answers {
                 match answer {
-                    Ok(answer) if self.has_lost_sight_of(folder, &answer.own).await => return,
+                    Ok(answer) if self.was_refounded_by(folder, &answer.own).await => return,
                     Ok(answer) if answer.known == introduction.instance => {
-                        heard.has_data |= answer.has_data;
-                        heard.members = std::mem::take(&mut heard.members).max(answer.members);
-                        // Mutual, so that no member begins without being remembered by those it has met.
-                        let Introduction {
+                        results.has_data |= answer.has_data;
+                        results.members = std::mem::take(&mut results.members).max(answer.members);
+                        // Record the peer's directory too, so that this member can detect if that one is wiped.
+                        let HandshakeRequest {
                             member,
                             instance,
                             has_begun,
                         } = answer.own;
                         match folder.meet(member, instance, has_begun).await {
                             Ok(_) => {
-                                heard.vouching.insert(other);
-                                heard.present.insert(other);
-                                heard.silent.remove(&other);
+                                results.confirmed_by.insert(other);
+                                results.present.insert(other);
+                                results.unreachable.remove(&other);
                             }
                             // A full disk is no reason to stop: the member is asked again later, and noted then.
                             Err(error) => {
-                                heard.silent.insert(other, error.to_string());
+                                results.unreachable.insert(other, error.to_string());
                             }
                         }
                     }
@@ -218,30 +220,30 @@ impl<E: Env> Node<E> {
                     }
                     Ok(_) => {}
                     Err(CallError::Refused(why)) if why == unknown_method(wire::INTRODUCE) => {
-                        heard.vouching.insert(other);
+                        results.confirmed_by.insert(other);
                     }
                     Err(error) => {
-                        heard.silent.insert(other, error.to_string());
+                        results.unreachable.insert(other, error.to_string());
                     }
                 }
             }
-            let others = self.others(&heard);
-            let (_, members) = &heard.members;
+            let others = self.others(&results);
+            let (_, members) = &results.members;
             if !self.has_begun() && founds && !members.is_empty() && !members.contains(&own) {
                 let remedy = self.inner.settings.remedy(Some(self.inner.own));
                 return self.inner.gate.refuse(format!("member {own:x} was removed. {remedy}"));
             }
             if !self.has_begun() {
-                match heard.decide(&others, founds, self.now() < patient_until) {
+                match results.decide(&others, founds, self.now() < grace_period_end) {
                     Decision::Begin => {
                         if let Err(why) = self.begin().await {
                             return self.inner.gate.refuse(why);
                         }
                     }
-                    Decision::Wait => self.inner.gate.wait(heard.text(&others)),
+                    Decision::Wait => self.inner.gate.wait(results.text(&others)),
                 }
             }
-            let is_done = others.is_subset(&heard.vouching);
+            let is_done = others.is_subset(&results.confirmed_by);
             let pause = if self.has_begun() {
                 election
             } else {
@@ -253,7 +255,7 @@ impl<E: Env> Node<E> {
             } else {
                 match E::Runtime::select2(changed, E::Runtime::sleep(pause)).await {
                     Select2::First(goes_on) => {
-                        // Frequent changes are no reason to ask without a pause.
+                        // Pause anyway, so that a burst of changes does not cause a burst of handshakes.
                         E::Runtime::sleep(pause).await;
                         goes_on
                     }
@@ -266,18 +268,18 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Returns true if another member has begun with a new folder while this one was away. No member does so alone: a
-    /// majority has lost its data and founded the cluster again. This member then stops taking part.
-    pub(super) async fn has_lost_sight_of(&self, folder: &Folder<E>, other: &Introduction) -> bool {
+    /// Returns true if another member has begun with a new directory while this one was away. No member does so alone:
+    /// a majority has lost its data and founded the cluster again. This member then stops taking part.
+    pub(super) async fn was_refounded_by(&self, folder: &Folder<E>, other: &HandshakeRequest) -> bool {
         let is_lost = other.has_begun && folder.is_replaced(other.member, other.instance).await;
         if is_lost {
-            self.part(&began_anew(other.member));
+            self.stop_as_diverged(&refounded_message(other.member));
         }
         is_lost
     }
 
     /// Returns the other members: from the log, else from the others' answers, else from the settings.
-    fn others(&self, heard: &Heard) -> BTreeSet<u64> {
+    fn others(&self, results: &HandshakeResults) -> BTreeSet<u64> {
         let own = self.inner.own.0;
         let by_log: BTreeSet<u64> = {
             let metrics = self.raft().server_metrics();
@@ -286,8 +288,8 @@ impl<E: Env> Node<E> {
         };
         let mut others = if !by_log.is_empty() {
             by_log
-        } else if !heard.members.1.is_empty() {
-            heard.members.1.iter().copied().collect()
+        } else if !results.members.1.is_empty() {
+            results.members.1.iter().copied().collect()
         } else if self.inner.settings.joining.is_none() {
             self.inner.settings.founders().map(|(id, _)| id.0).collect()
         } else {
@@ -302,16 +304,19 @@ impl<E: Env> Node<E> {
         others
     }
 
-    /// Answers a member that introduces itself; `None` if this one keeps no record of folders.
-    pub(super) async fn introduced(&self, other: Introduction) -> Result<Option<Acquaintance>, WalError> {
+    /// Answers a member that introduces itself; `None` if this one keeps no record of directories.
+    pub(super) async fn handle_handshake(
+        &self,
+        other: HandshakeRequest,
+    ) -> Result<Option<HandshakeResponse>, WalError> {
         let Some(folder) = &self.inner.folder else {
             return Ok(None);
         };
-        if self.has_lost_sight_of(folder, &other).await {
-            return Err(WalError::Stopped(began_anew(other.member)));
+        if self.was_refounded_by(folder, &other).await {
+            return Err(WalError::Stopped(refounded_message(other.member)));
         }
         let known = folder.meet(other.member, other.instance, other.has_begun).await?;
-        let own = Introduction {
+        let own = HandshakeRequest {
             member: self.inner.own.0,
             instance: folder.instance(),
             has_begun: self.has_begun(),
@@ -321,7 +326,7 @@ impl<E: Env> Node<E> {
         let membership = &metrics.membership_config;
         let leads = metrics.state == ServerState::Leader;
         let acknowledged = matched(&metrics, other.member).filter(|_| leads);
-        Ok(Some(Acquaintance {
+        Ok(Some(HandshakeResponse {
             known,
             own,
             has_data: self.inner.log.next_index() > 1,
@@ -334,33 +339,36 @@ impl<E: Env> Node<E> {
     }
 }
 
-impl Heard {
+impl HandshakeResults {
     /// Describes which answers are missing.
     fn text(&self, others: &BTreeSet<u64>) -> String {
         if others.is_empty() {
             return "nobody is known who could say that it is new".to_owned();
         }
-        let silent = others.difference(&self.vouching).map(|other| {
-            let why = self.silent.get(other).map_or("it was not asked yet", String::as_str);
+        let unreachable = others.difference(&self.confirmed_by).map(|other| {
+            let why = self
+                .unreachable
+                .get(other)
+                .map_or("it was not asked yet", String::as_str);
             format!("{other:x} ({why})")
         });
-        let silent: Vec<String> = silent.collect();
-        format!("others have to say that it is new: {}", silent.join(", "))
+        let unreachable: Vec<String> = unreachable.collect();
+        format!("others have to say that it is new: {}", unreachable.join(", "))
     }
 }
 
 /// Returns the refusal of a member that was away while a majority began anew.
-pub(super) fn began_anew(other: u64) -> String {
+pub(super) fn refounded_message(other: u64) -> String {
     format!("member {other:x} has lost its data and founded the cluster anew with others while this member was away")
 }
 
 /// Introduces a member to several others concurrently.
-pub(super) async fn ask_all<E: Env>(
+pub(super) async fn handshake_with_all<E: Env>(
     env: &E,
     others: &[u64],
-    introduction: Introduction,
+    introduction: HandshakeRequest,
     within: Duration,
-) -> Vec<(u64, Result<Acquaintance, CallError>)> {
+) -> Vec<(u64, Result<HandshakeResponse, CallError>)> {
     let body = wire::encode(&introduction);
     let ask = |other: u64| {
         let body = body.clone();
@@ -368,7 +376,7 @@ pub(super) async fn ask_all<E: Env>(
             let transport = env.transport();
             let answer = transport.call(MemberId(other), wire::INTRODUCE, body, within).await;
             let answer = answer.and_then(|bytes| {
-                let met = wire::decode::<Acquaintance>(wire::INTRODUCE, &bytes);
+                let met = wire::decode::<HandshakeResponse>(wire::INTRODUCE, &bytes);
                 met.map_err(CallError::TimedOut)
             });
             (other, answer)
@@ -377,11 +385,16 @@ pub(super) async fn ask_all<E: Env>(
     join_all(others.iter().map(|other| ask(*other))).await
 }
 
-/// Returns the reason if a leader has an acknowledgement that this folder lacks. The folder has its last vote in
+/// Returns the reason if a leader has an acknowledgement that this directory lacks. The directory has its last vote in
 /// `term`, and every entry before `next`. A deposed leader does not know what was truncated since.
-pub(super) fn lacks(term: Term, next: u64, answers: &[(u64, Result<Acquaintance, CallError>)]) -> Option<String> {
+pub(super) fn missing_acknowledged_entry(
+    term: Term,
+    next: u64,
+    answers: &[(u64, Result<HandshakeResponse, CallError>)],
+) -> Option<String> {
     answers.iter().find_map(|(other, answer)| {
         let (under, index) = answer.as_ref().ok()?.acknowledged?;
+        // A leader of an older term is ignored: a later one may have truncated what was acknowledged to it.
         (Term(under) >= term && index >= next).then(|| {
             format!(
                 "its log ends before entry {next}, and it acknowledged entry {index} to {other:x}: the folder is an older \
@@ -395,19 +408,21 @@ pub(super) fn lacks(term: Term, next: u64, answers: &[(u64, Result<Acquaintance,
 mod tests {
     use super::*;
 
-    fn heard(vouching: &[u64], has_data: bool) -> Heard {
-        Heard {
-            vouching: vouching.iter().copied().collect(),
-            present: vouching.iter().copied().collect(),
+    fn results(confirmed_by: &[u64], has_data: bool) -> HandshakeResults {
+        HandshakeResults {
+            confirmed_by: confirmed_by.iter().copied().collect(),
+            present: confirmed_by.iter().copied().collect(),
             has_data,
-            ..Heard::default()
+            ..HandshakeResults::default()
         }
     }
 
     #[test]
     fn a_new_member_begins_when_most_others_know_it() {
         let others = BTreeSet::from([1, 2]);
-        let decide = |vouching: &[u64], founds, is_patient| heard(vouching, true).decide(&others, founds, is_patient);
+        let decide = |confirmed_by: &[u64], founds, in_grace_period| {
+            results(confirmed_by, true).decide(&others, founds, in_grace_period)
+        };
         assert_eq!(decide(&[1, 2], true, true), Decision::Begin);
         assert_eq!(decide(&[1, 2], false, false), Decision::Begin);
         assert_eq!(
@@ -417,26 +432,32 @@ mod tests {
         );
         assert_eq!(decide(&[1, 9], true, false), Decision::Wait, "9 is no member");
         let four = BTreeSet::from([1, 2, 3, 4]);
-        assert_eq!(heard(&[1, 2], true).decide(&four, true, false), Decision::Wait);
-        assert_eq!(heard(&[1, 2, 4], true).decide(&four, true, false), Decision::Begin);
+        assert_eq!(results(&[1, 2], true).decide(&four, true, false), Decision::Wait);
+        assert_eq!(results(&[1, 2, 4], true).decide(&four, true, false), Decision::Begin);
     }
 
     #[test]
     fn founders_begin_without_the_one_that_is_late() {
         let others = BTreeSet::from([1, 2]);
         assert_eq!(
-            heard(&[1], false).decide(&others, true, true),
+            results(&[1], false).decide(&others, true, true),
             Decision::Wait,
             "for a moment"
         );
-        assert_eq!(heard(&[1], false).decide(&others, true, false), Decision::Begin);
-        assert_eq!(heard(&[], false).decide(&others, true, false), Decision::Wait);
+        assert_eq!(results(&[1], false).decide(&others, true, false), Decision::Begin);
+        assert_eq!(results(&[], false).decide(&others, true, false), Decision::Wait);
         assert_eq!(
-            heard(&[1], false).decide(&others, false, false),
+            results(&[1], false).decide(&others, false, false),
             Decision::Wait,
             "it joins a cluster"
         );
-        assert_eq!(heard(&[], false).decide(&BTreeSet::new(), true, true), Decision::Begin);
-        assert_eq!(heard(&[], false).decide(&BTreeSet::new(), false, false), Decision::Wait);
+        assert_eq!(
+            results(&[], false).decide(&BTreeSet::new(), true, true),
+            Decision::Begin
+        );
+        assert_eq!(
+            results(&[], false).decide(&BTreeSet::new(), false, false),
+            Decision::Wait
+        );
     }
 }

@@ -1,9 +1,9 @@
 //! Detection of members whose state differs from the others'.
 //!
 //! **An applied entry is final.** Raft never asks a member to give up a committed entry. If that happens all the same,
-//! folders were replaced by older copies, or a majority has lost its data and founded the cluster anew. The others do
-//! not share the history of such a member's state, so it stops taking part, and says why and how to recover. openraft
-//! assumes that committed entries agree, and would go on with a state that no other member has.
+//! directories were replaced by older copies, or a majority has lost its data and founded the cluster anew. The others
+//! do not share the history of such a member's state, so it stops taking part, and says why and how to recover.
+//! openraft assumes that committed entries agree, and would go on with a state that no other member has.
 //!
 //! **Equal entries make equal states**, unless there is a bug or a memory error. So the leader regularly asks the
 //! others whether their state after one of its entries equals its own. The majority's state is the correct one, or the
@@ -19,11 +19,11 @@ use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use tribunal_env::{Env, Transport as _};
 use tribunal_history::{MemberId, Term};
 
-use super::marks::Mark;
+use super::digests::StateDigest;
+use super::log_digest::LogDigest;
 use super::node::Node;
-use super::past::Past;
 use super::types::LogId;
-use super::wire::{self, Comparison};
+use super::wire::{self, CompareRequest};
 use crate::service::Consensus as _;
 use crate::wal::Position;
 
@@ -35,11 +35,15 @@ impl<E: Env> Node<E> {
     ///
     /// # Errors
     /// They contradict each other: this member has stopped taking part.
-    pub(super) fn agree(&self, under: Term, entries: impl IntoIterator<Item = LogId>) -> Result<(), String> {
-        let Some(index) = self.inner.log.contradicted(under, entries) else {
+    pub(super) fn check_committed_entries(
+        &self,
+        under: Term,
+        entries: impl IntoIterator<Item = LogId>,
+    ) -> Result<(), String> {
+        let Some(index) = self.inner.log.first_conflict(under, entries) else {
             return Ok(());
         };
-        Err(self.part(&format!(
+        Err(self.stop_as_diverged(&format!(
             "this member has applied another entry {index} than the leader has: {CAUSES}"
         )))
     }
@@ -49,9 +53,9 @@ impl<E: Env> Node<E> {
     ///
     /// # Errors
     /// They contradict each other: this member has stopped taking part.
-    pub(super) fn agree_up_to(&self, before: Position) -> Result<(), String> {
-        if self.inner.log.has_parted(before) {
-            return Err(self.part(&format!(
+    pub(super) fn check_log_prefix(&self, before: Position) -> Result<(), String> {
+        if self.inner.log.diverges_at(before) {
+            return Err(self.stop_as_diverged(&format!(
                 "this member has other entries up to {} than the leader has: {CAUSES}",
                 before.index
             )));
@@ -63,9 +67,9 @@ impl<E: Env> Node<E> {
     ///
     /// # Errors
     /// They contradict each other: this member has stopped taking part.
-    pub(super) fn agree_with(&self, past: &Past) -> Result<(), String> {
-        if self.inner.log.contradicts(past) {
-            return Err(self.part(&format!(
+    pub(super) fn check_log_digest(&self, log_digest: &LogDigest) -> Result<(), String> {
+        if self.inner.log.contradicts(log_digest) {
+            return Err(self.stop_as_diverged(&format!(
                 "this member has applied other entries than the leader has: {CAUSES}"
             )));
         }
@@ -73,8 +77,8 @@ impl<E: Env> Node<E> {
     }
 
     /// Stops taking part, since the others have a different committed log. Returns the whole message.
-    pub(super) fn part(&self, why: &str) -> String {
-        let why = format!("{why}. {}", self.inner.settings.parted(self.inner.own));
+    pub(super) fn stop_as_diverged(&self, why: &str) -> String {
+        let why = format!("{why}. {}", self.inner.settings.divergence_remedy(self.inner.own));
         self.inner.gate.refuse(why.clone());
         why
     }
@@ -97,8 +101,8 @@ impl<E: Env> Node<E> {
                 }
                 let membership = metrics.membership_config.membership();
                 let voters: BTreeSet<u64> = membership.voter_ids().collect();
-                if voters.contains(&self.inner.own.0) && self.inner.apart.outvote(&voters) {
-                    self.part(&format!(
+                if voters.contains(&self.inner.own.0) && self.inner.diverged.prevent_quorum(&voters) {
+                    self.stop_as_diverged(&format!(
                         "most members have applied other entries than this one: {CAUSES}"
                     ));
                     return;
@@ -106,7 +110,7 @@ impl<E: Env> Node<E> {
                 let nodes = membership.nodes().map(|(id, _)| (*id, voters.contains(id)));
                 (metrics.state == ServerState::Leader).then(|| nodes.collect::<Vec<_>>())
             };
-            let newest = self.inner.machine.with_marks(super::marks::Marks::newest);
+            let newest = self.inner.machine.with_digests(super::digests::RecentDigests::newest);
             if let (Some(members), Some(newest)) = (members, newest) {
                 self.compare(&members, newest).await;
             }
@@ -114,39 +118,41 @@ impl<E: Env> Node<E> {
     }
 
     /// Compares all members' state after an entry, and tells those that differ. `members` says who votes.
-    async fn compare(&self, members: &[(u64, bool)], own: Mark) {
+    async fn compare(&self, members: &[(u64, bool)], own: StateDigest) {
         let others = members.iter().filter(|(id, _)| *id != self.inner.own.0);
         let requests = others.map(|(id, votes)| async move {
             let corrupt = self.corrupt().iter().copied().collect();
-            let marks = vec![own];
-            let comparison = Comparison {
-                marks,
-                counts: false,
+            let digests = vec![own];
+            let comparison = CompareRequest {
+                digests,
+                is_authoritative: false,
                 corrupt,
             };
             (*id, *votes, self.ask_to_compare(*id, &comparison).await)
         });
-        let answers: Vec<(u64, bool, Mark)> = join_all(requests).await.into_iter().filter_map(known).collect();
+        let answers: Vec<(u64, bool, StateDigest)> = join_all(requests).await.into_iter().filter_map(known).collect();
         let voters = members.iter().filter(|(_, votes)| *votes).count();
-        let has = |mark: Mark| {
+        let has = |mark: StateDigest| {
             answers
                 .iter()
                 .filter(|(_, votes, other)| *votes && *other == mark)
                 .count()
         };
+        // If a majority agrees on a different state, the leader is the corrupt one.
         if answers
             .iter()
             .any(|(_, _, other)| *other != own && has(*other) > voters / 2)
         {
-            let comparison = Comparison {
-                marks: Vec::new(),
-                counts: false,
+            let comparison = CompareRequest {
+                digests: Vec::new(),
+                is_authoritative: false,
                 corrupt: vec![self.inner.own.0],
             };
             let tell = answers.iter().map(|(id, ..)| self.ask_to_compare(*id, &comparison));
             join_all(tell).await;
-            return self.differ(own, false);
+            return self.stop_as_corrupt(own, false);
         }
+        // Removing a corrupt member from the cluster ends its alarm.
         self.corrupt().retain(|known| members.iter().any(|(id, _)| id == known));
         for (id, _, other) in answers {
             if other == own {
@@ -154,9 +160,9 @@ impl<E: Env> Node<E> {
                 continue;
             }
             self.corrupt().insert(id);
-            let comparison = Comparison {
-                marks: self.inner.machine.with_marks(super::marks::Marks::all),
-                counts: true,
+            let comparison = CompareRequest {
+                digests: self.inner.machine.with_digests(super::digests::RecentDigests::all),
+                is_authoritative: true,
                 corrupt: self.corrupt().iter().copied().collect(),
             };
             // The others are told at once: a member that has stopped tells the next leader nothing.
@@ -176,9 +182,9 @@ impl<E: Env> Node<E> {
 
     /// Tells all other members which members are known to differ.
     async fn announce_corrupt(&self) {
-        let comparison = Comparison {
-            marks: Vec::new(),
-            counts: false,
+        let comparison = CompareRequest {
+            digests: Vec::new(),
+            is_authoritative: false,
             corrupt: self.corrupt().iter().copied().collect(),
         };
         let others: Vec<u64> = self.members().into_iter().map(|other| other.id.0).collect();
@@ -186,7 +192,7 @@ impl<E: Env> Node<E> {
         join_all(others.map(|other| self.ask_to_compare(other, &comparison))).await;
     }
 
-    async fn ask_to_compare(&self, member: u64, comparison: &Comparison) -> Option<Mark> {
+    async fn ask_to_compare(&self, member: u64, comparison: &CompareRequest) -> Option<StateDigest> {
         let within = self.inner.settings.election;
         let transport = self.env().transport();
         let answer = transport
@@ -196,9 +202,9 @@ impl<E: Env> Node<E> {
     }
 
     /// Answers the leader with this member's state after the leader's last mark, or `None` if it is not known soon.
-    pub(super) async fn compared(&self, comparison: Comparison) -> Option<Mark> {
+    pub(super) async fn handle_compare(&self, comparison: CompareRequest) -> Option<StateDigest> {
         *self.corrupt() = comparison.corrupt.into_iter().collect();
-        let last = comparison.marks.last()?.index;
+        let last = comparison.digests.last()?.index;
         let applied = self.inner.machine.applied().reaches(last + 1);
         E::Runtime::timeout(self.inner.settings.election / 2, applied)
             .await
@@ -207,15 +213,15 @@ impl<E: Env> Node<E> {
         let (own, first) = self
             .inner
             .machine
-            .with_marks(|marks| (marks.at(last), marks.first_other(&comparison.marks)));
-        if let Some((first, agreed)) = first.filter(|_| comparison.counts) {
-            self.differ(first, agreed);
+            .with_digests(|digests| (digests.at(last), digests.first_difference(&comparison.digests)));
+        if let Some((first, agreed)) = first.filter(|_| comparison.is_authoritative) {
+            self.stop_as_corrupt(first, agreed);
         }
         own
     }
 
     /// Stops with an alarm: the state here differs from the others' since `first` or earlier.
-    fn differ(&self, first: Mark, agreed_before: bool) {
+    fn stop_as_corrupt(&self, first: StateDigest, agreed_before: bool) {
         self.corrupt().insert(self.inner.own.0);
         let since = if agreed_before { "since" } else { "at the latest since" };
         let remedy = self.inner.settings.remedy(Some(self.inner.own));
@@ -226,6 +232,6 @@ impl<E: Env> Node<E> {
     }
 }
 
-fn known((id, votes, mark): (u64, bool, Option<Mark>)) -> Option<(u64, bool, Mark)> {
+fn known((id, votes, mark): (u64, bool, Option<StateDigest>)) -> Option<(u64, bool, StateDigest)> {
     Some((id, votes, mark?))
 }

@@ -12,7 +12,7 @@ use crate::service::{Consensus as _, MemberInfo};
 
 /// The last reported state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Standing {
+struct ReportedState {
     term: u64,
     leader: Option<String>,
     is_candidate: bool,
@@ -21,13 +21,13 @@ struct Standing {
 }
 
 impl<E: Env> Node<E> {
-    /// Calls `tell` with a line for each change of leader, members or snapshot, until consensus ends.
-    pub async fn follow(&self, mut tell: impl FnMut(String)) {
+    /// Calls `report` with a line for each change of leader, members or snapshot, until consensus ends.
+    pub async fn follow(&self, mut report: impl FnMut(String)) {
         let mut metrics = self.raft().server_metrics();
-        let mut before = Standing::default();
+        let mut before = ReportedState::default();
         loop {
-            let now = self.standing_now();
-            changes(&before, &now).into_iter().for_each(&mut tell);
+            let now = self.current_state();
+            changes(&before, &now).into_iter().for_each(&mut report);
             before = now;
             // New snapshots do not wake this watch, so it also polls.
             let changed = async { metrics.changed().await.is_ok() };
@@ -75,15 +75,15 @@ impl<E: Env> Node<E> {
         &self.inner.metrics
     }
 
-    fn standing_now(&self) -> Standing {
+    fn current_state(&self) -> ReportedState {
         let all = self.members();
         let name = |id: u64| {
             let known = all.iter().find(|member| member.id.0 == id);
-            known.map_or_else(|| format!("{id:x}"), shown)
+            known.map_or_else(|| format!("{id:x}"), display_name)
         };
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        Standing {
+        ReportedState {
             term: metrics.current_term,
             leader: metrics.current_leader.map(name),
             is_candidate: metrics.state == ServerState::Candidate,
@@ -94,7 +94,7 @@ impl<E: Env> Node<E> {
 }
 
 /// Returns a member's name, or its id if it has not reported its name yet.
-fn shown(member: &MemberInfo) -> String {
+fn display_name(member: &MemberInfo) -> String {
     if member.name.is_empty() {
         member.id.to_string()
     } else {
@@ -105,12 +105,12 @@ fn shown(member: &MemberInfo) -> String {
 fn list(members: &[MemberInfo]) -> String {
     let one = |member: &MemberInfo| {
         let learns = if member.is_learner { " (learner)" } else { "" };
-        format!("{}{learns}", shown(member))
+        format!("{}{learns}", display_name(member))
     };
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn changes(before: &Standing, now: &Standing) -> Vec<String> {
+fn changes(before: &ReportedState, now: &ReportedState) -> Vec<String> {
     let mut lines = Vec::new();
     match &now.leader {
         Some(leader) if (&now.leader, now.term) != (&before.leader, before.term) => {
@@ -141,18 +141,18 @@ mod tests {
 
     #[test]
     fn each_change_is_told_once() {
-        let followed = Standing {
+        let followed = ReportedState {
             term: 3,
             leader: Some("n2".to_owned()),
             members: "n1, n2".to_owned(),
-            ..Standing::default()
+            ..ReportedState::default()
         };
         assert_eq!(
-            changes(&Standing::default(), &followed),
+            changes(&ReportedState::default(), &followed),
             ["n2 leads in term 3", "members: n1, n2"]
         );
         assert_eq!(changes(&followed, &followed), Vec::<String>::new());
-        let stands = Standing {
+        let stands = ReportedState {
             term: 4,
             leader: None,
             is_candidate: true,
@@ -166,7 +166,7 @@ mod tests {
                 "a snapshot covers the log up to entry 70"
             ]
         );
-        let again = Standing { term: 5, ..followed };
+        let again = ReportedState { term: 5, ..followed };
         assert_eq!(changes(&stands, &again), ["n2 leads in term 5"]);
     }
 }

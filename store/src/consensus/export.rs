@@ -4,7 +4,7 @@ use tribunal_env::Env;
 
 use super::node::Node;
 use crate::bolt::Pages;
-use crate::kv::{Export, Record, Surroundings};
+use crate::kv::{Export, RaftMetadata, Record};
 use crate::service::ApiError;
 
 impl<E: Env> Node<E> {
@@ -26,7 +26,7 @@ impl<E: Env> Node<E> {
         let meta = frozen.meta();
         let membership = meta.last_membership.membership();
         let last = meta.last_log_id;
-        let surroundings = Surroundings {
+        let surroundings = RaftMetadata {
             index: last.map_or(0, |last| last.index),
             term: last.map_or(0, |last| last.leader_id.term),
             voters: membership.voter_ids().collect(),

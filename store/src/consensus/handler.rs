@@ -9,12 +9,12 @@ use tribunal_history::{MemberId, Term};
 
 use super::capability::CAPABILITY;
 use super::lease;
-use super::machine::{as_snapshot, past_of};
+use super::machine::{as_snapshot, log_digest_of};
 use super::node::Node;
 use super::types::Types;
 use super::wire::{
-    self, Comparison, Forwarded, ForwardedChange, Install, Installed, Introduction, MemberDetails, Piece, Proposed,
-    Standing,
+    self, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest, InstallRequest, InstallResponse,
+    MemberDetails, MemberStatus, ProposeResponse, SnapshotChunk,
 };
 use crate::auth::Caller;
 use crate::defect::Defect;
@@ -23,8 +23,8 @@ use crate::service::{Code, Consensus as _, Context};
 use crate::wal::snapshot::ContentId;
 use crate::wal::{Position, WalError};
 
-/// Calls whose answers are promises, or rest on promises. A member that has not begun makes none.
-const PROMISES: [&str; 6] = [
+/// Calls whose responses are promises, or rest on promises. A member that has not begun makes none.
+const RAFT_METHODS: [&str; 6] = [
     wire::APPEND,
     wire::VOTE,
     wire::PRE_VOTE,
@@ -39,7 +39,7 @@ pub struct PeerHandler<E: Env> {
     node: Node<E>,
 }
 
-/// The reason why a call has no answer.
+/// The reason why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
     /// The call was not executed.
@@ -60,7 +60,7 @@ impl<E: Env> PeerHandler<E> {
         self.node.env()
     }
 
-    /// Executes a call. The evidence for the answer is written before this returns.
+    /// Executes a call. The evidence for the response is written before this returns.
     pub async fn call(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
         let answer = self.dispatch(method, body).await?;
         self.node
@@ -75,7 +75,7 @@ impl<E: Env> PeerHandler<E> {
     async fn dispatch(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
         let raft = self.node.raft();
         let failed = |error: &dyn std::fmt::Display| HandlerError::Failed(error.to_string());
-        if PROMISES.contains(&method) && !self.node.has_begun() {
+        if RAFT_METHODS.contains(&method) && !self.node.has_begun() {
             let why = format!("{} waits until it is known to be new", self.node.id());
             return Err(HandlerError::Refused(why));
         }
@@ -84,13 +84,14 @@ impl<E: Env> PeerHandler<E> {
                 let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
                     wire::decode_both(method, &body).map_err(HandlerError::Refused)?;
                 let entries = request.entries.iter().map(|entry| entry.log_id);
-                let agreed = self.node.agree(
+                // openraft assumes that committed entries never conflict, so check that before it sees the request.
+                let agreed = self.node.check_committed_entries(
                     Term(request.vote.leader_id.term),
                     request.prev_log_id.into_iter().chain(entries),
                 );
                 agreed.map_err(HandlerError::Refused)?;
                 if let Some(before) = before {
-                    self.node.agree_up_to(before).map_err(HandlerError::Refused)?;
+                    self.node.check_log_prefix(before).map_err(HandlerError::Refused)?;
                 }
                 let answer = raft.append_entries(request).await.map_err(|e| failed(&e))?;
                 Ok(wire::encode(&answer))
@@ -105,15 +106,15 @@ impl<E: Env> PeerHandler<E> {
                 let request: VoteRequest<Types<E>> = read(method, &body)?;
                 self.refuse_removed(&request)?;
                 let answer = raft.pre_vote(request).await.map_err(|e| failed(&e))?;
-                Ok(wire::encode(&(answer, self.node.inner.log.past())))
+                Ok(wire::encode(&(answer, self.node.inner.log.log_digest())))
             }
             wire::PIECE => {
-                let piece: Piece = read(method, &body)?;
+                let piece: SnapshotChunk = read(method, &body)?;
                 let came = Box::pin(self.receive(piece)).await.map_err(|e| failed(&e))?;
                 Ok(wire::encode(&came))
             }
             wire::INSTALL => {
-                let request: Install = read(method, &body)?;
+                let request: InstallRequest = read(method, &body)?;
                 Ok(wire::encode(&Box::pin(self.install(request)).await?))
             }
             wire::TRANSFER => {
@@ -124,7 +125,7 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&answer))
             }
             wire::PROPOSE => {
-                let forwarded: Forwarded = read(method, &body)?;
+                let forwarded: ForwardedCommand = read(method, &body)?;
                 Ok(wire::encode(&Box::pin(self.propose(forwarded)).await))
             }
             wire::READ_INDEX => {
@@ -132,10 +133,10 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&self.node.read_index_for_peer(within_ms).await))
             }
             wire::LEASE => {
-                let question: lease::Question = read(method, &body)?;
+                let question: lease::LeaseQuery = read(method, &body)?;
                 let deadline = self.node.now() + self.node.inner.settings.election;
                 Ok(wire::encode(
-                    &Box::pin(self.node.answer_of_lease(question, deadline)).await,
+                    &Box::pin(self.node.handle_lease_query(question, deadline)).await,
                 ))
             }
             wire::MEET => {
@@ -150,19 +151,19 @@ impl<E: Env> PeerHandler<E> {
             }
             wire::STANDING => {
                 let member: u64 = read(method, &body)?;
-                Ok(wire::encode(&self.node.standing(member)))
+                Ok(wire::encode(&self.node.member_status(member)))
             }
             wire::COMPARE => {
-                let comparison: Comparison = read(method, &body)?;
-                Ok(wire::encode(&self.node.compared(comparison).await))
+                let comparison: CompareRequest = read(method, &body)?;
+                Ok(wire::encode(&self.node.handle_compare(comparison).await))
             }
             wire::NO_SPACE => {
                 self.node.set_space_alarm(read(method, &body)?);
                 Ok(Bytes::new())
             }
             wire::INTRODUCE => {
-                let introduction: Introduction = read(method, &body)?;
-                let met = self.node.introduced(introduction).await.map_err(|e| failed(&e))?;
+                let introduction: HandshakeRequest = read(method, &body)?;
+                let met = self.node.handle_handshake(introduction).await.map_err(|e| failed(&e))?;
                 let met = met.ok_or_else(|| HandlerError::Refused(unknown_method(method)))?;
                 Ok(wire::encode(&met))
             }
@@ -173,14 +174,14 @@ impl<E: Env> PeerHandler<E> {
                 now.map_err(|error| HandlerError::Refused(error.text))?;
                 let neighbours = self.node.members().into_iter();
                 let neighbours: Vec<_> = neighbours.map(|member| (member.id.0, member.peer_urls)).collect();
-                Ok(wire::encode(&(self.node.welcome(peer_urls), neighbours)))
+                Ok(wire::encode(&(self.node.join_response(peer_urls), neighbours)))
             }
             _ => Err(HandlerError::Refused(unknown_method(method))),
         }
     }
 
     /// Adds a piece to the snapshot that is being received. A piece of another snapshot replaces it.
-    async fn receive(&self, piece: Piece) -> Result<u64, WalError> {
+    async fn receive(&self, piece: SnapshotChunk) -> Result<u64, WalError> {
         let snapshots = self.node.snapshots();
         let slot = self.node.incoming();
         // Taken out meanwhile, so that two concurrent pieces do not mix: the second one finds nothing to add to.
@@ -194,6 +195,7 @@ impl<E: Env> PeerHandler<E> {
                 snapshots.receive().await?
             }
         };
+        // Chunks may be duplicated or reordered. The response tells the leader where to continue.
         let is_next = piece.offset == incoming.length();
         if is_next {
             incoming.write(piece.bytes).await?;
@@ -208,7 +210,10 @@ impl<E: Env> PeerHandler<E> {
 
     /// Checks the received snapshot and passes it to consensus. Until consensus has kept it, only a temporary file has
     /// changed.
-    async fn install(&self, request: Install) -> Result<Installed<SnapshotResponse<Types<E>>>, HandlerError> {
+    async fn install(
+        &self,
+        request: InstallRequest,
+    ) -> Result<InstallResponse<SnapshotResponse<Types<E>>>, HandlerError> {
         let failed = |error: &dyn std::fmt::Display| HandlerError::Failed(error.to_string());
         let snapshots = self.node.snapshots();
         let taken = lock(self.node.incoming()).take();
@@ -216,7 +221,7 @@ impl<E: Env> PeerHandler<E> {
             if self.node.has(Defect::StaleSnapshotInstalled) {
                 self.install_again(request.content).await.map_err(|e| failed(&e))?;
             }
-            return Ok(Installed::Missing);
+            return Ok(InstallResponse::Missing);
         };
         let name = incoming.name().to_owned();
         let is_whole = content == request.content && incoming.length() == request.length;
@@ -229,23 +234,23 @@ impl<E: Env> PeerHandler<E> {
             },
         };
         if let Some(stored) = &stored {
-            let past = past_of(stored).map_err(|e| failed(&e))?;
-            self.node.agree_with(&past).map_err(HandlerError::Refused)?;
+            let log_digest = log_digest_of(stored).map_err(|e| failed(&e))?;
+            self.node.check_log_digest(&log_digest).map_err(HandlerError::Refused)?;
         }
         let snapshot = stored.map(as_snapshot).transpose().map_err(|e| failed(&e))?;
         let answer = match snapshot {
-            None => Installed::Missing,
+            None => InstallResponse::Missing,
             Some(snapshot) => {
                 let agreed = self
                     .node
-                    .agree(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
+                    .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
                 agreed.map_err(HandlerError::Refused)?;
                 if self.node.has(Defect::StaleSnapshotInstalled) {
                     let late = self.node.inner.machine.install_late(&snapshot).await;
                     late.map_err(|e| failed(&e))?;
                 }
                 let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
-                Installed::Answered(installed.map_err(|e| failed(&e))?)
+                InstallResponse::Answered(installed.map_err(|e| failed(&e))?)
             }
         };
         // Consensus may have declined the snapshot. If it was kept, it has another name.
@@ -265,16 +270,16 @@ impl<E: Env> PeerHandler<E> {
 
     fn refuse_removed(&self, request: &VoteRequest<Types<E>>) -> Result<(), HandlerError> {
         let candidate = request.vote.leader_id.voted_for;
-        if self.node.standing(candidate) == Standing::Removed {
+        if self.node.member_status(candidate) == MemberStatus::Removed {
             let why = format!("{} was removed from the cluster", MemberId(candidate));
             return Err(HandlerError::Refused(why));
         }
         Ok(())
     }
 
-    async fn propose(&self, forwarded: Forwarded) -> Proposed {
+    async fn propose(&self, forwarded: ForwardedCommand) -> ProposeResponse {
         if let Err(error) = forwarded.command.command() {
-            return Proposed::Failed {
+            return ProposeResponse::Failed {
                 code: Code::Internal as u32,
                 text: format!("a malformed command was forwarded: {error}"),
             };

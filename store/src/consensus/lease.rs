@@ -33,10 +33,10 @@ const PERIOD: Duration = Duration::from_millis(250);
 
 /// The lease deadlines that a leader keeps.
 #[derive(Debug, Default)]
-pub(super) struct Deadlines(Mutex<Kept>);
+pub(super) struct LeaseDeadlines(Mutex<LeaderDeadlines>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct LeaderDeadlines {
     /// The term in which this member leads and has applied an entry; `None` while it does not.
     term: Option<u64>,
     deadlines: BTreeMap<i64, Deadline>,
@@ -51,16 +51,16 @@ struct Deadline {
 
 /// A question about a lease, for the leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum LeaseQuery {
     /// Renews a lease for its full time.
     Renew(i64),
     /// Asks for the remaining time.
     TimeLeft(i64),
 }
 
-/// The leader's answer.
+/// The leader's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum LeaseResponse {
     Seconds(i64),
     /// The lease does not exist.
     Unknown,
@@ -68,44 +68,44 @@ pub(super) enum Answer {
     Later,
 }
 
-impl Deadlines {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+impl LeaseDeadlines {
+    fn lock(&self) -> MutexGuard<'_, LeaderDeadlines> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<E: Env> Node<E> {
-    /// Asks the leader about a lease, until there is an answer or the deadline has passed. Returns `None` if the lease
+    /// Asks the leader about a lease, until there is a response or the deadline has passed. Returns `None` if the lease
     /// does not exist.
-    pub(super) async fn ask_of_lease(&self, context: Context, question: Question) -> Result<Option<i64>, ApiError> {
+    pub(super) async fn query_lease(&self, context: Context, question: LeaseQuery) -> Result<Option<i64>, ApiError> {
         let deadline = self.deadline(context);
         loop {
             let leader = self.leader();
             let answer = match leader {
-                Some(leader) if leader == self.id() => self.answer_of_lease(question, deadline).await,
+                Some(leader) if leader == self.id() => self.handle_lease_query(question, deadline).await,
                 Some(leader) => {
                     let within = deadline.saturating_sub(self.now()).min(self.inner.settings.election);
                     let transport = self.env().transport();
                     let body = wire::encode(&question);
                     match transport.call(leader, wire::LEASE, body, within).await {
-                        Ok(bytes) => wire::decode(wire::LEASE, &bytes).unwrap_or(Answer::Later),
-                        Err(_) => Answer::Later,
+                        Ok(bytes) => wire::decode(wire::LEASE, &bytes).unwrap_or(LeaseResponse::Later),
+                        Err(_) => LeaseResponse::Later,
                     }
                 }
-                None => Answer::Later,
+                None => LeaseResponse::Later,
             };
             match answer {
-                Answer::Seconds(seconds) => return Ok(Some(seconds)),
-                Answer::Unknown => return Ok(None),
-                Answer::Later if self.pause(deadline).await => {}
-                Answer::Later if leader.is_none() => return Err(ApiError::no_leader()),
-                Answer::Later => return Err(ApiError::timed_out()),
+                LeaseResponse::Seconds(seconds) => return Ok(Some(seconds)),
+                LeaseResponse::Unknown => return Ok(None),
+                LeaseResponse::Later if self.pause(deadline).await => {}
+                LeaseResponse::Later if leader.is_none() => return Err(ApiError::no_leader()),
+                LeaseResponse::Later => return Err(ApiError::timed_out()),
             }
         }
     }
 
     /// Answers a question as the leader.
-    pub(super) async fn answer_of_lease(&self, question: Question, deadline: Duration) -> Answer {
+    pub(super) async fn handle_lease_query(&self, question: LeaseQuery, deadline: Duration) -> LeaseResponse {
         let received = self.now();
         let context = Context {
             deadline: Some(deadline.min(received + self.inner.settings.election)),
@@ -114,43 +114,45 @@ impl<E: Env> Node<E> {
         };
         // Confirms that this member still leads, and that it has applied every earlier grant and revocation.
         let Ok(barrier) = self.read_barrier(context).await else {
-            return Answer::Later;
+            return LeaseResponse::Later;
         };
-        let (Question::Renew(id) | Question::TimeLeft(id)) = question;
+        let (LeaseQuery::Renew(id) | LeaseQuery::TimeLeft(id)) = question;
         let Some(ttl) = self.inner.machine.with_state(|kv| kv.lease_ttl(id)) else {
-            return Answer::Unknown;
+            return LeaseResponse::Unknown;
         };
         let mut kept = self.inner.deadlines.lock();
         // Otherwise another member leads, and keeps its own deadlines.
         if kept.term != Some(barrier.term.0) {
-            return Answer::Later;
+            return LeaseResponse::Later;
         }
+        // Counted from the request's arrival, which is after the client started its own timer.
         let whole = received + seconds(ttl);
         let lease = kept.deadlines.entry(id).or_insert(Deadline {
             at: whole,
             is_over: false,
         });
         match question {
-            Question::Renew(_) if lease.is_over => Answer::Later,
-            Question::Renew(_) => {
+            // The revocation may already be in the log, so a renewal could promise time that the lease does not have.
+            LeaseQuery::Renew(_) if lease.is_over => LeaseResponse::Later,
+            LeaseQuery::Renew(_) => {
                 lease.at = lease.at.max(whole);
-                Answer::Seconds(ttl)
+                LeaseResponse::Seconds(ttl)
             }
-            Question::TimeLeft(_) => {
+            LeaseQuery::TimeLeft(_) => {
                 let left = lease.at.saturating_sub(received);
-                Answer::Seconds(i64::try_from(left.as_secs()).unwrap_or(i64::MAX).min(ttl))
+                LeaseResponse::Seconds(i64::try_from(left.as_secs()).unwrap_or(i64::MAX).min(ttl))
             }
         }
     }
 
     /// Revokes expired leases, for as long as the member runs.
-    pub(super) async fn end_leases(self) {
+    pub(super) async fn expire_leases(self) {
         loop {
             E::Runtime::sleep(PERIOD).await;
-            let Some(term) = self.leads_in() else {
+            let Some(term) = self.leader_term() else {
                 // A leader that is about to apply its first entry may already have started the time of a lease.
                 if self.raft().metrics().borrow_watched().state != ServerState::Leader {
-                    *self.inner.deadlines.lock() = Kept::default();
+                    *self.inner.deadlines.lock() = LeaderDeadlines::default();
                 }
                 continue;
             };
@@ -168,7 +170,7 @@ impl<E: Env> Node<E> {
                 };
                 // If it is not committed, the next round or the next leader tries again.
                 let _ = self.propose_for_peer(context, Proposal::new(&command)).await;
-                if self.leads_in() != Some(term) {
+                if self.leader_term() != Some(term) {
                     break;
                 }
             }
@@ -176,7 +178,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the term in which this member leads, once it has applied an entry of that term and so every earlier one.
-    fn leads_in(&self) -> Option<u64> {
+    fn leader_term(&self) -> Option<u64> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let applied = metrics.last_applied.map(|last| last.leader_id.term);
@@ -216,14 +218,15 @@ impl<E: Env> Node<E> {
     }
 
     /// Keeps a deadline for exactly the leases that exist, as the leader of `term`.
-    fn refresh(&self, kept: &mut Kept, term: u64, now: Duration) {
+    fn refresh(&self, kept: &mut LeaderDeadlines, term: u64, now: Duration) {
         let (is_new, forgets) = (kept.term != Some(term), self.has(Defect::NewLeaderEndsLeases));
+        // A new leader does not know about earlier renewals, so it extends every lease.
         let more = if !is_new {
             Duration::ZERO
         } else {
-            *kept = Kept {
+            *kept = LeaderDeadlines {
                 term: Some(term),
-                ..Kept::default()
+                ..LeaderDeadlines::default()
             };
             self.inner.settings.election
         };

@@ -18,24 +18,24 @@ const WAITING_BYTES_MAX: u64 = 512 << 20;
 /// Memory that a waiting write takes in addition to its command: its task, its messages, its entry.
 const WAITING_BYTES_EACH: u64 = 4 << 10;
 
-/// Total bytes of the writes that wait for their answers.
+/// Total bytes of the writes that wait for their responses.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(AtomicU64);
+pub(super) struct PendingWrites(AtomicU64);
 
 /// A waiting write; it stops counting when this is dropped.
-pub(super) struct Waits<'a> {
-    all: &'a Waiting,
+pub(super) struct PendingWriteGuard<'a> {
+    all: &'a PendingWrites,
     bytes: u64,
 }
 
-impl Waiting {
+impl PendingWrites {
     /// Admits a write.
     ///
     /// # Errors
     /// Too many others are waiting.
-    pub(super) fn enter(&self, proposal: &Proposal) -> Result<Waits<'_>, ApiError> {
+    pub(super) fn enter(&self, proposal: &Proposal) -> Result<PendingWriteGuard<'_>, ApiError> {
         let bytes = WAITING_BYTES_EACH + proposal.command_bytes() as u64;
-        let waits = Waits { all: self, bytes };
+        let waits = PendingWriteGuard { all: self, bytes };
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > WAITING_BYTES_MAX {
             return Err(ApiError::too_many_requests());
@@ -44,7 +44,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for PendingWriteGuard<'_> {
     fn drop(&mut self) {
         self.all.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn writes_wait_until_there_are_too_many() {
-        let waiting = Waiting::default();
+        let waiting = PendingWrites::default();
         let proposal = Proposal::new(&Command::default());
         let all: Vec<_> = std::iter::from_fn(|| waiting.enter(&proposal).ok()).collect();
         assert_eq!(all.len() as u64, WAITING_BYTES_MAX / WAITING_BYTES_EACH);

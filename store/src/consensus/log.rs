@@ -13,14 +13,14 @@ use openraft_rt::{AsyncRuntime, Oneshot, OneshotSender as _};
 use tribunal_env::Env;
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
-use super::past::{Milestones, Past, TERMS_TOLD, places};
+use super::log_digest::{LogCheckpoints, LogDigest, TERMS_REPORTED, sampled_indices};
 use super::progress::Progress;
 use super::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, Proposal, Types, Vote, configuration,
 };
 use crate::defect::{Defect, Defects};
 use crate::points;
-use crate::wal::{self, Ballot, Done, Image, Position, Wal, WalError};
+use crate::wal::{self, Ballot, DurableCallback, LogImage, Position, Wal, WalError};
 
 /// Maximum bytes of entries in one replication message, unless a single entry is larger.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -29,18 +29,18 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub struct LogStore<E: Env> {
     env: E,
     wal: Wal<E>,
-    memory: Arc<Mutex<Memory>>,
+    memory: Arc<Mutex<CachedLog>>,
     /// Last durable index of this member, plus one.
     durable: Progress<E>,
-    /// True with the planted defect `other-past-kept`, or one that makes members lose data: committed entries may be
-    /// replaced like others.
-    gives_up_committed: bool,
+    /// True with the planted defect `other-log_digest-kept`, or one that makes members lose data: committed entries may
+    /// be replaced like others.
+    may_truncate_committed: bool,
     /// True if this member compares its committed log with that of others. False with any planted defect, which should
     /// be found from outside.
-    compares_pasts: bool,
+    compares_logs: bool,
 }
 
-struct Memory {
+struct CachedLog {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<Position>,
@@ -49,21 +49,21 @@ struct Memory {
     /// The last entry of the newest snapshot, which may be after the log's end.
     snapshot: Option<Position>,
     /// The first entries of the latest terms, even if they are purged.
-    beginnings: Vec<Position>,
+    term_starts: Vec<Position>,
     /// Entries that the newest snapshot lists.
     inherited: Vec<Position>,
 }
 
 /// Number of terms whose first entries are kept: enough for each snapshot to list its own, although terms have begun
 /// since.
-const TERMS_KEPT: usize = 16 * TERMS_TOLD;
+const TERMS_KEPT: usize = 16 * TERMS_REPORTED;
 
 impl<E: Env> LogStore<E> {
     /// Creates the log storage from an open [`Wal`] and the data recovered from it.
     ///
     /// # Errors
     /// An entry has an unknown payload.
-    pub fn new(env: E, wal: Wal<E>, image: Image) -> Result<Self, WalError> {
+    pub fn new(env: E, wal: Wal<E>, image: LogImage) -> Result<Self, WalError> {
         let mut entries = VecDeque::with_capacity(image.entries.len());
         for entry in image.entries {
             let payload = decode_payload(&entry.payload).ok_or_else(|| WalError::Corrupt {
@@ -74,19 +74,19 @@ impl<E: Env> LogStore<E> {
             let log_id = log_id_of(entry.position);
             entries.push_back((Entry { log_id, payload }, entry.position));
         }
-        let mut memory = Memory {
+        let mut memory = CachedLog {
             vote: image.vote.map(vote_of),
             committed: image.committed.map(|(index, term)| log_id(term, index)),
             purged: image.purged,
             last: image.last,
             entries: VecDeque::new(),
             snapshot: None,
-            beginnings: Vec::new(),
+            term_starts: Vec::new(),
             inherited: Vec::new(),
         };
         let mut before = memory.purged.map(|purged| purged.term);
         for (_, position) in &entries {
-            memory.note_beginning(before, *position);
+            memory.note_term_start(before, *position);
             before = Some(position.term);
         }
         memory.entries = entries;
@@ -96,15 +96,15 @@ impl<E: Env> LogStore<E> {
             wal,
             memory: Arc::new(Mutex::new(memory)),
             durable,
-            gives_up_committed: false,
-            compares_pasts: true,
+            may_truncate_committed: false,
+            compares_logs: true,
         })
     }
 
     /// Plants the defects that act here.
     pub(super) fn plant(mut self, defects: &Defects) -> Self {
-        self.compares_pasts = defects.is_empty();
-        self.gives_up_committed = defects
+        self.compares_logs = defects.is_empty();
+        self.may_truncate_committed = defects
             .iter()
             .any(|defect| defect.hides_losses() || *defect == Defect::OtherPastKept);
         self
@@ -116,63 +116,63 @@ impl<E: Env> LogStore<E> {
     }
 
     /// Summarizes the committed log for other members; empty with a planted defect.
-    pub(super) fn past(&self) -> Past {
+    pub(super) fn log_digest(&self) -> LogDigest {
         let memory = self.lock();
         let last = memory
             .committed()
-            .and_then(|committed| memory.settled(LogIndex(committed.index)));
+            .and_then(|committed| memory.committed_position(LogIndex(committed.index)));
         match last {
-            Some(last) if self.compares_pasts => Past {
-                milestones: memory.milestones(last.index),
+            Some(last) if self.compares_logs => LogDigest {
+                checkpoints: memory.checkpoints(last.index),
                 last: Some(last),
             },
-            _ => Past::default(),
+            _ => LogDigest::default(),
         }
     }
 
     /// Returns true if another member has committed different entries at the same indices.
-    pub(super) fn contradicts(&self, past: &Past) -> bool {
-        let own = self.past();
+    pub(super) fn contradicts(&self, log_digest: &LogDigest) -> bool {
+        let own = self.log_digest();
         let memory = self.lock();
-        own.contradicts(past, |index| Some(memory.settled(index)?.chain))
+        own.contradicts(log_digest, |index| Some(memory.committed_position(index)?.chain))
     }
 
     /// Returns true if the log differs from the leader's up to `before`, although both have the same term there.
-    pub(super) fn has_parted(&self, before: Position) -> bool {
+    pub(super) fn diverges_at(&self, before: Position) -> bool {
         let known = self.lock().known(before.index);
         let is_other = |own: Position| own.term == before.term && own.chain != before.chain;
-        self.compares_pasts && known.is_some_and(is_other)
+        self.compares_logs && known.is_some_and(is_other)
     }
 
-    /// Returns the milestones of the log up to `last`, which tell it from other logs.
-    pub(super) fn milestones(&self, last: LogIndex) -> Milestones {
-        self.lock().milestones(last)
+    /// Returns the checkpoints of the log up to `last`, which tell it from other logs.
+    pub(super) fn checkpoints(&self, last: LogIndex) -> LogCheckpoints {
+        self.lock().checkpoints(last)
     }
 
-    /// Adopts the milestones of a snapshot that ends at `last`, if it has any and there is no newer one: a member may finish
-    /// its own snapshot while it installs one.
-    pub(super) fn inherit(&self, last: LogIndex, milestones: Milestones) {
-        if milestones == Milestones::default() {
+    /// Adopts the checkpoints of a snapshot that ends at `last`, if it has any and there is no newer one: a member may
+    /// finish its own snapshot while it installs one.
+    pub(super) fn inherit(&self, last: LogIndex, checkpoints: LogCheckpoints) {
+        if checkpoints == LogCheckpoints::default() {
             return;
         }
         let mut memory = self.lock();
         if memory.snapshot.is_some_and(|newest| newest.index > last) {
             return;
         }
-        let Milestones {
-            mut beginnings,
+        let LogCheckpoints {
+            mut term_starts,
             entries,
-        } = milestones;
-        beginnings.extend(memory.beginnings.iter().filter(|beginning| beginning.index > last));
-        (memory.beginnings, memory.inherited) = (beginnings, entries);
+        } = checkpoints;
+        term_starts.extend(memory.term_starts.iter().filter(|term_start| term_start.index > last));
+        (memory.term_starts, memory.inherited) = (term_starts, entries);
     }
 
     /// Returns the first of these entries, named by the leader of term `under`, that contradicts a committed one here.
     /// A leader that was replaced since may name any entry, and is ignored.
-    pub(super) fn contradicted(&self, under: Term, entries: impl IntoIterator<Item = LogId>) -> Option<u64> {
+    pub(super) fn first_conflict(&self, under: Term, entries: impl IntoIterator<Item = LogId>) -> Option<u64> {
         let memory = self.lock();
         let committed = memory.committed()?;
-        if self.gives_up_committed || memory.vote.is_some_and(|vote| vote.leader_id.term > under.0) {
+        if self.may_truncate_committed || memory.vote.is_some_and(|vote| vote.leader_id.term > under.0) {
             return None;
         }
         let is_other = |entry: &LogId| {
@@ -181,7 +181,7 @@ impl<E: Env> LogStore<E> {
             entry.index <= committed.index
                 && (term > committed.leader_id.term
                     || memory
-                        .settled(LogIndex(entry.index))
+                        .committed_position(LogIndex(entry.index))
                         .is_some_and(|position| position.term.0 != term))
         };
         entries.into_iter().find(is_other).map(|entry| entry.index)
@@ -196,7 +196,7 @@ impl<E: Env> LogStore<E> {
     }
 
     /// Records evidence of the recovered configurations, after the evidence of the start.
-    pub(super) fn tell_configurations(&self) {
+    pub(super) fn record_configurations(&self) {
         for (entry, position) in &self.lock().entries {
             record_configuration(&self.env, *position, &entry.payload);
         }
@@ -254,8 +254,8 @@ impl<E: Env> LogStore<E> {
         Some(entries.into_iter().map(|entry| entry.payload).collect())
     }
 
-    /// Returns the entry up to which the log must be purged, so that at most `kept_bytes` of the entries that the newest
-    /// snapshot covers remain. Returns `None` if there are no more than that.
+    /// Returns the entry up to which the log must be purged, so that at most `kept_bytes` of the entries that the
+    /// newest snapshot covers remain. Returns `None` if there are no more than that.
     pub(super) fn purge_point(&self, kept_bytes: u64) -> Option<u64> {
         let memory = self.lock();
         let last = memory.snapshot?.index;
@@ -272,14 +272,14 @@ impl<E: Env> LogStore<E> {
         &self.wal
     }
 
-    fn lock(&self) -> MutexGuard<'_, Memory> {
+    fn lock(&self) -> MutexGuard<'_, CachedLog> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request to the log's writer and waits until it is durable.
-    async fn durably<F: Future<Output = ()>>(&self, ask: impl FnOnce(Done) -> F) -> Result<(), io::Error> {
+    async fn durably<F: Future<Output = ()>>(&self, ask: impl FnOnce(DurableCallback) -> F) -> Result<(), io::Error> {
         let (sender, answer) = <E::Runtime as AsyncRuntime>::Oneshot::channel::<Result<(), WalError>>();
-        let done: Done = Box::new(move |result| {
+        let done: DurableCallback = Box::new(move |result| {
             // Nobody waits any more if the node is stopping.
             let _ = sender.send(result);
         });
@@ -291,7 +291,7 @@ impl<E: Env> LogStore<E> {
     }
 }
 
-impl Memory {
+impl CachedLog {
     fn next_index(&self) -> u64 {
         self.last.map_or(0, |last| last.index.0 + 1)
     }
@@ -302,23 +302,23 @@ impl Memory {
     }
 
     /// Notes an entry if it is the first one of its term.
-    fn note_beginning(&mut self, before: Option<Term>, position: Position) {
+    fn note_term_start(&mut self, before: Option<Term>, position: Position) {
         if before == Some(position.term) {
             return;
         }
-        if self.beginnings.len() == TERMS_KEPT {
-            self.beginnings.remove(0);
+        if self.term_starts.len() == TERMS_KEPT {
+            self.term_starts.remove(0);
         }
-        self.beginnings.push(position);
+        self.term_starts.push(position);
     }
 
-    fn milestones(&self, last: LogIndex) -> Milestones {
-        let begun = self.beginnings.partition_point(|beginning| beginning.index <= last);
-        Milestones {
-            beginnings: self.beginnings[begun.saturating_sub(TERMS_TOLD)..begun].to_vec(),
-            entries: places(last)
+    fn checkpoints(&self, last: LogIndex) -> LogCheckpoints {
+        let begun = self.term_starts.partition_point(|term_start| term_start.index <= last);
+        LogCheckpoints {
+            term_starts: self.term_starts[begun.saturating_sub(TERMS_REPORTED)..begun].to_vec(),
+            entries: sampled_indices(last)
                 .into_iter()
-                .filter_map(|place| self.settled(place))
+                .filter_map(|place| self.committed_position(place))
                 .collect(),
         }
     }
@@ -338,7 +338,7 @@ impl Memory {
 
     /// Like `known`, for a committed entry. A snapshot from the leader takes precedence until the log is truncated,
     /// since the log's end may come from a leader that was replaced.
-    fn settled(&self, index: LogIndex) -> Option<Position> {
+    fn committed_position(&self, index: LogIndex) -> Option<Position> {
         let Some(snapshot) = self.snapshot.filter(|snapshot| index <= snapshot.index) else {
             return self.known(index);
         };
@@ -387,6 +387,7 @@ impl Memory {
             .skip(skipped)
             .take(count)
             .take_while(|(entry, _)| {
+                // Tested before the entry is counted, so that one oversized entry is still returned.
                 let fits = bytes < bytes_max;
                 if let Payload::Normal(proposal) = &entry.payload {
                     bytes += proposal.command_bytes();
@@ -436,6 +437,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             voted_for: MemberId(vote.leader_id.voted_for),
             committed: vote.committed,
         };
+        // The vote must be durable before anyone sees it, or a restarted member could vote twice in one term.
         self.durably(|done| self.wal.vote(ballot, done)).await?;
         self.lock().vote = Some(*vote);
         Ok(())
@@ -454,6 +456,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             let (index, term) = (LogIndex(log_id.index), Term(log_id.leader_id.term));
             self.env.record(Evidence::Commit { index, term, chain });
             points::pass(&self.env, points::COMMIT_BEFORE_WRITE);
+            // No sync is needed: if the commit point is lost, the leader sends it again.
             self.wal.committed(index, term).await;
         }
         Ok(())
@@ -480,7 +483,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
                 let chain = wal::chain(before, term, index, &payload);
                 let position = Position { index, term, chain };
                 let before = memory.last.map(|last| last.term);
-                memory.note_beginning(before, position);
+                memory.note_term_start(before, position);
                 memory.last = Some(position);
                 if let Payload::Membership(_) = &entry.payload {
                     configured.push((position, entry.payload.clone()));
@@ -500,6 +503,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             }
             callback.io_completed(result.map_err(io::Error::from));
         });
+        // Returning before the sync lets replication overlap with it. Only the callback counts toward a quorum.
         self.wal.append(written, done).await;
         Ok(())
     }
@@ -521,10 +525,11 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             while memory.entries.back().is_some_and(|(_, position)| !keeps(position)) {
                 memory.entries.pop_back();
             }
-            memory.beginnings.retain(keeps);
+            memory.term_starts.retain(keeps);
             memory.last = after;
             after
         };
+        // Wait for the sync, so that a crash cannot bring the removed entries back behind their replacements.
         self.durably(|done| self.wal.truncate(after, done)).await?;
         self.durable.set(after.map_or(0, |after| after.index.0 + 1));
         Ok(())
@@ -563,8 +568,8 @@ impl<E: Env> Clone for LogStore<E> {
             wal: self.wal.clone(),
             memory: Arc::clone(&self.memory),
             durable: self.durable.clone(),
-            gives_up_committed: self.gives_up_committed,
-            compares_pasts: self.compares_pasts,
+            may_truncate_committed: self.may_truncate_committed,
+            compares_logs: self.compares_logs,
         }
     }
 }

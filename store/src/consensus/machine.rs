@@ -15,18 +15,18 @@ use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision, Term};
 use tribunal_proto::peer::{Command, CommandReply, command_reply};
 
+use super::digests::RecentDigests;
 use super::log::{LogStore, entry_bytes, log_id};
-use super::marks::Marks;
-use super::past::{Milestones, Past};
+use super::log_digest::{LogCheckpoints, LogDigest};
 use super::planted;
 use super::progress::Progress;
 use super::space::LogLimits;
 use super::types::{LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, configuration};
 use crate::defect::{Defect, Defects};
-use crate::kv::{self, Access, AccessMut, Decoder, Frozen, Kv, LARGE_BYTES, Part, Reclaimed};
+use crate::kv::{self, Access, AccessMut, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress};
 use crate::points;
 use crate::service::{ApiError, Code};
-use crate::wal::snapshot::{ContentId, SnapshotStore, Stored};
+use crate::wal::snapshot::{ContentId, SnapshotStore, StoredSnapshot};
 use crate::wal::{self, Chain, Position, WalError};
 
 /// The state machine; clones share it.
@@ -34,7 +34,7 @@ pub struct Machine<E: Env> {
     env: E,
     log: LogStore<E>,
     snapshots: SnapshotStore<E>,
-    state: Arc<RwLock<State>>,
+    state: Arc<RwLock<AppliedState>>,
     /// Last applied index plus one; changes after the state has.
     applied: Progress<E>,
     /// Planted defects; those that concern snapshots act here.
@@ -53,20 +53,20 @@ struct Sizes {
 }
 
 #[derive(Default)]
-struct State {
+struct AppliedState {
     kv: Kv,
     applied: Option<LogId>,
     membership: StoredMembership,
     /// Ids of the members that were removed.
     removed: BTreeSet<u64>,
-    marks: Marks,
+    digests: RecentDigests,
     /// Size of the state in the newest snapshot, plus that of the entries applied since.
     stored_bytes: u64,
 }
 
 /// Metadata of a snapshot; its chunks hold the state.
 #[derive(Serialize, Deserialize)]
-struct About {
+struct SnapshotHeader {
     /// The log's hash chain at the last entry. It comes first, so that a reader can find it that knows no other field.
     chain: Chain,
     meta: SnapshotMeta,
@@ -74,33 +74,33 @@ struct About {
     removed: BTreeSet<u64>,
 }
 
-/// Reads a snapshot's metadata and the milestones of the log that it covers; the milestones are empty if an earlier
+/// Reads a snapshot's metadata and the checkpoints of the log that it covers; the checkpoints are empty if an earlier
 /// version wrote it.
-fn about<E: Env>(stored: &Stored<E>) -> Result<(About, Milestones), io::Error> {
-    let read = postcard::take_from_bytes::<About>(stored.meta());
+fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(SnapshotHeader, LogCheckpoints), io::Error> {
+    let read = postcard::take_from_bytes::<SnapshotHeader>(stored.meta());
     let (about, rest) = read.map_err(|error| invalid("metadata", &error))?;
-    let milestones = match rest {
-        [] => Milestones::default(),
+    let checkpoints = match rest {
+        [] => LogCheckpoints::default(),
         rest => postcard::from_bytes(rest).map_err(|error| invalid("metadata", &error))?,
     };
-    Ok((about, milestones))
+    Ok((about, checkpoints))
 }
 
 /// Encodes a snapshot's metadata.
-pub(super) fn describe(
+pub(super) fn encode_header(
     meta: SnapshotMeta,
     chain: Chain,
     removed: BTreeSet<u64>,
-    milestones: &Milestones,
+    checkpoints: &LogCheckpoints,
 ) -> Result<Vec<u8>, io::Error> {
-    postcard::to_allocvec(&(About { chain, meta, removed }, milestones)).map_err(io::Error::other)
+    postcard::to_allocvec(&(SnapshotHeader { chain, meta, removed }, checkpoints)).map_err(io::Error::other)
 }
 
 /// Returns the committed log that a snapshot describes.
-pub(super) fn past_of<E: Env>(stored: &Stored<E>) -> Result<Past, io::Error> {
-    let (About { chain, meta, .. }, milestones) = about(stored)?;
+pub(super) fn log_digest_of<E: Env>(stored: &StoredSnapshot<E>) -> Result<LogDigest, io::Error> {
+    let (SnapshotHeader { chain, meta, .. }, checkpoints) = read_header(stored)?;
     let last = meta.last_log_id.map(|last| position(last, chain));
-    Ok(Past { milestones, last })
+    Ok(LogDigest { checkpoints, last })
 }
 
 fn invalid(what: &str, error: &dyn std::fmt::Display) -> io::Error {
@@ -150,16 +150,16 @@ impl<E: Env> Machine<E> {
     }
 
     /// Returns the membership of the newest snapshot on disk.
-    pub(super) fn kept_membership(&self) -> Result<Option<Membership>, WalError> {
+    pub(super) fn snapshot_membership(&self) -> Result<Option<Membership>, WalError> {
         let kept = self.snapshots.current().map(as_snapshot).transpose();
         let kept = kept.map_err(|error| WalError::io("read", "the snapshot", &error))?;
         Ok(kept.map(|kept| kept.meta.last_membership.membership().clone()))
     }
 
     /// The last entry of the newest snapshot on disk.
-    pub(super) fn kept_end(&self) -> Result<Option<Position>, io::Error> {
-        let kept = self.snapshots.current().map(|kept| past_of(&kept)).transpose()?;
-        Ok(kept.and_then(|past| past.last))
+    pub(super) fn snapshot_end(&self) -> Result<Option<Position>, io::Error> {
+        let kept = self.snapshots.current().map(|kept| log_digest_of(&kept)).transpose()?;
+        Ok(kept.and_then(|log_digest| log_digest.last))
     }
 
     /// Returns true if a member was removed, according to the entries applied here.
@@ -179,15 +179,15 @@ impl<E: Env> Machine<E> {
     }
 
     /// Runs `read` on the marks of the last entries.
-    pub(super) fn with_marks<R>(&self, read: impl FnOnce(&Marks) -> R) -> R {
-        read(&self.lock().marks)
+    pub(super) fn with_digests<R>(&self, read: impl FnOnce(&RecentDigests) -> R) -> R {
+        read(&self.lock().digests)
     }
 
     /// Frees a bounded number of compacted versions.
-    pub(super) fn reclaim(&self) -> Reclaimed {
+    pub(super) fn reclaim(&self) -> ReclaimProgress {
         let mut state = self.lock_mut();
         if !state.kv.has_garbage() {
-            return Reclaimed::All;
+            return ReclaimProgress::All;
         }
         let reclaimed = state.kv.reclaim();
         self.sizes.used.store(state.kv.used_bytes(), Ordering::Relaxed);
@@ -248,7 +248,7 @@ impl<E: Env> Machine<E> {
             machine: self.clone(),
             // Read here, since the log may be purged while the snapshot is written.
             chain: last.map(|last| last.chain).unwrap_or_default(),
-            milestones: last.map(|last| self.log.milestones(last.index)).unwrap_or_default(),
+            checkpoints: last.map(|last| self.log.checkpoints(last.index)).unwrap_or_default(),
             meta: SnapshotMeta {
                 last_log_id,
                 last_membership: state.membership.clone(),
@@ -268,11 +268,11 @@ impl<E: Env> Machine<E> {
         &self.applied
     }
 
-    fn lock(&self) -> RwLockReadGuard<'_, State> {
+    fn lock(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock_mut(&self) -> RwLockWriteGuard<'_, State> {
+    fn lock_mut(&self) -> RwLockWriteGuard<'_, AppliedState> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -298,7 +298,7 @@ impl<E: Env> AccessMut for &Machine<E> {
 }
 
 impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
-    type SnapshotData = Stored<E>;
+    type SnapshotData = StoredSnapshot<E>;
     type SnapshotBuilder = FrozenState<E>;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -331,8 +331,8 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                     state.membership = StoredMembership::new(Some(log_id), membership);
                 }
                 state.applied = Some(log_id);
-                state.marks.push(log_id.index, &state.kv);
-                let has_garbage = state.kv.reclaim() != Reclaimed::All;
+                state.digests.push(log_id.index, &state.kv);
+                let has_garbage = state.kv.reclaim() != ReclaimProgress::All;
                 let used = state.kv.used_bytes();
                 self.sizes.used.store(used, Ordering::Relaxed);
                 let needs_snapshot = self.limits.needs_snapshot(state.stored_bytes, used);
@@ -347,6 +347,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                 revision,
                 operation,
             });
+            // Published only after the state has changed, because linearizable reads wait for this index.
             self.applied.set(log_id.index + 1);
             points::pass(&self.env, points::APPLY_BEFORE_REPLY);
             match responder {
@@ -358,12 +359,14 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
     }
 
     async fn get_snapshot_builder(&mut self) -> FrozenState<E> {
+        // Reset now rather than when the snapshot is saved, so that entries applied meanwhile are counted.
         self.lock_mut().stored_bytes = self.used_bytes();
         self.freeze()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: Stored<E>) -> Result<(), io::Error> {
-        let (About { chain, removed, .. }, milestones) = about(&stored)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<(), io::Error> {
+        let (SnapshotHeader { chain, removed, .. }, checkpoints) = read_header(&stored)?;
+        // Decode first: a damaged snapshot must not replace the one on disk.
         let kv = self.load(&stored).await?;
         let (content, length) = (stored.id(), stored.length());
         // After a restart it already is the current one.
@@ -378,17 +381,17 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         }
         if let Some(last) = meta.last_log_id {
             let last = position(last, chain);
-            self.log.inherit(last.index, milestones);
+            self.log.inherit(last.index, checkpoints);
             self.log.note_snapshot(last);
             let origin = if is_known {
                 SnapshotOrigin::Loaded
             } else {
                 SnapshotOrigin::Received
             };
-            self.tell(origin, last, (content, kv.revision()), meta);
+            self.record_snapshot(origin, last, (content, kv.revision()), meta);
         }
         self.sizes.snapshot.store(length, Ordering::Relaxed);
-        self.enter(meta, kv, removed).await;
+        self.replace_state(meta, kv, removed).await;
         points::pass(&self.env, points::SNAPSHOT_INSTALL_BEFORE_PURGE);
         Ok(())
     }
@@ -402,9 +405,9 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
 }
 
 /// Wraps a stored snapshot for openraft.
-pub(super) fn as_snapshot<E: Env>(stored: Stored<E>) -> Result<Snapshot<E>, io::Error> {
+pub(super) fn as_snapshot<E: Env>(stored: StoredSnapshot<E>) -> Result<Snapshot<E>, io::Error> {
     Ok(Snapshot {
-        meta: about(&stored)?.0.meta,
+        meta: read_header(&stored)?.0.meta,
         snapshot: stored,
     })
 }
@@ -412,7 +415,7 @@ pub(super) fn as_snapshot<E: Env>(stored: Stored<E>) -> Result<Snapshot<E>, io::
 impl<E: Env> Machine<E> {
     /// Planted defect `apply-twice-after-restart`: returns the entry before the last applied one. A membership change
     /// is not applied twice.
-    fn one_before(&self, state: &State) -> Option<LogId> {
+    fn one_before(&self, state: &AppliedState) -> Option<LogId> {
         let last = state.applied?;
         let before = last.index.checked_sub(1).and_then(|index| self.log.position(index));
         let is_change = state.membership.log_id().as_ref() == Some(&last);
@@ -427,14 +430,14 @@ impl<E: Env> Machine<E> {
     pub(super) async fn install_late(&self, snapshot: &Snapshot<E>) -> Result<(), io::Error> {
         if self.lock().applied > snapshot.meta.last_log_id {
             let kv = self.load(&snapshot.snapshot).await?;
-            self.enter(&snapshot.meta, kv, about(&snapshot.snapshot)?.0.removed)
+            self.replace_state(&snapshot.meta, kv, read_header(&snapshot.snapshot)?.0.removed)
                 .await;
         }
         Ok(())
     }
 
     /// Reads the state from a snapshot.
-    async fn load(&self, stored: &Stored<E>) -> Result<Kv, io::Error> {
+    async fn load(&self, stored: &StoredSnapshot<E>) -> Result<Kv, io::Error> {
         let mut decoder = Decoder::default();
         let mut chunks = stored.chunks();
         loop {
@@ -458,7 +461,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// Replaces the current state with that of a snapshot.
-    async fn enter(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>) {
+    async fn replace_state(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>) {
         let before = {
             let mut state = self.lock_mut();
             state.stored_bytes = kv.used_bytes();
@@ -466,9 +469,9 @@ impl<E: Env> Machine<E> {
             state.applied = meta.last_log_id;
             state.membership = meta.last_membership.clone();
             state.removed = removed;
-            state.marks = Marks::default();
+            state.digests = RecentDigests::default();
             if let Some(last) = meta.last_log_id {
-                state.marks.push(last.index, &kv);
+                state.digests.push(last.index, &kv);
             }
             std::mem::replace(&mut state.kv, kv)
         };
@@ -478,10 +481,11 @@ impl<E: Env> Machine<E> {
         }
     }
 
-    async fn keep(&self, meta: &SnapshotMeta, stored: Stored<E>) -> Result<bool, io::Error> {
+    async fn keep(&self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<bool, io::Error> {
         let (term, index) = meta.last_log_id.map_or((Term(0), LogIndex(0)), |last| {
             (Term(last.leader_id.term), LogIndex(last.index))
         });
+        // The snapshot's name records this batch, so that a start can detect a log that is older than the snapshot.
         let batch = self.log.wal().durable_batch();
         let is_kept = self.snapshots.keep_after(term, index, batch, stored).await?;
         if is_kept && meta.last_log_id.is_some() {
@@ -491,7 +495,13 @@ impl<E: Env> Machine<E> {
     }
 
     /// Records evidence of a snapshot on disk: the hash of its content, and its revision.
-    fn tell(&self, origin: SnapshotOrigin, last: Position, content: (ContentId, Revision), meta: &SnapshotMeta) {
+    fn record_snapshot(
+        &self,
+        origin: SnapshotOrigin,
+        last: Position,
+        content: (ContentId, Revision),
+        meta: &SnapshotMeta,
+    ) {
         let (digest, revision) = content;
         let membership = &meta.last_membership;
         self.env.record(Evidence::Snapshot {
@@ -517,31 +527,31 @@ fn refuse(index: u64, error: &prost::DecodeError) -> CommandReply {
 }
 
 /// Error: a newer snapshot from another member has replaced the state.
-pub(super) struct Replaced;
+pub(super) struct StateReplaced;
 
 /// The state as of one entry, while it is written to disk. It is read chunk by chunk while entries are applied.
 pub struct FrozenState<E: Env> {
     machine: Machine<E>,
     meta: SnapshotMeta,
     chain: Chain,
-    milestones: Milestones,
+    checkpoints: LogCheckpoints,
     removed: BTreeSet<u64>,
     revision: Revision,
-    content: Frozen,
+    content: FrozenKv,
 }
 
 impl<E: Env> FrozenState<E> {
     /// Returns the next chunk, or `None` after the last one. Fails if the state was replaced.
-    fn next_chunk(&mut self) -> Result<Option<Bytes>, Replaced> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, StateReplaced> {
         let part = self.next_part()?;
         Ok(part.map(|part| self.content.seal(part)))
     }
 
     /// Returns the next part, not encoded.
-    pub(super) fn next_part(&mut self) -> Result<Option<Part>, Replaced> {
+    pub(super) fn next_part(&mut self) -> Result<Option<Part>, StateReplaced> {
         let state = self.machine.lock();
         if !self.content.is_of(&state.kv) {
-            return Err(Replaced);
+            return Err(StateReplaced);
         }
         Ok(self.content.next(&state.kv))
     }
@@ -556,13 +566,13 @@ impl<E: Env> FrozenState<E> {
         if let Some(position) = applied.and_then(|last| self.machine.log.position(last.index)) {
             self.meta.last_log_id = applied;
             self.chain = position.chain;
-            self.milestones = self.machine.log.milestones(position.index);
+            self.checkpoints = self.machine.log.checkpoints(position.index);
         }
     }
 }
 
 impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
-    type SnapshotData = Stored<E>;
+    type SnapshotData = StoredSnapshot<E>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<E>, io::Error> {
         points::linger(&self.machine.env, points::SNAPSHOT_BUILD_FROZEN).await;
@@ -571,14 +581,19 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
         }
         let meta = self.meta.clone();
         let chain = self.chain;
-        let about = describe(meta.clone(), chain, std::mem::take(&mut self.removed), &self.milestones)?;
+        let about = encode_header(
+            meta.clone(),
+            chain,
+            std::mem::take(&mut self.removed),
+            &self.checkpoints,
+        )?;
         let snapshots = self.machine.snapshots.clone();
         let mut outgoing = snapshots.begin(&about).await?;
         let stored = loop {
             match self.next_chunk() {
                 Ok(Some(chunk)) => outgoing.add(&chunk).await?,
                 Ok(None) => break outgoing.finish().await?,
-                Err(Replaced) => {
+                Err(StateReplaced) => {
                     snapshots.discard(outgoing.name()).await?;
                     let current = self.machine.get_current_snapshot().await?;
                     return current.ok_or_else(|| io::Error::other("a snapshot took the state's place and is gone"));
@@ -590,13 +605,14 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             && is_kept
         {
             let last = position(last, chain);
-            // The entries that its milestones list may be purged from here on.
+            // The entries that its checkpoints list may be purged from here on.
             self.machine
                 .log
-                .inherit(last.index, std::mem::take(&mut self.milestones));
+                .inherit(last.index, std::mem::take(&mut self.checkpoints));
             self.machine.log.note_snapshot(last);
             let content = (stored.id(), self.revision);
-            self.machine.tell(SnapshotOrigin::Built, last, content, &meta);
+            self.machine
+                .record_snapshot(SnapshotOrigin::Built, last, content, &meta);
             self.machine.sizes.snapshot.store(stored.length(), Ordering::Relaxed);
             if self.machine.purge_point().is_some() {
                 self.machine.signal_space();

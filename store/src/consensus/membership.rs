@@ -34,7 +34,7 @@ use super::capability::CAPABILITY;
 use super::identity::joined_id;
 use super::node::Node;
 use super::types::{Member, Membership, Payload, StoredMembership, Types};
-use super::wire::{self, ForwardedChange, MemberDetails, ProposedChange, Standing};
+use super::wire::{self, ChangeResponse, ForwardedChange, MemberDetails, MemberStatus};
 use crate::service::{ApiError, ChangedMembers, Code, Consensus as _, Context, MemberChange};
 
 /// Maximum number of learners that wait to be promoted on request: etcd's default.
@@ -53,7 +53,7 @@ enum Attempt {
 }
 
 /// The effect of a change on the membership.
-enum Next {
+enum MembershipUpdate {
     /// A new membership, in one entry.
     Append { membership: Membership, added: Option<u64> },
     /// New data about a member; the membership stays the same.
@@ -86,12 +86,12 @@ impl<E: Env> Node<E> {
     }
 
     /// Answers a follower that forwarded a change, which is not forwarded again.
-    pub(super) async fn change_for_peer(&self, forwarded: ForwardedChange) -> ProposedChange {
+    pub(super) async fn change_for_peer(&self, forwarded: ForwardedChange) -> ChangeResponse {
         let deadline = self.now() + Duration::from_millis(forwarded.within_ms);
         match self.change_here(&forwarded.change, deadline).await {
-            Attempt::Changed(changed) => ProposedChange::Changed(changed),
-            Attempt::NotAppended => ProposedChange::NotAppended,
-            Attempt::Failed(error) => ProposedChange::Failed {
+            Attempt::Changed(changed) => ChangeResponse::Changed(changed),
+            Attempt::NotAppended => ChangeResponse::NotAppended,
+            Attempt::Failed(error) => ChangeResponse::Failed {
                 code: error.code as u32,
                 text: error.text,
             },
@@ -112,9 +112,9 @@ impl<E: Env> Node<E> {
             Err(CallError::TimedOut(_)) => return Attempt::Failed(ApiError::timed_out()),
         };
         match answer {
-            Ok(ProposedChange::Changed(changed)) => Attempt::Changed(changed),
-            Ok(ProposedChange::NotAppended) => Attempt::NotAppended,
-            Ok(ProposedChange::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
+            Ok(ChangeResponse::Changed(changed)) => Attempt::Changed(changed),
+            Ok(ChangeResponse::NotAppended) => Attempt::NotAppended,
+            Ok(ChangeResponse::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
             Err(error) => Attempt::Failed(ApiError::new(Code::Unknown, error)),
         }
     }
@@ -135,16 +135,17 @@ impl<E: Env> Node<E> {
                 Err(error) => return Attempt::Failed(error),
             }
         };
+        // Two single-voter changes computed from the same membership could have disjoint quorums.
         let condition = Precondition::LastMembershipLogId {
             last_membership_log_id: before,
         };
         let raft = self.raft().clone();
         let (added, written) = match next {
-            Next::Append { membership, added } => {
+            MembershipUpdate::Append { membership, added } => {
                 let append = raft.append_membership(membership, Payload::Blank, [condition]);
                 (added, E::Runtime::timeout(left, append).await)
             }
-            Next::Describe(id, member) => {
+            MembershipUpdate::Describe(id, member) => {
                 let set = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
                 let change = raft.change_membership_if(set, false, [condition]);
                 (None, E::Runtime::timeout(left, change).await)
@@ -161,7 +162,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the membership that results from a change, if the change is allowed at the moment.
-    fn next(&self, change: &MemberChange, metrics: &RaftMetrics<Types<E>>) -> Result<Next, ApiError> {
+    fn next(&self, change: &MemberChange, metrics: &RaftMetrics<Types<E>>) -> Result<MembershipUpdate, ApiError> {
         let stored = &metrics.membership_config;
         let membership = stored.membership();
         let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -182,6 +183,7 @@ impl<E: Env> Node<E> {
                     // A learner that waits for its vote counts as a voter that has not started.
                     let started = voters.len();
                     let all = started + nodes.iter().filter(|node| pending(*node)).count() + 1;
+                    // As in etcd, growing from one member to two is the exception; otherwise it would be impossible.
                     if started < all / 2 + 1 && (started, all) != (1, 2) {
                         return Err(ApiError::not_enough_started());
                     }
@@ -233,16 +235,16 @@ impl<E: Env> Node<E> {
                 if is_taken(&nodes, Some(*member), peer_urls) {
                     return Err(ApiError::peer_url_exists());
                 }
-                let described = Member {
+                let initial_member = Member {
                     peer_urls: peer_urls.as_slice().into(),
                     ..known.clone()
                 };
-                return Ok(Next::Describe(*member, described));
+                return Ok(MembershipUpdate::Describe(*member, initial_member));
             }
         }
         let membership = Membership::new(vec![voters], nodes);
         let membership = membership.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-        Ok(Next::Append { membership, added })
+        Ok(MembershipUpdate::Append { membership, added })
     }
 
     /// Returns an id that no member has or had.
@@ -369,24 +371,24 @@ impl<E: Env> Node<E> {
                 .transport()
                 .call(other, wire::STANDING, question, election)
                 .await;
-            let standing = answer.map(|bytes| wire::decode::<Standing>(wire::STANDING, &bytes));
-            if let Ok(Ok(Standing::Removed)) = standing {
+            let standing = answer.map(|bytes| wire::decode::<MemberStatus>(wire::STANDING, &bytes));
+            if let Ok(Ok(MemberStatus::Removed)) = standing {
                 return;
             }
         }
     }
 
     /// Returns whether a member was removed, according to the entries committed here.
-    pub(super) fn standing(&self, member: u64) -> Standing {
+    pub(super) fn member_status(&self, member: u64) -> MemberStatus {
         if self.inner.machine.is_removed(member) {
-            Standing::Removed
+            MemberStatus::Removed
         } else {
-            Standing::NotRemoved
+            MemberStatus::NotRemoved
         }
     }
 
     /// Transfers leadership to another voter and waits until this member follows it.
-    pub(super) async fn hand_over(&self, context: Context, to: MemberId) -> Result<(), ApiError> {
+    pub(super) async fn transfer_leadership(&self, context: Context, to: MemberId) -> Result<(), ApiError> {
         let deadline = self.deadline(context);
         if self.leader() == Some(to) {
             return Ok(());
@@ -407,7 +409,7 @@ impl<E: Env> Node<E> {
     /// Transfers leadership before this member ends, if it leads and another voter can take over. The others then need
     /// no election timeout to notice that the leader is gone.
     pub async fn leave(&self) {
-        let heir = {
+        let successor = {
             let metrics = self.raft().metrics();
             let metrics = metrics.borrow_watched();
             if metrics.state != ServerState::Leader {
@@ -419,13 +421,13 @@ impl<E: Env> Node<E> {
                 .filter(|id| *id != self.inner.own.0);
             others.max_by_key(|id| matched(&metrics, *id))
         };
-        if let Some(heir) = heir {
+        if let Some(successor) = successor {
             let context = Context {
                 deadline: Some(self.now() + self.inner.settings.election),
                 ..Context::default()
             };
             // If this fails, the others elect a leader once they miss this one.
-            let _ = self.hand_over(context, MemberId(heir)).await;
+            let _ = self.transfer_leadership(context, MemberId(successor)).await;
         }
     }
 

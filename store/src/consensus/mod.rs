@@ -11,7 +11,7 @@
 //!   before it has committed an entry of its own term.
 //! - A leader that restarts stands for election like any other member (`enable_leader_restore` is off: openraft's
 //!   default resumes leadership with a state machine that is behind).
-//! - No answer is sent before the evidence for it is handed to the operating system ([`tribunal_env::Env::settle`]).
+//! - No response is sent before the evidence for it is handed to the operating system ([`tribunal_env::Env::settle`]).
 //!
 //! The state machine is in memory. A restart loads the last snapshot and replays the log up to the last commit point
 //! that was written; the leader reports how much more is committed.
@@ -22,29 +22,29 @@
 
 mod admission;
 mod agreement;
-mod alone;
 mod capability;
+mod digests;
 mod events;
 mod export;
+mod force_new;
 mod handler;
 mod identity;
 mod lease;
 mod limits;
 mod log;
+mod log_digest;
 mod machine;
-mod marks;
+mod manual_timers;
 mod membership;
 mod network;
 mod node;
 mod opening;
-mod past;
 mod planted;
 mod progress;
 mod quota;
 mod read;
 mod restore;
 mod space;
-mod steer;
 mod types;
 pub mod wire;
 mod write;

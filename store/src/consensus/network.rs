@@ -20,30 +20,30 @@ use tribunal_env::{CallError, Clock as _, Env, Method, Transport};
 use tribunal_history::{Evidence, MemberId, Term};
 
 use super::log::LogStore;
-use super::past::{Apart, Past};
-use super::read::Reads;
+use super::log_digest::{DivergedPeers, LogDigest};
+use super::read::PendingReads;
 use super::types::{Member, Snapshot, Types, Vote};
-use super::wire::{self, Install, Installed, Piece};
-use crate::wal::snapshot::Stored;
+use super::wire::{self, InstallRequest, InstallResponse, SnapshotChunk};
+use crate::wal::snapshot::StoredSnapshot;
 
-/// Makes a [`Link`] to each member.
+/// Makes a [`PeerLink`] to each member.
 pub(super) struct Network<E: Env> {
     pub env: E,
     pub own: MemberId,
-    pub reads: Arc<Reads>,
+    pub reads: Arc<PendingReads>,
     pub log: LogStore<E>,
-    pub apart: Apart,
+    pub diverged: DivergedPeers,
     pub heartbeat: Duration,
 }
 
 impl<E: Env> Network<E> {
-    fn link(&self, target: u64, within_min: Duration) -> Link<E> {
-        Link {
+    fn link(&self, target: u64, within_min: Duration) -> PeerLink<E> {
+        PeerLink {
             env: self.env.clone(),
             own: self.own,
             reads: Arc::clone(&self.reads),
             log: self.log.clone(),
-            apart: self.apart.clone(),
+            diverged: self.diverged.clone(),
             target: MemberId(target),
             within_min,
             pause: self.heartbeat,
@@ -52,35 +52,35 @@ impl<E: Env> Network<E> {
 }
 
 impl<E: Env> RaftNetworkFactory<Types<E>> for Network<E> {
-    type Network = Link<E>;
+    type Network = PeerLink<E>;
 
-    async fn new_client(&mut self, target: u64, node: &Member) -> Link<E> {
+    async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink<E> {
         self.env.transport().learn(MemberId(target), &node.peer_urls);
         // A follower answers an append after its sync, which may take longer than a heartbeat on a busy disk. Giving up
         // earlier would send the same entries again and again.
         self.link(target, self.heartbeat * 4)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, _node: &Member) -> Link<E> {
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &Member) -> PeerLink<E> {
         self.link(target, Duration::ZERO)
     }
 }
 
 /// The connection to one member.
-pub(super) struct Link<E: Env> {
+pub(super) struct PeerLink<E: Env> {
     env: E,
     own: MemberId,
-    reads: Arc<Reads>,
+    reads: Arc<PendingReads>,
     log: LogStore<E>,
     /// Members with a contradictory log: their votes do not count.
-    apart: Apart,
+    diverged: DivergedPeers,
     target: MemberId,
     within_min: Duration,
     /// Pause between attempts while the member cannot be reached.
     pause: Duration,
 }
 
-impl<E: Env> Link<E> {
+impl<E: Env> PeerLink<E> {
     /// Records that the member has answered, under this leader, a message sent at `sent`; only if a read may wait for
     /// that.
     fn confirmed(&self, term: Term, sent: Duration) {
@@ -93,7 +93,7 @@ impl<E: Env> Link<E> {
         }
     }
 
-    /// Sends a request and decodes the answer.
+    /// Sends a request and decodes the response.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         method: Method,
@@ -105,7 +105,7 @@ impl<E: Env> Link<E> {
         wire::decode(method, &bytes).map_err(|what| unreachable(&what))
     }
 
-    /// Sends a request. A remote failure counts as no answer, since the request may have been executed in part.
+    /// Sends a request. A remote failure counts as no response, since the request may have been executed in part.
     async fn ask<Q: Serialize>(
         &self,
         method: Method,
@@ -132,7 +132,7 @@ fn unreachable<E: Env>(why: &str) -> RPCError<Types<E>> {
 }
 
 /// The reason why a member's vote does not count.
-const APART: &str = "other entries are committed there than here";
+const DIVERGED: &str = "other entries are committed there than here";
 
 /// Bytes in a piece of a snapshot: sent well within a heartbeat, and cheap to send again.
 const PIECE_BYTES: usize = 256 << 10;
@@ -143,19 +143,19 @@ const INSTALL_BYTES_PER_SECOND: u64 = 10 << 20;
 /// Heartbeats that the receiver is given on top of that, for several slow syncs.
 const INSTALL_HEARTBEATS: u32 = 40;
 
-/// Returns how long to wait for the answer to an install request for a snapshot of `length` bytes. Nothing else is sent
-/// to that member meanwhile, so a lost answer must not cost openraft's whole timeout; asking again is harmless.
+/// Returns how long to wait for the response to an install request for a snapshot of `length` bytes. Nothing else is
+/// sent to that member meanwhile, so a lost answer must not cost openraft's whole timeout; asking again is harmless.
 fn install_within(heartbeat: Duration, length: u64) -> Duration {
     heartbeat * INSTALL_HEARTBEATS + Duration::from_millis(length.saturating_mul(1000) / INSTALL_BYTES_PER_SECOND)
 }
 
-impl<E: Env> Link<E> {
+impl<E: Env> PeerLink<E> {
     /// Sends a snapshot piece by piece and asks the receiver to install it. The receiver says where the next piece
     /// begins, so an interrupted transfer resumes where it stopped.
     async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: &Stored<E>,
+        snapshot: &StoredSnapshot<E>,
         within: Duration,
     ) -> Result<SnapshotResponse<Types<E>>, StreamingError<Types<E>>> {
         let content = snapshot.id();
@@ -168,22 +168,22 @@ impl<E: Env> Link<E> {
             // A node that cannot read its own disk stops.
             let bytes =
                 bytes.map_err(|error| StorageError::read_snapshot(None, BoxedErrorSource::from_error(&error)))?;
-            let piece = Piece { content, offset, bytes };
+            let piece = SnapshotChunk { content, offset, bytes };
             // The receiver answers once the piece is written, before it is synced.
             let within = self.within_min.max(self.pause * 4);
-            let came: u64 = self
+            let received: u64 = self
                 .call(wire::PIECE, RPCTypes::InstallSnapshot, &piece, within)
                 .await?;
-            if came <= offset {
+            if received <= offset {
                 lost += 1;
             }
-            if lost > 3 || came > snapshot.length() {
-                let why = format!("it wants the snapshot from byte {came} on, after byte {offset}");
+            if lost > 3 || received > snapshot.length() {
+                let why = format!("it wants the snapshot from byte {received} on, after byte {offset}");
                 return Err(Unreachable::from_string(why).into());
             }
-            offset = came;
+            offset = received;
         }
-        let install = Install {
+        let install = InstallRequest {
             vote,
             content,
             length: snapshot.length(),
@@ -193,14 +193,14 @@ impl<E: Env> Link<E> {
             .call(wire::INSTALL, RPCTypes::InstallSnapshot, &install, within)
             .await?;
         match answer {
-            Installed::Answered(answer) => Ok(answer),
-            Installed::Missing => Err(Unreachable::from_string("it lost pieces of the snapshot").into()),
+            InstallResponse::Answered(answer) => Ok(answer),
+            InstallResponse::Missing => Err(Unreachable::from_string("it lost pieces of the snapshot").into()),
         }
     }
 }
 
-impl<E: Env> RaftNetworkV2<Types<E>> for Link<E> {
-    type SnapshotData = Stored<E>;
+impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
+    type SnapshotData = StoredSnapshot<E>;
 
     async fn append_entries(
         &mut self,
@@ -225,8 +225,8 @@ impl<E: Env> RaftNetworkV2<Types<E>> for Link<E> {
         request: VoteRequest<Types<E>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<E>>, RPCError<Types<E>>> {
-        if self.apart.contains(self.target.0) {
-            return Err(unreachable(APART));
+        if self.diverged.contains(self.target.0) {
+            return Err(unreachable(DIVERGED));
         }
         self.call(wire::VOTE, RPCTypes::Vote, &request, option.soft_ttl()).await
     }
@@ -239,9 +239,10 @@ impl<E: Env> RaftNetworkV2<Types<E>> for Link<E> {
         let bytes = self
             .ask(wire::PRE_VOTE, RPCTypes::Vote, &request, option.soft_ttl())
             .await?;
-        let (answer, past): (_, Past) = wire::decode_both(wire::PRE_VOTE, &bytes).map_err(|what| unreachable(&what))?;
-        if self.apart.note(self.target.0, self.log.contradicts(&past)) {
-            return Err(unreachable(APART));
+        let (answer, log_digest): (_, LogDigest) =
+            wire::decode_both(wire::PRE_VOTE, &bytes).map_err(|what| unreachable(&what))?;
+        if self.diverged.note(self.target.0, self.log.contradicts(&log_digest)) {
+            return Err(unreachable(DIVERGED));
         }
         Ok(answer)
     }
@@ -257,7 +258,8 @@ impl<E: Env> RaftNetworkV2<Types<E>> for Link<E> {
         let send = self.send_snapshot(vote, &snapshot.snapshot, option.hard_ttl());
         match E::Runtime::select2(send, cancel).await {
             Select2::First(answer) => {
-                // As with a heartbeat, openraft takes the answer to confirm the leader as of the start of the transfer.
+                // As with a heartbeat, openraft takes the response to confirm the leader as of the start of the
+                // transfer.
                 if answer.as_ref().is_ok_and(|answer| answer.vote <= vote) {
                     self.confirmed(Term(vote.leader_id.term), sent);
                 }

@@ -15,31 +15,31 @@ use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
-use super::admission::{Gate, ask_all, began_anew, lacks};
-use super::alone::go_on_alone;
+use super::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry, refounded_message};
 use super::capability;
+use super::force_new::force_new_cluster;
 use super::identity::{Identity, Peer, member_id};
-use super::lease::{Deadlines, Question};
-use super::limits::Waiting;
+use super::lease::{LeaseDeadlines, LeaseQuery};
+use super::limits::PendingWrites;
 use super::log::LogStore;
+use super::log_digest::DivergedPeers;
 use super::machine::Machine;
 use super::network::Network;
-use super::opening::Opened;
-use super::past::Apart;
+use super::opening::OpenedStorage;
 use super::quota::SpaceAlarm;
-use super::read::Reads;
+use super::read::PendingReads;
 use super::space::LogLimits;
 use super::types::{Member, Types};
-use super::wire::{Introduction, MemberDetails, Welcome};
+use super::wire::{HandshakeRequest, JoinResponse, MemberDetails};
 use crate::bolt::Pages;
 use crate::defect::{Defect, Defects};
-use crate::folder::{Folder, OpenError, Unfit};
+use crate::folder::{DirectoryFault, Folder, OpenError};
 use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
 use crate::service::{
     ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus,
 };
-use crate::wal::snapshot::{ContentId, Incoming};
+use crate::wal::snapshot::{ContentId, SnapshotReceiver};
 use crate::wal::{self, SnapshotStore, WalError};
 
 /// Default number of entries that stay in the log after a snapshot, so that a member that is a little behind needs no
@@ -82,7 +82,7 @@ pub struct NodeSettings {
     pub quota_bytes: u64,
     /// Settings of the log.
     pub wal: wal::Settings,
-    /// True if the member goes on alone from its folder: the others are lost for good.
+    /// True if the member goes on alone from its folder: the others are permanently lost.
     pub forces_new_cluster: bool,
     /// Planted defects.
     pub defects: Defects,
@@ -102,7 +102,7 @@ pub enum StartError {
     /// The disk cannot be read or written.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// The folder is damaged, incomplete, or another member's.
+    /// The directory is damaged, incomplete, or another member's.
     #[error("{why}. {remedy}")]
     Folder {
         /// The problem.
@@ -110,7 +110,7 @@ pub enum StartError {
         /// Advice on how to recover.
         remedy: String,
     },
-    /// A new cluster was to be forced from an empty folder.
+    /// A new cluster was to be forced from an empty directory.
     #[error(
         "`--force-new-cluster` goes on from what the data folder holds, and it holds nothing: name the folder of the member that \
          has most of the data, or leave the flag out"
@@ -126,33 +126,33 @@ pub enum StartError {
 
 /// A running member; clones are handles to it.
 pub struct Node<E: Env> {
-    pub(super) inner: Arc<Inner<E>>,
+    pub(super) inner: Arc<NodeState<E>>,
 }
 
-pub(super) struct Inner<E: Env> {
+pub(super) struct NodeState<E: Env> {
     pub(super) env: E,
     pub(super) own: MemberId,
     cluster: u64,
     pub(super) raft: Raft<Types<E>, Machine<E>>,
     pub(super) log: LogStore<E>,
     pub(super) machine: Machine<E>,
-    pub(super) reads: Arc<Reads>,
-    pub(super) waiting: Waiting,
+    pub(super) reads: Arc<PendingReads>,
+    pub(super) waiting: PendingWrites,
     pub(super) settings: Arc<NodeSettings>,
     /// The info that other members sent about themselves, and their capability levels.
     known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
-    incoming: Mutex<Option<(ContentId, Incoming<E>)>>,
-    /// `None` with a planted defect: the member does not check its folder.
+    incoming: Mutex<Option<(ContentId, SnapshotReceiver<E>)>>,
+    /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Folder<E>>,
-    pub(super) gate: Gate<E>,
+    pub(super) gate: AdmissionGate<E>,
     /// Members whose committed log contradicts this one's.
-    pub(super) apart: Apart,
+    pub(super) diverged: DivergedPeers,
     /// Members whose state is known to differ from the others'.
     pub(super) corrupt: Mutex<BTreeSet<u64>>,
-    pub(super) deadlines: Deadlines,
+    pub(super) deadlines: LeaseDeadlines,
     pub(super) space_alarm: SpaceAlarm,
     pub(super) metrics: Metrics,
     /// Evidence of the start, recorded once the member takes part.
@@ -180,15 +180,17 @@ impl<E: Env> Node<E> {
         let config = Arc::new(raft_config(&settings)?);
 
         let settings = Arc::new(settings);
-        let unfit = |error: OpenError| settings.unfit(own, error);
+        let start_error = |error: OpenError| settings.start_error(own, error);
         if let Some((_, owner)) = settings
             .founders()
             .find(|(id, peer)| *id == own && peer.name != settings.name)
         {
-            return Err(unfit(Unfit::foreign(&owner.name, &settings.name).into()));
+            return Err(start_error(DirectoryFault::foreign(&owner.name, &settings.name).into()));
         }
-        let opened = Opened::open(&env, &settings, identity).await.map_err(unfit)?;
-        let Opened {
+        let opened = OpenedStorage::open(&env, &settings, identity)
+            .await
+            .map_err(start_error)?;
+        let OpenedStorage {
             mut folder,
             wal,
             snapshots,
@@ -198,7 +200,7 @@ impl<E: Env> Node<E> {
         } = opened;
         let found = image.state();
         let mut log = LogStore::new(env.clone(), wal, image)
-            .map_err(|error| unfit(error.into()))?
+            .map_err(|error| start_error(error.into()))?
             .plant(&settings.defects);
         let machine = Machine::new(env.clone(), log.clone(), snapshots)
             .limit(LogLimits::new(settings.wal.segment_bytes))
@@ -207,12 +209,12 @@ impl<E: Env> Node<E> {
             if is_new {
                 return Err(StartError::NothingToForce);
             }
-            let described = described(&settings.peers[index]);
-            let alone = go_on_alone(&mut log, &machine, own, described).await;
+            let initial_member = initial_member(&settings.peers[index]);
+            let alone = force_new_cluster(&mut log, &machine, own, initial_member).await;
             alone.map_err(|error| WalError::io("write", "the new membership", &error))?;
         }
         settings.introduce_founders(&env);
-        let members = log.membership().or(machine.kept_membership()?);
+        let members = log.membership().or(machine.snapshot_membership()?);
         let mut others = Vec::new();
         for (id, member) in members
             .iter()
@@ -225,22 +227,24 @@ impl<E: Env> Node<E> {
         if let Some(folder) = &mut folder {
             let note = log.wal().start_note();
             let settled = folder.settle(&settings.name, is_new, &others, note).await;
-            settled.map_err(unfit)?;
+            settled.map_err(start_error)?;
         }
         if let Some(folder) = folder.as_ref().filter(|_| !is_new && settings.watches_log()) {
-            let introduction = Introduction {
+            let introduction = HandshakeRequest {
                 member: own.0,
                 instance: folder.instance(),
                 has_begun: true,
             };
-            let answers = ask_all(&env, &others, introduction, settings.election / 4).await;
-            if let Some(why) = lacks(found.vote.map(|vote| vote.term).unwrap_or_default(), next, &answers) {
+            let answers = handshake_with_all(&env, &others, introduction, settings.election / 4).await;
+            if let Some(why) =
+                missing_acknowledged_entry(found.vote.map(|vote| vote.term).unwrap_or_default(), next, &answers)
+            {
                 let remedy = settings.remedy(Some(own));
                 return Err(StartError::Folder { why, remedy });
             }
             for other in answers.into_iter().filter_map(|(_, answer)| Some(answer.ok()?.own)) {
                 if other.has_begun && folder.is_replaced(other.member, other.instance).await {
-                    let (why, remedy) = (began_anew(other.member), settings.parted(own));
+                    let (why, remedy) = (refounded_message(other.member), settings.divergence_remedy(own));
                     return Err(StartError::Folder { why, remedy });
                 }
             }
@@ -254,15 +258,15 @@ impl<E: Env> Node<E> {
         };
         if !is_new {
             env.record(boot.clone());
-            log.tell_configurations();
+            log.record_configurations();
         }
-        let (reads, apart) = (Arc::new(Reads::default()), Apart::default());
+        let (reads, diverged) = (Arc::new(PendingReads::default()), DivergedPeers::default());
         let network = Network {
             env: env.clone(),
             own,
             reads: Arc::clone(&reads),
             log: log.clone(),
-            apart: apart.clone(),
+            diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
         };
         let raft = Raft::new(own.0, config, network, log.clone(), machine.clone())
@@ -274,7 +278,7 @@ impl<E: Env> Node<E> {
         let begins_alone =
             folder.as_ref().is_none_or(Folder::had_begun) || settings.joining.is_none() && settings.peers.len() == 1;
         let node = Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(NodeState {
                 cluster: identity.cluster,
                 env,
                 own,
@@ -282,16 +286,16 @@ impl<E: Env> Node<E> {
                 log,
                 machine,
                 reads,
-                waiting: Waiting::default(),
+                waiting: PendingWrites::default(),
                 settings,
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
                 incoming: Mutex::default(),
                 folder,
-                gate: Gate::new(),
-                apart,
+                gate: AdmissionGate::new(),
+                diverged,
                 corrupt: Mutex::default(),
-                deadlines: Deadlines::default(),
+                deadlines: LeaseDeadlines::default(),
                 space_alarm: SpaceAlarm::default(),
                 metrics: Metrics::default(),
                 boot,
@@ -309,7 +313,7 @@ impl<E: Env> Node<E> {
         drop(E::Runtime::spawn(node.clone().compare_members()));
         let keeper = node.clone();
         drop(E::Runtime::spawn(async move {
-            join(keeper.clone().end_leases(), keeper.free_space()).await;
+            join(keeper.clone().expire_leases(), keeper.free_space()).await;
         }));
         Ok(node)
     }
@@ -322,7 +326,7 @@ impl<E: Env> Node<E> {
         self.inner.env.record(self.inner.boot.clone());
         drop(E::Runtime::spawn(self.clone().record_roles()));
         if self.inner.settings.joining.is_none() {
-            let founded = found(&self.inner.raft, &self.inner.settings).await;
+            let founded = initialize_cluster(&self.inner.raft, &self.inner.settings).await;
             founded.map_err(|error| error.to_string())?;
         }
         self.inner.gate.open();
@@ -336,13 +340,13 @@ impl<E: Env> Node<E> {
 
     /// Waits until the member cannot go on, and returns the reason.
     pub async fn failed(&self) -> String {
-        match E::Runtime::select3(self.broken(), self.removed(), self.refused()).await {
+        match E::Runtime::select3(self.fatal_error(), self.removed(), self.refused()).await {
             openraft_rt::Select3::First(why) | openraft_rt::Select3::Third(why) => why,
             openraft_rt::Select3::Second(()) => REMOVED.to_owned(),
         }
     }
 
-    async fn broken(&self) -> String {
+    async fn fatal_error(&self) -> String {
         let wal = self.inner.log.wal().clone();
         let mut metrics = self.inner.raft.server_metrics();
         let stopped = async move { while metrics.changed().await.is_ok() {} };
@@ -351,15 +355,15 @@ impl<E: Env> Node<E> {
             (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.to_string(),
             (openraft_rt::Select2::Second(()), None) => {
                 match &self.inner.raft.metrics().borrow_watched().running_state {
-                    Ok(()) => self.ended("consensus stopped unexpectedly; see the log for a panic"),
-                    Err(error) => self.ended(&format!("consensus has stopped: {error}")),
+                    Ok(()) => self.with_restart_advice("consensus stopped unexpectedly; see the log for a panic"),
+                    Err(error) => self.with_restart_advice(&format!("consensus has stopped: {error}")),
                 }
             }
         }
     }
 
     /// Returns the message for a stop after which only a restart can tell whether the data are to blame.
-    fn ended(&self, why: &str) -> String {
+    fn with_restart_advice(&self, why: &str) -> String {
         let remedy = self.inner.settings.remedy(Some(self.inner.own));
         format!("{why}. Restart the node. If it stops again, its data is damaged. {remedy}")
     }
@@ -389,7 +393,7 @@ impl<E: Env> Node<E> {
         self.inner.machine.snapshots()
     }
 
-    pub(super) fn incoming(&self) -> &Mutex<Option<(ContentId, Incoming<E>)>> {
+    pub(super) fn incoming(&self) -> &Mutex<Option<(ContentId, SnapshotReceiver<E>)>> {
         &self.inner.incoming
     }
 
@@ -474,7 +478,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Answers a request for the member with these peer URLs.
-    pub(super) fn welcome(&self, mut peer_urls: Vec<String>) -> Welcome {
+    pub(super) fn join_response(&self, mut peer_urls: Vec<String>) -> JoinResponse {
         peer_urls.sort();
         let is_it = |member: &MemberInfo| {
             let mut urls = member.peer_urls.to_vec();
@@ -482,7 +486,7 @@ impl<E: Env> Node<E> {
             urls == peer_urls
         };
         let member = self.members().into_iter().find(is_it);
-        Welcome {
+        JoinResponse {
             cluster: self.inner.cluster,
             member: member.map(|member| member.id.0),
         }
@@ -540,11 +544,11 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn renew_lease(&self, context: Context, id: i64) -> impl Future<Output = Result<Option<i64>, ApiError>> + Send {
-        self.ask_of_lease(context, Question::Renew(id))
+        self.query_lease(context, LeaseQuery::Renew(id))
     }
 
     fn lease_time_left(&self, context: Context, id: i64) -> impl Future<Output = Result<Option<i64>, ApiError>> + Send {
-        self.ask_of_lease(context, Question::TimeLeft(id))
+        self.query_lease(context, LeaseQuery::TimeLeft(id))
     }
 
     async fn revised(&self, after: Revision) {
@@ -589,7 +593,7 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn move_leader(&self, context: Context, to: MemberId) -> impl Future<Output = Result<(), ApiError>> + Send {
-        self.hand_over(context, to)
+        self.transfer_leadership(context, to)
     }
 
     fn defragment(&self, context: Context) -> impl Future<Output = Result<(), ApiError>> + Send {
@@ -698,7 +702,7 @@ impl<E: Env> Consensus for Node<E> {
 }
 
 impl<E: Env> Node<E> {
-    /// Waits until evidence is written. If that fails, the answer that rests on it is withheld.
+    /// Waits until evidence is written. If that fails, the response that rests on it is withheld.
     pub(super) async fn settle(&self) -> Result<(), ApiError> {
         self.inner.env.settle().await.map_err(|_| ApiError::stopped())
     }
@@ -727,21 +731,26 @@ fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_count),
         max_in_snapshot_log_to_keep: settings.entries_kept,
         purge_batch_size: settings.snapshot_count.clamp(1, 1_024),
+        // A member that returns from a partition must not depose a healthy leader.
         enable_pre_vote: Some(true),
         // By default openraft resumes leadership after a restart with a state machine that is behind, and then answers
         // linearizable reads from it.
         enable_leader_restore: Some(settings.defects.contains(&Defect::LeaderRestore)),
+        // A follower whose log has shrunk has lost acknowledged entries, and must not be repaired silently.
         allow_log_reversion: Some(false),
         ..Config::default()
     }
     .validate()
 }
 
-async fn found<E: Env>(raft: &Raft<Types<E>, Machine<E>>, settings: &NodeSettings) -> Result<(), StartError> {
+async fn initialize_cluster<E: Env>(
+    raft: &Raft<Types<E>, Machine<E>>,
+    settings: &NodeSettings,
+) -> Result<(), StartError> {
     let members: BTreeMap<u64, Member> = settings
         .peers
         .iter()
-        .map(|peer| (member_id(peer, &settings.token).0, described(peer)))
+        .map(|peer| (member_id(peer, &settings.token).0, initial_member(peer)))
         .collect();
     match raft.initialize(members).await {
         // A vote or an entry of another member came first, which is just as good.
@@ -753,7 +762,7 @@ async fn found<E: Env>(raft: &Raft<Types<E>, Machine<E>>, settings: &NodeSetting
 }
 
 /// Describes a member of the initial cluster for the log.
-pub(super) fn described(peer: &Peer) -> Member {
+pub(super) fn initial_member(peer: &Peer) -> Member {
     Member {
         name: peer.name.as_str().into(),
         peer_urls: peer.peer_urls.as_slice().into(),

@@ -1,4 +1,5 @@
-//! Opening of a member's folder at its start: the parts are checked against each other, and errors say how to recover.
+//! Opening of a member's directory at its start: the parts are checked against each other, and errors say how to
+//! recover.
 
 use tribunal_env::{Env, Transport as _};
 use tribunal_history::{LogIndex, MemberId, Term};
@@ -7,23 +8,23 @@ use super::identity::{Identity, Peer, member_id};
 use super::machine::as_snapshot;
 use super::node::{NodeSettings, StartError};
 use crate::defect::Defect;
-use crate::folder::{Folder, OpenError, Unfit, manifest};
-use crate::wal::{self, Image, SnapshotStore, Wal, WalError, snapshot};
+use crate::folder::{DirectoryFault, Folder, OpenError, manifest};
+use crate::wal::{self, LogImage, SnapshotStore, Wal, WalError, snapshot};
 
-/// The recovered contents of a member's folder.
-pub(super) struct Opened<E: Env> {
+/// The recovered contents of a member's directory.
+pub(super) struct OpenedStorage<E: Env> {
     pub(super) folder: Option<Folder<E>>,
     pub(super) wal: Wal<E>,
     pub(super) snapshots: SnapshotStore<E>,
-    pub(super) image: Image,
-    /// True if nothing was promised from this folder.
+    pub(super) image: LogImage,
+    /// True if nothing was promised from this directory.
     pub(super) is_new: bool,
     /// Index after the last entry in the log or the snapshot.
     pub(super) next: u64,
 }
 
-impl<E: Env> Opened<E> {
-    /// Opens everything in the folder and checks that nothing is missing.
+impl<E: Env> OpenedStorage<E> {
+    /// Opens everything in the directory and checks that nothing is missing.
     pub(super) async fn open(env: &E, settings: &NodeSettings, identity: Identity) -> Result<Self, OpenError> {
         let wal_settings = wal::Settings {
             defects: settings.defects.clone(),
@@ -121,7 +122,7 @@ impl NodeSettings {
         !self.defects.iter().any(|defect| defect.hides_losses())
     }
 
-    /// Returns advice for a member whose data are unusable. `own` is `None` if the folder's identity is lost.
+    /// Returns advice for a member whose data are unusable. `own` is `None` if the directory's identity is lost.
     pub(super) fn remedy(&self, own: Option<MemberId>) -> String {
         let replace = self.replacement(own);
         if self.peers.len() < 2 {
@@ -152,7 +153,7 @@ impl NodeSettings {
     }
 
     /// Returns advice for a member whose committed log differs from that of the others.
-    pub(super) fn parted(&self, own: MemberId) -> String {
+    pub(super) fn divergence_remedy(&self, own: MemberId) -> String {
         format!(
             "What only this member has is still in its folder: keep a copy. {}. To go on from its data instead, stop the \
              others and start this one with `--force-new-cluster`",
@@ -160,13 +161,13 @@ impl NodeSettings {
         )
     }
 
-    pub(super) fn unfit(&self, own: MemberId, error: OpenError) -> StartError {
+    pub(super) fn start_error(&self, own: MemberId, error: OpenError) -> StartError {
         let remedy = match &error {
             OpenError::File(WalError::Io { .. } | WalError::Version { .. } | WalError::Stopped(_)) => None,
-            OpenError::Unfit(Unfit::Foreign { .. }) => {
+            OpenError::Unfit(DirectoryFault::Foreign { .. }) => {
                 Some("Start it with the folder of its own (`--data-dir`)".to_owned())
             }
-            OpenError::Unfit(Unfit::Missing { path }) if *path == manifest::PATH => Some(self.remedy(None)),
+            OpenError::Unfit(DirectoryFault::Missing { path }) if *path == manifest::PATH => Some(self.remedy(None)),
             OpenError::File(WalError::Corrupt { path, .. }) if path == manifest::PATH => Some(self.remedy(None)),
             _ => Some(self.remedy(Some(own))),
         };

@@ -13,40 +13,40 @@ use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
 use super::log::log_id;
 use super::node::Node;
-use super::wire::{self, ReadIndexed};
+use super::wire::{self, ReadIndexResponse};
 use crate::defect::Defect;
 use crate::points;
 use crate::service::{ApiError, Barrier, Context};
 
 /// The linearizable reads of one incarnation of a node.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct PendingReads {
     begun: AtomicU64,
     waiting: AtomicU64,
 }
 
 /// A read that waits for an index.
-struct Waiting<'a> {
+struct PendingReadGuard<'a> {
     number: u64,
-    reads: &'a Reads,
+    reads: &'a PendingReads,
 }
 
-impl Reads {
+impl PendingReads {
     /// Returns true if a read is waiting. Evidence that this node is confirmed as the leader is useful only then.
     pub(super) fn are_waiting(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    fn begin(&self) -> Waiting<'_> {
+    fn begin(&self) -> PendingReadGuard<'_> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        Waiting {
+        PendingReadGuard {
             number: 1 + self.begun.fetch_add(1, Ordering::Relaxed),
             reads: self,
         }
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingReadGuard<'_> {
     fn drop(&mut self) {
         self.reads.waiting.fetch_sub(1, Ordering::Relaxed);
     }
@@ -65,19 +65,19 @@ impl<E: Env> Node<E> {
                 Some(leader) if leader == self.id() => self.read_index(read.number, deadline).await,
                 Some(_) if self.has(Defect::FollowerServesLinearizableRead) => self.read_index_of_own(),
                 Some(leader) => self.ask_read_index(leader, deadline).await,
-                None => ReadIndexed::NotLeader,
+                None => ReadIndexResponse::NotLeader,
             };
             match answer {
-                ReadIndexed::At { term, index } => {
+                ReadIndexResponse::At { term, index } => {
                     break Barrier {
                         term: Term(term),
                         index: LogIndex(index),
                         read: read.number,
                     };
                 }
-                ReadIndexed::Stopped => return Err(ApiError::stopped()),
-                ReadIndexed::NotLeader if self.pause(deadline).await => {}
-                ReadIndexed::NotLeader => {
+                ReadIndexResponse::Stopped => return Err(ApiError::stopped()),
+                ReadIndexResponse::NotLeader if self.pause(deadline).await => {}
+                ReadIndexResponse::NotLeader => {
                     self.inner.metrics.read_index_failed();
                     return Err(leader.map_or_else(ApiError::no_leader, |_| ApiError::timed_out()));
                 }
@@ -88,6 +88,7 @@ impl<E: Env> Node<E> {
             return Ok(barrier);
         }
         let left = deadline.saturating_sub(self.now());
+        // Every write that was acknowledged before this read began is at or below the read index.
         let applied = self.inner.machine.applied();
         match E::Runtime::timeout(left, applied.reaches(barrier.index.0 + 1)).await {
             Ok(Ok(_)) => self.checked(barrier),
@@ -99,27 +100,27 @@ impl<E: Env> Node<E> {
     /// Checks that the state is that of the leader's log; not with planted defects, which may report a wrong term.
     fn checked(&self, barrier: Barrier) -> Result<Barrier, ApiError> {
         if self.inner.settings.defects.is_empty() {
-            let agreed = self.agree(barrier.term, [log_id(barrier.term, barrier.index)]);
+            let agreed = self.check_committed_entries(barrier.term, [log_id(barrier.term, barrier.index)]);
             agreed.map_err(|_| ApiError::stopped())?;
         }
         Ok(barrier)
     }
 
     /// Answers a follower's request for a read index.
-    pub(super) async fn read_index_for_peer(&self, within_ms: u64) -> ReadIndexed {
+    pub(super) async fn read_index_for_peer(&self, within_ms: u64) -> ReadIndexResponse {
         let read = self.begin_read();
         self.read_index(read.number, self.now() + Duration::from_millis(within_ms))
             .await
     }
 
-    fn begin_read(&self) -> Waiting<'_> {
+    fn begin_read(&self) -> PendingReadGuard<'_> {
         let read = self.inner.reads.begin();
         self.env().record(Evidence::ReadBegun { read: read.number });
         read
     }
 
     /// Returns the index that a read must wait for, as the leader, and records evidence of it.
-    async fn read_index(&self, read: u64, deadline: Duration) -> ReadIndexed {
+    async fn read_index(&self, read: u64, deadline: Duration) -> ReadIndexResponse {
         let by_lease = if self.has(Defect::LeaseRead) {
             self.read_index_by_lease()
         } else {
@@ -130,7 +131,7 @@ impl<E: Env> Node<E> {
             Some(answer) => answer,
             None => self.confirm_read_index(deadline).await,
         };
-        if let ReadIndexed::At { term, index } = answer {
+        if let ReadIndexResponse::At { term, index } = answer {
             self.env().record(Evidence::ReadIndex {
                 read,
                 term: Term(term),
@@ -143,7 +144,7 @@ impl<E: Env> Node<E> {
 
     /// Confirms with a quorum that this member leads, and returns the index that a read must wait for: the commit index
     /// when the confirmation began, or the leader's first entry if that is later.
-    async fn confirm_read_index(&self, deadline: Duration) -> ReadIndexed {
+    async fn confirm_read_index(&self, deadline: Duration) -> ReadIndexResponse {
         if self.has(Defect::ReadWithoutQuorum)
             && let Some(answer) = self.read_index_without_quorum()
         {
@@ -161,38 +162,38 @@ impl<E: Env> Node<E> {
                     // This defect treats an acknowledged entry as committed.
                     index = index.max(acknowledged.0);
                 }
-                ReadIndexed::At { term, index }
+                ReadIndexResponse::At { term, index }
             }
-            Ok(Err(RaftError::Fatal(_))) => ReadIndexed::Stopped,
-            Ok(Err(RaftError::APIError(_))) | Err(_) => ReadIndexed::NotLeader,
+            Ok(Err(RaftError::Fatal(_))) => ReadIndexResponse::Stopped,
+            Ok(Err(RaftError::APIError(_))) | Err(_) => ReadIndexResponse::NotLeader,
         }
     }
 
     /// Planted defect `read-without-quorum`: a node that believes it leads returns its applied index.
-    fn read_index_without_quorum(&self) -> Option<ReadIndexed> {
+    fn read_index_without_quorum(&self) -> Option<ReadIndexResponse> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let index = self.inner.machine.applied().get().checked_sub(1)?;
-        (metrics.state == ServerState::Leader).then_some(ReadIndexed::At {
+        (metrics.state == ServerState::Leader).then_some(ReadIndexResponse::At {
             term: metrics.current_term,
             index,
         })
     }
 
     /// Planted defect `follower-serves-linearizable-read`: returns this member's own applied index.
-    fn read_index_of_own(&self) -> ReadIndexed {
+    fn read_index_of_own(&self) -> ReadIndexResponse {
         match self.inner.machine.applied().get().checked_sub(1) {
-            Some(index) => ReadIndexed::At {
+            Some(index) => ReadIndexResponse::At {
                 term: self.raft().metrics().borrow_watched().current_term,
                 index,
             },
-            None => ReadIndexed::NotLeader,
+            None => ReadIndexResponse::NotLeader,
         }
     }
 
     /// Planted defect `lease-read`: returns the applied index if this member leads, has applied an entry of its own
     /// term, and heard from a quorum less than one and a half election timeouts ago by its own clock.
-    fn read_index_by_lease(&self) -> Option<ReadIndexed> {
+    fn read_index_by_lease(&self) -> Option<ReadIndexResponse> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.last_quorum_acked.as_ref()?.into_inner();
@@ -202,13 +203,13 @@ impl<E: Env> Node<E> {
                 .is_some_and(|last| last.leader_id.term == metrics.current_term);
         let holds = <E::Runtime as AsyncRuntime>::Instant::now() < heard + self.inner.settings.election * 3 / 2;
         let index = self.inner.machine.applied().get().checked_sub(1)?;
-        (leads && holds).then_some(ReadIndexed::At {
+        (leads && holds).then_some(ReadIndexResponse::At {
             term: metrics.current_term,
             index,
         })
     }
 
-    async fn ask_read_index(&self, leader: MemberId, deadline: Duration) -> ReadIndexed {
+    async fn ask_read_index(&self, leader: MemberId, deadline: Duration) -> ReadIndexResponse {
         let left = deadline.saturating_sub(self.now());
         // No longer than an election, after which there may be another leader to ask.
         let within = left.min(self.inner.settings.election);
@@ -217,10 +218,10 @@ impl<E: Env> Node<E> {
         match transport.call(leader, wire::READ_INDEX, body, within).await {
             // A leader that stops is replaced, so the question is repeated.
             Ok(bytes) => match wire::decode(wire::READ_INDEX, &bytes) {
-                Ok(ReadIndexed::Stopped) | Err(_) => ReadIndexed::NotLeader,
+                Ok(ReadIndexResponse::Stopped) | Err(_) => ReadIndexResponse::NotLeader,
                 Ok(answer) => answer,
             },
-            Err(_) => ReadIndexed::NotLeader,
+            Err(_) => ReadIndexResponse::NotLeader,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Restores a member's folder for a new cluster that begins with a saved state.
+//! Restores a member's directory for a new cluster that begins with a saved state.
 //!
 //! Every member of the new cluster gets that state, with the new membership, as its snapshot of the same entry. The log
 //! and the members of the old cluster are dropped. Each member must be restored from the same file: the entry's hash
@@ -13,15 +13,15 @@ use tribunal_history::{LogIndex, Term};
 
 use super::identity::{Identity, Peer, member_id};
 use super::log::{LogStore, log_id};
-use super::machine::describe;
-use super::node::described;
-use super::past::Milestones;
+use super::log_digest::LogCheckpoints;
+use super::machine::encode_header;
+use super::node::initial_member;
 use super::types::{Membership, SnapshotMeta, StoredMembership};
 use crate::folder::{Folder, OpenError};
 use crate::kv::Kv;
 use crate::wal::{self, Chain, Position, SnapshotStore, Wal, WalError};
 
-/// Creates the folder of the member at `index` of a new cluster that begins with `state`. The disk must be empty.
+/// Creates the directory of the member at `index` of a new cluster that begins with `state`. The disk must be empty.
 ///
 /// # Errors
 /// The disk cannot be written, or is not empty.
@@ -46,7 +46,7 @@ pub async fn restore<E: Env>(
     let (term, last) = (Term(1), LogIndex(peers.len() as u64));
     let members: BTreeMap<u64, _> = peers
         .iter()
-        .map(|peer| (member_id(peer, token).0, described(peer)))
+        .map(|peer| (member_id(peer, token).0, initial_member(peer)))
         .collect();
     let voters: BTreeSet<u64> = members.keys().copied().collect();
     let io = |error| WalError::io("write", "the snapshot", &error);
@@ -57,23 +57,23 @@ pub async fn restore<E: Env>(
         last_membership: StoredMembership::new(last_log_id, membership),
     };
     let chain = wal::chain(Chain::default(), term, last, &state.digest().to_le_bytes());
-    let beginning = Position {
+    let term_start = Position {
         index: last,
         term,
         chain,
     };
-    let milestones = Milestones {
-        beginnings: vec![beginning],
-        entries: vec![beginning],
+    let checkpoints = LogCheckpoints {
+        term_starts: vec![term_start],
+        entries: vec![term_start],
     };
-    let about = describe(meta, chain, BTreeSet::new(), &milestones).map_err(io)?;
+    let about = encode_header(meta, chain, BTreeSet::new(), &checkpoints).map_err(io)?;
     let mut frozen = state.freeze();
     let chunks = std::iter::from_fn(|| frozen.next(&state).map(|part| frozen.seal(part)));
     let stored = snapshots.write(&about, chunks).await?;
     let batch = log.wal().durable_batch();
     snapshots.keep_after(term, last, batch, stored).await?;
     log.covered(last).await.map_err(io)?;
-    // From here on, a member can start from the folder.
+    // From here on, a member can start from the directory.
     folder.begin().await?;
     Ok(())
 }

@@ -2,8 +2,8 @@
 //!
 //! Compacted versions are freed in the background. The snapshot and the log after it hold everything that was written
 //! since the snapshot, whether it is still live or not. Once that is more than twice the live data, the member saves a
-//! new snapshot. Each snapshot therefore frees at least as many bytes as it writes. The entries that stay in the log for
-//! slow followers are limited in bytes too.
+//! new snapshot. Each snapshot therefore frees at least as many bytes as it writes. The entries that stay in the log
+//! for slow followers are limited in bytes too.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use openraft_rt::{AsyncRuntime as _, WatchReceiver as _};
 use tribunal_env::Env;
 
 use super::node::Node;
-use crate::kv::Reclaimed;
+use crate::kv::ReclaimProgress;
 
 /// Interval at which a pending snapshot, purge or view is checked.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
@@ -68,9 +68,9 @@ impl<E: Env> Node<E> {
     pub(super) async fn reclaim(&self, deadline: Duration) {
         loop {
             match self.inner.machine.reclaim() {
-                Reclaimed::Part => self.env().yield_now().await,
-                Reclaimed::Blocked if self.now() < deadline => E::Runtime::sleep(POLL_PERIOD).await,
-                Reclaimed::Blocked | Reclaimed::All => return,
+                ReclaimProgress::Part => self.env().yield_now().await,
+                ReclaimProgress::Blocked if self.now() < deadline => E::Runtime::sleep(POLL_PERIOD).await,
+                ReclaimProgress::Blocked | ReclaimProgress::All => return,
             }
         }
     }
@@ -80,7 +80,8 @@ impl<E: Env> Node<E> {
         let machine = &self.inner.machine;
         loop {
             if let Some(upto) = machine.purge_point() {
-                // openraft postpones a purge while it sends those entries. Another snapshot would free nothing meanwhile.
+                // openraft postpones a purge while it sends those entries. Another snapshot would free nothing
+                // meanwhile.
                 let deadline = self.now() + self.inner.settings.election;
                 let mut is_requested = false;
                 while self.now() < deadline {

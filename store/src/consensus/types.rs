@@ -16,7 +16,7 @@ use tribunal_history::MemberId;
 use tribunal_history::evidence::Configuration;
 use tribunal_proto::peer;
 
-use crate::wal::snapshot::Stored;
+use crate::wal::snapshot::StoredSnapshot;
 
 /// openraft's type configuration for a node in the environment `E`. It has no values. The traits are implemented by
 /// hand, since derives would require them of `E`.
@@ -54,7 +54,7 @@ pub(super) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(super) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
 pub(super) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
 pub(super) type Membership = openraft::Membership<u64, Member>;
-pub(super) type Snapshot<E> = openraft::Snapshot<CommittedLeaderId, u64, Member, Stored<E>>;
+pub(super) type Snapshot<E> = openraft::Snapshot<CommittedLeaderId, u64, Member, StoredSnapshot<E>>;
 
 /// Converts a membership for evidence.
 pub(super) fn configuration(membership: &Membership) -> Configuration {
@@ -154,7 +154,7 @@ impl<'de> Deserialize<'de> for Reply {
 }
 
 /// A member in the log's membership. Its client URLs are not here: members exchange them when they meet. Clones share
-/// the strings, since openraft makes one for each answer that names the leader.
+/// the strings, since openraft makes one for each response that names the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The name, for a member of the initial cluster; other members report theirs.

@@ -6,15 +6,21 @@ use serde::{Deserialize, Serialize};
 use tribunal_env::Method;
 use tribunal_history::MemberId;
 
-use super::marks::Mark;
+use super::digests::StateDigest;
 use super::types::{Proposal, Vote};
 use crate::service::{ChangedMembers, MemberChange};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::JoinResponse as Welcome;
+#[doc(hidden)]
+pub use self::decode_join_response as read_welcome;
 
 /// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows.
 pub const APPEND: Method = "raft/append";
 /// A candidate's request for a vote.
 pub const VOTE: Method = "raft/vote";
-/// A candidate's pre-vote request. A summary of the voter's committed log follows the answer.
+/// A candidate's pre-vote request. A summary of the voter's committed log follows the response.
 pub const PRE_VOTE: Method = "raft/prevote";
 pub(super) const PIECE: Method = "raft/snapshot-piece";
 pub(super) const INSTALL: Method = "raft/snapshot-install";
@@ -27,7 +33,7 @@ pub(super) const CHANGE: Method = "member/change";
 pub(super) const STANDING: Method = "member/standing";
 pub(super) const COMPARE: Method = "member/compare";
 pub(super) const NO_SPACE: Method = "member/no-space";
-/// Introduces a member with its folder, and asks what the other one knows of it.
+/// Introduces a member with its directory, and asks what the other one knows of it.
 pub const INTRODUCE: Method = "member/introduce";
 
 /// A request to join, from a node that is not a member yet or does not know which member it is. Any member answers.
@@ -41,7 +47,7 @@ pub const MAY_ARRIVE_TWICE: &[Method] = &[
 
 /// A command that a follower forwards.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Forwarded {
+pub(super) struct ForwardedCommand {
     /// The client's operation, for evidence.
     pub operation: u64,
     /// Time in milliseconds that the follower will wait.
@@ -50,9 +56,9 @@ pub(super) struct Forwarded {
     pub command: Proposal,
 }
 
-/// The leader's answer to a forwarded command.
+/// The leader's response to a forwarded command.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Proposed {
+pub(super) enum ProposeResponse {
     /// The command is committed and applied.
     Applied {
         /// The encoded reply.
@@ -73,9 +79,9 @@ pub(super) enum Proposed {
     },
 }
 
-/// The leader's answer to a request for a read index.
+/// The leader's response to a request for a read index.
 #[derive(Serialize, Deserialize)]
-pub(super) enum ReadIndexed {
+pub(super) enum ReadIndexResponse {
     /// Everything up to this index has to be applied before the read.
     At {
         /// The leader's term.
@@ -89,9 +95,10 @@ pub(super) enum ReadIndexed {
     Stopped,
 }
 
-/// A piece of a snapshot file. The answer is the number of bytes received so far, which is where the next piece begins.
+/// A piece of a snapshot file. The response is the number of bytes received so far, which is where the next piece
+/// begins.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Piece {
+pub(super) struct SnapshotChunk {
     /// The id of the whole file's content.
     pub content: u128,
     /// The offset of the piece in the file.
@@ -102,7 +109,7 @@ pub(super) struct Piece {
 
 /// A request to install the snapshot whose pieces were sent.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Install {
+pub(super) struct InstallRequest {
     /// The leader's vote.
     pub vote: Vote,
     /// The id of the content.
@@ -111,10 +118,10 @@ pub(super) struct Install {
     pub length: u64,
 }
 
-/// The answer to [`Install`].
+/// The response to [`InstallRequest`].
 #[derive(Serialize, Deserialize)]
-pub(super) enum Installed<A> {
-    /// The answer of consensus.
+pub(super) enum InstallResponse<A> {
+    /// The response of consensus.
     Answered(A),
     /// Pieces are missing, or the file is damaged: it has to be sent again.
     Missing,
@@ -141,9 +148,9 @@ pub(super) struct ForwardedChange {
     pub change: MemberChange,
 }
 
-/// The leader's answer to a forwarded change.
+/// The leader's response to a forwarded change.
 #[derive(Serialize, Deserialize)]
-pub(super) enum ProposedChange {
+pub(super) enum ChangeResponse {
     /// The change is committed and applied.
     Changed(ChangedMembers),
     /// The change was not appended and will not be.
@@ -159,42 +166,42 @@ pub(super) enum ProposedChange {
 
 /// A leader's request to compare another member's state with its own.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Comparison {
+pub(super) struct CompareRequest {
     /// The leader's state after some of the entries, in order.
-    pub marks: Vec<Mark>,
+    pub digests: Vec<StateDigest>,
     /// True if this is the correct state: a member that differs stops.
-    pub counts: bool,
+    pub is_authoritative: bool,
     /// Members whose state is known to differ.
     pub corrupt: Vec<u64>,
 }
 
-/// The answer to a member that asks whether it was removed.
+/// The response to a member that asks whether it was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum MemberStatus {
     /// The member was removed, permanently.
     Removed,
     /// The member was not removed, as far as this one knows.
     NotRemoved,
 }
 
-/// A member's identity and the folder that it has. See `admission`.
+/// A member's identity and the directory that it has. See `admission`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Introduction {
+pub(super) struct HandshakeRequest {
     /// The member's id.
     pub member: u64,
-    /// The id of its folder.
+    /// The id of its directory.
     pub instance: u64,
     /// True if the member may already have made promises.
     pub has_begun: bool,
 }
 
-/// The answer to [`Introduction`].
+/// The response to [`HandshakeRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Acquaintance {
-    /// The other member's folder as known here, which is remembered permanently.
+pub(super) struct HandshakeResponse {
+    /// The other member's directory as known here, which is remembered permanently.
     pub known: u64,
     /// The answering member's own introduction.
-    pub own: Introduction,
+    pub own: HandshakeRequest,
     /// True if the answering member's log holds more than the founding of the cluster.
     pub has_data: bool,
     /// The index of the last known membership entry plus one, and the members in it.
@@ -203,9 +210,9 @@ pub(super) struct Acquaintance {
     pub acknowledged: Option<(u64, u64)>,
 }
 
-/// The answer to a [`JOIN`] request.
+/// The response to a [`JOIN`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Welcome {
+pub struct JoinResponse {
     /// The cluster's id.
     pub cluster: u64,
     /// The member with the given peer URLs, if there is one yet.
@@ -217,18 +224,18 @@ pub fn ask_to_join(peer_urls: &[String]) -> Bytes {
     encode(&peer_urls)
 }
 
-/// Decodes the answer to a [`JOIN`] request.
+/// Decodes the response to a [`JOIN`] request.
 ///
 /// # Errors
-/// The answer is malformed; the error says how.
-pub fn read_welcome(bytes: &[u8]) -> Result<Welcome, String> {
+/// The response is malformed; the error says how.
+pub fn decode_join_response(bytes: &[u8]) -> Result<JoinResponse, String> {
     decode(JOIN, bytes)
 }
 
-/// Decodes the members and their URLs, which follow the answer to a [`JOIN`] request; empty if an earlier version
+/// Decodes the members and their URLs, which follow the response to a [`JOIN`] request; empty if an earlier version
 /// answered.
 pub fn read_neighbours(bytes: &[u8]) -> Vec<(MemberId, Vec<String>)> {
-    let neighbours = postcard::take_from_bytes::<Welcome>(bytes)
+    let neighbours = postcard::take_from_bytes::<JoinResponse>(bytes)
         .and_then(|(_, rest)| postcard::from_bytes::<Vec<(u64, Vec<String>)>>(rest));
     let neighbours = neighbours.unwrap_or_default().into_iter();
     neighbours.map(|(member, urls)| (MemberId(member), urls)).collect()

@@ -13,9 +13,9 @@ use tribunal_proto::peer::{self, command_reply};
 
 use super::node::Node;
 use super::types::{Payload, Proposal};
-use super::wire::{self, Forwarded, Proposed};
+use super::wire::{self, ForwardedCommand, ProposeResponse};
 use crate::defect::Defect;
-use crate::kv::{LARGE_BYTES, Weighed as _, is_physical_compaction};
+use crate::kv::{LARGE_BYTES, ResponseSize as _, is_physical_compaction};
 use crate::points;
 use crate::service::{ApiError, Applied, Code, Context};
 use crate::wal::Position;
@@ -69,6 +69,7 @@ impl<E: Env> Node<E> {
                     return Ok(applied);
                 }
                 Attempt::Failed(error) => return Err(error),
+                // Retrying is safe only here, because the command is known to be in no log.
                 Attempt::NotAppended if self.pause(deadline).await => {}
                 Attempt::NotAppended => return Err(ApiError::no_leader()),
             }
@@ -76,7 +77,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Answers a follower that forwarded a command, which is not forwarded again.
-    pub(super) async fn propose_for_peer(&self, context: Context, proposal: Proposal) -> Proposed {
+    pub(super) async fn propose_for_peer(&self, context: Context, proposal: Proposal) -> ProposeResponse {
         let proposed = match self.inner.waiting.enter(&proposal) {
             Ok(_waits) => self.propose_here(&proposal, self.deadline(context)).await,
             Err(error) => Attempt::Failed(error),
@@ -88,14 +89,14 @@ impl<E: Env> Node<E> {
                 } else {
                     reply.encode_to_vec()
                 };
-                Proposed::Applied {
+                ProposeResponse::Applied {
                     reply: reply.into(),
                     term: term.0,
                     index: index.0,
                 }
             }
-            Attempt::NotAppended => Proposed::NotAppended,
-            Attempt::Failed(error) => Proposed::Failed {
+            Attempt::NotAppended => ProposeResponse::NotAppended,
+            Attempt::Failed(error) => ProposeResponse::Failed {
                 code: error.code as u32,
                 text: error.text,
             },
@@ -171,12 +172,12 @@ impl<E: Env> Node<E> {
     }
 
     /// Planted defect `ack-before-quorum`: answers once this member's log holds the entry durably, as if that committed
-    /// it. The answer is what applying the entry will return if nothing in the log is lost.
+    /// it. The response is what applying the entry will return if nothing in the log is lost.
     async fn acknowledge_before_quorum(&self, proposal: &Proposal) -> Attempt {
         let from = self.inner.log.next_index();
         let (node, own) = (self.clone(), proposal.clone());
         let committed = E::Runtime::spawn(async move { node.commit(own).await });
-        match E::Runtime::select2(committed, self.foretell(proposal, from)).await {
+        match E::Runtime::select2(committed, self.predict_reply(proposal, from)).await {
             Select2::First(Ok(attempt)) => attempt,
             Select2::First(Err(_)) => Attempt::Failed(ApiError::stopped()),
             Select2::Second(applied) => {
@@ -188,8 +189,8 @@ impl<E: Env> Node<E> {
 
     /// Waits until this member's log holds `proposal` durably, at `from` or later, and predicts its reply from a copy
     /// of the applied state and the entries not applied yet. Never returns if the entry was applied meanwhile or is no
-    /// longer in the log: consensus knows the answer then.
-    async fn foretell(&self, proposal: &Proposal, from: u64) -> Applied {
+    /// longer in the log: consensus knows the response then.
+    async fn predict_reply(&self, proposal: &Proposal, from: u64) -> Applied {
         let log = &self.inner.log;
         loop {
             let next = log.durable().get();
@@ -222,17 +223,18 @@ impl<E: Env> Node<E> {
         last
     }
 
-    /// Forwards a command to the leader, once: a call without an answer may have been executed. Only a command that was
-    /// certainly not executed is tried again, with the next leader.
+    /// Forwards a command to the leader, once: a call without a response may have been executed. Only a command that
+    /// was certainly not executed is tried again, with the next leader.
     async fn forward(&self, leader: MemberId, context: Context, proposal: &Proposal, deadline: Duration) -> Attempt {
         let left = deadline.saturating_sub(self.now());
+        // A command is forwarded only once, so members with stale views of the leader cannot pass it in a loop.
         if context.forwarded {
             return Attempt::NotAppended;
         }
         if left.is_zero() {
             return Attempt::Failed(ApiError::timed_out());
         }
-        let forwarded = Forwarded {
+        let forwarded = ForwardedCommand {
             operation: context.operation,
             within_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
             command: proposal.clone(),
@@ -253,7 +255,7 @@ impl<E: Env> Node<E> {
             Err(CallError::TimedOut(_)) => return self.unanswered(),
         };
         match wire::decode(wire::PROPOSE, &bytes) {
-            Ok(Proposed::Applied { reply, term, index }) => match self.decode_reply(reply).await {
+            Ok(ProposeResponse::Applied { reply, term, index }) => match self.decode_reply(reply).await {
                 Ok(reply) => Attempt::Applied(Applied {
                     reply,
                     term: Term(term),
@@ -261,8 +263,8 @@ impl<E: Env> Node<E> {
                 }),
                 Err(error) => malformed(&error),
             },
-            Ok(Proposed::NotAppended) => Attempt::NotAppended,
-            Ok(Proposed::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
+            Ok(ProposeResponse::NotAppended) => Attempt::NotAppended,
+            Ok(ProposeResponse::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
             Err(error) => malformed(&error),
         }
     }
@@ -309,7 +311,7 @@ fn is_put_or_delete(command: &peer::Command) -> bool {
     matches!(command.request, Some(Request::Put(_) | Request::DeleteRange(_)))
 }
 
-/// The leader's answer cannot be decoded; the command may have been executed.
+/// The leader's response cannot be decoded; the command may have been executed.
 fn malformed(error: &dyn std::fmt::Display) -> Attempt {
     Attempt::Failed(ApiError::new(
         Code::Unknown,

@@ -1,9 +1,9 @@
-//! The manifest, which names the folder's owner: `member/identity`.
+//! The manifest, which names the directory's owner: `member/identity`.
 //!
-//! The file is a magic with the format's version (8 bytes), the ids of the cluster, the member and the folder (8 bytes
-//! each, little-endian), the number of the watermark's note at the member's last start (8 bytes), one byte that is 1
-//! once the member has begun, the length of its name (2 bytes) and the name, then the id and the folder id of each
-//! other known member (8 bytes each), and a crc32c of all that. It is written under a temporary name, synced and
+//! The file is a magic with the format's version (8 bytes), the ids of the cluster, the member and the directory (8
+//! bytes each, little-endian), the number of the watermark's note at the member's last start (8 bytes), one byte that
+//! is 1 once the member has begun, the length of its name (2 bytes) and the name, then the id and the directory id of
+//! each other known member (8 bytes each), and a crc32c of all that. It is written under a temporary name, synced and
 //! renamed. Version 1 ends after the member's id.
 
 use std::collections::BTreeMap;
@@ -33,13 +33,14 @@ pub struct Manifest {
     pub identity: Identity,
     /// The member's name; empty if version 1 wrote the file.
     pub name: String,
-    /// The folder's id, drawn when it was created: another folder of the same member has another one. 0 in version 1.
+    /// The directory's id, drawn when it was created: another directory of the same member has another one. 0 in
+    /// version 1.
     pub instance: u64,
     /// The number of the watermark's note at the member's last start.
     pub note: u64,
     /// True if the member may have made promises: a vote, or an acknowledged entry.
     pub has_begun: bool,
-    /// The folder ids of the other members, by member.
+    /// The directory ids of the other members, by member.
     pub others: BTreeMap<u64, u64>,
 }
 

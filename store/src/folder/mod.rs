@@ -1,18 +1,18 @@
-//! Checks that a member's folder is its own and complete.
+//! Checks that a member's directory is its own and complete.
 //!
 //! A member that has forgotten its promises must not go on as the same member: its vote could make others lose what it
 //! had acknowledged. No log can tell that its own end is missing, or that it once existed. So there are two small files
-//! beside it: the *manifest* ([`manifest`]) names the folder's owner and says whether the member has begun, and the
+//! beside it: the *manifest* ([`manifest`]) names the directory's owner and says whether the member has begun, and the
 //! *watermark* ([`watermark`]) says how far log and snapshot were durable. If anything is missing, truncated or older
 //! than that, the member notices at its start and refuses.
 //!
-//! An empty folder proves nothing, so the other members are asked (`consensus::admission`). They know a folder by an id
-//! that is drawn when it is created: the same member with another folder has lost the previous one. The id is in the
-//! manifest, together with those of the other members' folders.
+//! An empty directory proves nothing, so the other members are asked (`consensus::admission`). They know a directory by
+//! an id that is drawn when it is created: the same member with another directory has lost the previous one. The id is
+//! in the manifest, together with those of the other members' directories.
 //!
-//! A folder of an earlier version has no watermark; it gets one when it is opened.
+//! A directory of an earlier version has no watermark; it gets one when it is opened.
 //!
-//! Limitations: a folder that is an older copy as a whole is consistent, and so are log and watermark if both were
+//! Limitations: a directory that is an older copy as a whole is consistent, and so are log and watermark if both were
 //! copied after the last start. Only other members can notice that, and the leader does as long as it lives: see
 //! `consensus::admission`. It also goes unnoticed if the log is replaced by an older copy after a power loss and before
 //! the next start: the watermark may have lost its last notes.
@@ -32,21 +32,27 @@ use crate::consensus::Identity;
 use crate::wal::WalError;
 use crate::wal::snapshot::UNFINISHED;
 use manifest::Manifest;
-pub use watermark::{Reached, Watermark};
+pub use watermark::{DurablePoint, Watermark};
 
-/// The folder of both files, relative to the data folder.
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::DirectoryFault as Unfit;
+#[doc(hidden)]
+pub use self::DurablePoint as Reached;
+
+/// The directory of both files, relative to the data directory.
 pub const FOLDER: &str = "member";
 
-/// The reason why a folder is unfit for its member.
+/// The reason why a directory is unfit for its member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum DirectoryFault {
     /// A file is missing that must have existed.
     #[error("{path} is missing, and the rest of the folder shows that it was there")]
     Missing {
         /// The file.
         path: &'static str,
     },
-    /// The folder belongs to another member.
+    /// The directory belongs to another member.
     #[error("the folder belongs to member {owner}, and this is member {own}")]
     Foreign {
         /// The owner's name or id.
@@ -65,23 +71,23 @@ pub enum Unfit {
     OldWatermark,
 }
 
-/// A member's folder, opened once per start.
+/// A member's directory, opened once per start.
 pub struct Folder<E: Env> {
     env: E,
     instance: u64,
-    /// True if the member had begun when the folder was opened.
+    /// True if the member had begun when the directory was opened.
     had_begun: bool,
     manifest: <E::Runtime as AsyncRuntime>::Mutex<Manifest>,
-    /// Folders, by member and id, that had not begun when this process first heard of them.
+    /// Directories, by member and id, that had not begun when this process first heard of them.
     new: Mutex<BTreeSet<(u64, u64)>>,
 }
 
 impl<E: Env> Folder<E> {
-    /// Opens the folder of a member, or creates it. With `is_watched`, also opens the watermark if there is one.
+    /// Opens the directory of a member, or creates it. With `is_watched`, also opens the watermark if there is one.
     /// `names` are the known names of the other members.
     ///
     /// # Errors
-    /// The disk fails, or the folder is incomplete or another member's.
+    /// The disk fails, or the directory is incomplete or another member's.
     pub async fn open(
         env: &E,
         own: Identity,
@@ -97,21 +103,21 @@ impl<E: Env> Folder<E> {
             || has_file(env, "wal", |name| name.ends_with(".wal")).await?
             || has_file(env, "snap", is_snapshot).await?;
         let manifest = match found {
-            None if is_used => return Err(Unfit::Missing { path: manifest::PATH }.into()),
+            None if is_used => return Err(DirectoryFault::Missing { path: manifest::PATH }.into()),
             // The cluster's id follows from the flags, which may change; the member's does not.
             Some(manifest) if manifest.identity.member == own.member => {
                 let is_of_other = manifest.name != name && names.contains(&manifest.name.as_str());
                 if is_of_other {
-                    return Err(Unfit::foreign(&manifest.name, name).into());
+                    return Err(DirectoryFault::foreign(&manifest.name, name).into());
                 }
                 if manifest.has_begun && is_watched && watermark.is_none() {
-                    return Err(Unfit::Missing { path: watermark::PATH }.into());
+                    return Err(DirectoryFault::Missing { path: watermark::PATH }.into());
                 }
                 if watermark
                     .as_ref()
                     .is_some_and(|watermark| watermark.number() < manifest.note)
                 {
-                    return Err(Unfit::OldWatermark.into());
+                    return Err(DirectoryFault::OldWatermark.into());
                 }
                 manifest
             }
@@ -120,9 +126,9 @@ impl<E: Env> Folder<E> {
                     "" => manifest.identity.member.to_string(),
                     name => name.to_owned(),
                 };
-                return Err(Unfit::foreign(&owner, name).into());
+                return Err(DirectoryFault::foreign(&owner, name).into());
             }
-            // The folder is new, or its previous owner never promised anything.
+            // The directory is new, or its previous owner never promised anything.
             _ => {
                 let new = Manifest {
                     identity: own,
@@ -146,19 +152,19 @@ impl<E: Env> Folder<E> {
         Ok((folder, watermark))
     }
 
-    /// The folder's id: another folder of the same member has another one.
+    /// The directory's id: another directory of the same member has another one.
     pub fn instance(&self) -> u64 {
         self.instance
     }
 
-    /// True if the member had begun when the folder was opened.
+    /// True if the member had begun when the directory was opened.
     pub fn had_begun(&self) -> bool {
         self.had_begun
     }
 
-    /// Checks the manifest against the log. A folder of an earlier version gets the missing fields; the folders of the
-    /// other `members` in its log are unknown, except that they may have begun. `note` is the watermark's latest note:
-    /// from now on no older watermark is accepted.
+    /// Checks the manifest against the log. A directory of an earlier version gets the missing fields; the directories
+    /// of the other `members` in its log are unknown, except that they may have begun. `note` is the watermark's latest
+    /// note: from now on no older watermark is accepted.
     ///
     /// # Errors
     /// The disk fails, or the log is gone, or newer than the manifest.
@@ -167,7 +173,7 @@ impl<E: Env> Folder<E> {
         let is_of_first_version = manifest.is_of_first_version();
         if is_new {
             // Version 1 wrote the log right after the identity.
-            let missing = Unfit::Missing { path: "wal" };
+            let missing = DirectoryFault::Missing { path: "wal" };
             return if is_of_first_version {
                 Err(missing.into())
             } else {
@@ -181,7 +187,7 @@ impl<E: Env> Folder<E> {
             manifest.others = members.iter().map(|member| (*member, 0)).collect();
         }
         if !manifest.has_begun {
-            return Err(Unfit::OldManifest.into());
+            return Err(DirectoryFault::OldManifest.into());
         }
         manifest.note = manifest.note.max(note);
         manifest::save(self.env.disk(), &manifest).await?;
@@ -202,19 +208,19 @@ impl<E: Env> Folder<E> {
         Ok(())
     }
 
-    /// Returns true if a member has begun with another folder than the one with which it had begun before. A known
-    /// folder that had not begun proves nothing: a paused member may hear of it before it receives earlier messages
-    /// from the previous folder.
+    /// Returns true if a member has begun with another directory than the one with which it had begun before. A known
+    /// directory that had not begun proves nothing: a paused member may hear of it before it receives earlier messages
+    /// from the previous directory.
     pub async fn is_replaced(&self, member: u64, instance: u64) -> bool {
         let manifest = self.manifest.lock().await;
-        // An earlier version did not know the folders' ids.
+        // An earlier version did not know the directories' ids.
         let known = manifest.others.get(&member).filter(|known| **known != 0);
         manifest.has_begun
             && known.is_some_and(|known| *known != instance && !self.heard_new().contains(&(member, *known)))
     }
 
-    /// Notes which folder another member has; durable when it returns. Returns the folder known for that member: the
-    /// first one heard of, unless the member has begun with another.
+    /// Notes which directory another member has; durable when it returns. Returns the directory known for that member:
+    /// the first one heard of, unless the member has begun with another.
     pub async fn meet(&self, member: u64, instance: u64, has_begun: bool) -> Result<u64, WalError> {
         let mut manifest = self.manifest.lock().await;
         let known = manifest.others.get(&member).copied();
@@ -239,18 +245,18 @@ impl<E: Env> Folder<E> {
     }
 }
 
-/// An error in opening a folder.
+/// An error in opening a directory.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OpenError {
     /// A file cannot be read or written, or is damaged.
     #[error(transparent)]
     File(#[from] WalError),
-    /// The folder is not the one that the member needs.
+    /// The directory is not the one that the member needs.
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    Unfit(#[from] DirectoryFault),
 }
 
-impl Unfit {
+impl DirectoryFault {
     pub(crate) fn foreign(owner: &str, own: &str) -> Self {
         Self::Foreign {
             owner: owner.to_owned(),
@@ -268,7 +274,7 @@ async fn has_file<E: Env>(env: &E, folder: &'static str, is_wanted: fn(&str) -> 
     Ok(names.iter().any(|name| is_wanted(name)))
 }
 
-/// Draws an id for a folder; 0 stands for none.
+/// Draws an id for a directory; 0 stands for none.
 fn draw<E: Env>(env: &E, member: MemberId) -> u64 {
     let now = env.clock().monotonic();
     let mut rng = env.rng(Stream {

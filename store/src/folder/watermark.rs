@@ -16,6 +16,10 @@ use tribunal_env::{Disk, DiskFile, Env, OpenMode};
 use super::FOLDER;
 use crate::wal::WalError;
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::DurablePoint as Reached;
+
 pub(super) const PATH: &str = "member/watermark";
 const UNFINISHED: &str = "member/unfinished-watermark";
 const MAGIC: [u8; 8] = *b"TRIBWMK\x01";
@@ -28,7 +32,7 @@ const NOTES_UNSYNCED_MAX: u32 = 256;
 
 /// The known durable part of log and snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct DurablePoint {
     /// The last batch of the log.
     pub batch: u64,
     /// The checksum of that batch.
@@ -37,7 +41,7 @@ pub struct Reached {
     pub covered: u64,
 }
 
-impl Reached {
+impl DurablePoint {
     /// Combines both; no field ever decreases.
     fn and(self, to: Self) -> Self {
         let later = if to.batch >= self.batch { to } else { self };
@@ -52,7 +56,7 @@ impl Reached {
 pub struct Watermark<E: Env> {
     file: <E::Disk as Disk>::File,
     number: u64,
-    reached: Reached,
+    reached: DurablePoint,
     unsynced: u32,
 }
 
@@ -91,7 +95,7 @@ impl<E: Env> Watermark<E> {
     }
 
     /// Creates the file; durable when it returns.
-    pub async fn create(env: &E, reached: Reached) -> Result<Self, WalError> {
+    pub async fn create(env: &E, reached: DurablePoint) -> Result<Self, WalError> {
         let disk = env.disk();
         let names = disk.list(FOLDER).await.map_err(|e| WalError::io("list", FOLDER, &e))?;
         let create = async {
@@ -118,7 +122,7 @@ impl<E: Env> Watermark<E> {
     }
 
     /// The known durable part of log and snapshots.
-    pub fn reached(&self) -> Reached {
+    pub fn reached(&self) -> DurablePoint {
         self.reached
     }
 
@@ -128,13 +132,13 @@ impl<E: Env> Watermark<E> {
     }
 
     /// Notes a start of the member, durably: every later copy is newer than all earlier ones.
-    pub async fn start(&mut self, reached: Reached) -> Result<(), WalError> {
+    pub async fn start(&mut self, reached: DurablePoint) -> Result<(), WalError> {
         self.write(self.reached.and(reached)).await?;
         self.sync().await
     }
 
     /// Notes what is durable now.
-    pub async fn raise(&mut self, to: Reached) -> Result<(), WalError> {
+    pub async fn raise(&mut self, to: DurablePoint) -> Result<(), WalError> {
         let reached = self.reached.and(to);
         if reached == self.reached {
             return Ok(());
@@ -142,7 +146,7 @@ impl<E: Env> Watermark<E> {
         self.write(reached).await
     }
 
-    async fn write(&mut self, reached: Reached) -> Result<(), WalError> {
+    async fn write(&mut self, reached: DurablePoint) -> Result<(), WalError> {
         self.number += 1;
         self.reached = reached;
         let slot = self.number % 2 * SLOT_DISTANCE;
@@ -168,7 +172,7 @@ impl<E: Env> Watermark<E> {
     }
 }
 
-fn encode(number: u64, reached: Reached) -> Vec<u8> {
+fn encode(number: u64, reached: DurablePoint) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     for field in [number, reached.batch, reached.covered] {
         bytes.extend_from_slice(&field.to_le_bytes());
@@ -179,7 +183,7 @@ fn encode(number: u64, reached: Reached) -> Vec<u8> {
     bytes
 }
 
-fn decode(slot: &[u8]) -> Option<(u64, Reached)> {
+fn decode(slot: &[u8]) -> Option<(u64, DurablePoint)> {
     let (content, checksum) = slot.split_last_chunk::<4>()?;
     let (numbers, mark) = content.strip_prefix(&MAGIC)?.split_last_chunk::<4>()?;
     if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
@@ -192,5 +196,5 @@ fn decode(slot: &[u8]) -> Option<(u64, Reached)> {
     let number = fields.next()?;
     let (batch, covered) = (fields.next()?, fields.next()?);
     let mark = u32::from_le_bytes(*mark);
-    Some((number, Reached { batch, mark, covered }))
+    Some((number, DurablePoint { batch, mark, covered }))
 }

@@ -5,8 +5,8 @@
 //! missing, repeated, out of order or damaged is an error, never another state. Equal states have equal encodings.
 //!
 //! Encoding neither blocks the store nor copies the state. The store keeps the versions of every key anyway, so an
-//! earlier state can be read from a later one ([`Frozen`]), chunk by chunk, while commands are applied in between. Only
-//! versions that a compaction would remove are kept until then.
+//! earlier state can be read from a later one ([`FrozenKv`]), chunk by chunk, while commands are applied in between.
+//! Only versions that a compaction would remove are kept until then.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -66,17 +66,17 @@ pub enum CheckpointError {
 impl Kv {
     /// Encodes the state.
     pub fn encode(&self) -> Vec<Bytes> {
-        let mut frozen = Frozen::of(self);
+        let mut frozen = FrozenKv::of(self);
         let next = || frozen.next(self).map(|part| frozen.seal(part));
         std::iter::from_fn(next).collect()
     }
 
     /// Begins to encode the current state. Its versions are kept until the result is dropped.
-    pub fn freeze(&mut self) -> Frozen {
-        Frozen::of(self)
+    pub fn freeze(&mut self) -> FrozenKv {
+        FrozenKv::of(self)
     }
 
-    /// Does nothing: dropping a [`Frozen`] releases its versions.
+    /// Does nothing: dropping a [`FrozenKv`] releases its versions.
     #[doc(hidden)]
     pub fn thaw(&mut self) {}
 
@@ -112,7 +112,7 @@ impl Kv {
 }
 
 /// The state of one moment while it is encoded; the store continues meanwhile.
-pub struct Frozen {
+pub struct FrozenKv {
     view: View,
     digest: u128,
     leases: Vec<pb::Lease>,
@@ -120,11 +120,11 @@ pub struct Frozen {
     alarms: Vec<AlarmMember>,
     hash: Xxh3,
     chunks: u64,
-    next: Next,
+    next: NextPart,
 }
 
 /// The next part to encode.
-enum Next {
+enum NextPart {
     Head,
     /// Keys, from the first one on.
     First,
@@ -150,7 +150,7 @@ impl From<pb::Version> for Version {
     }
 }
 
-impl Frozen {
+impl FrozenKv {
     fn of(kv: &Kv) -> Self {
         Self {
             view: kv.view(),
@@ -160,16 +160,16 @@ impl Frozen {
             alarms: kv.alarms.clone(),
             hash: Xxh3::new(),
             chunks: 0,
-            next: Next::Head,
+            next: NextPart::Head,
         }
     }
 
     /// Returns the next part, read from the current store, or `None` after the last one. Each part must be sealed
     /// before the next.
     pub fn next(&mut self, kv: &Kv) -> Option<Part> {
-        match std::mem::replace(&mut self.next, Next::Nothing) {
-            Next::Head => {
-                self.next = Next::First;
+        match std::mem::replace(&mut self.next, NextPart::Nothing) {
+            NextPart::Head => {
+                self.next = NextPart::First;
                 let (leases, auth) = (std::mem::take(&mut self.leases), self.auth.take());
                 let format = match (&auth, &leases[..]) {
                     _ if !self.alarms.is_empty() => FORMAT,
@@ -187,10 +187,10 @@ impl Frozen {
                     digest: Bytes::copy_from_slice(&self.digest.to_le_bytes()),
                 })))
             }
-            Next::First => Some(self.keys(kv, None)),
-            Next::Behind(key, version) => Some(self.keys(kv, Some((key, version)))),
-            Next::Tail => Some(self.tail()),
-            Next::Nothing => None,
+            NextPart::First => Some(self.keys(kv, None)),
+            NextPart::Behind(key, version) => Some(self.keys(kv, Some((key, version)))),
+            NextPart::Tail => Some(self.tail()),
+            NextPart::Nothing => None,
         }
     }
 
@@ -238,7 +238,7 @@ impl Frozen {
                         .last()
                         .and_then(|key| Some((key.key.clone(), key.versions.last()?)));
                     if let Some((key, version)) = last {
-                        self.next = Next::Behind(key, (version.main, version.sub));
+                        self.next = NextPart::Behind(key, (version.main, version.sub));
                     }
                     return Part(Content::Keys(Keys { keys }));
                 }
@@ -264,7 +264,7 @@ impl Frozen {
         if keys.is_empty() {
             return self.tail();
         }
-        self.next = Next::Tail;
+        self.next = NextPart::Tail;
         Part(Content::Keys(Keys { keys }))
     }
 }

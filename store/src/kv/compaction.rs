@@ -2,8 +2,9 @@
 //!
 //! Each key keeps the version visible at the compacted revision, and all later ones. If that version is a delete of an
 //! earlier revision, it is removed too. Every removable version was changed before the compacted revision, so a
-//! compaction needs to look only at the [`changes`](super::changes) before it. Since they may be many, they are freed in
-//! bounded steps: one with each applied command, and the rest in the background. No answer depends on the progress, and checkpoints do not either.
+//! compaction needs to look only at the [`changes`](super::changes) before it. Since they may be many, they are freed
+//! in bounded steps: one with each applied command, and the rest in the background. No response depends on the
+//! progress, and checkpoints do not either.
 //!
 //! Source: etcd, `Compact` in `server/storage/mvcc/kvstore.go` and `compact` in `key_index.go`; its documentation,
 //! "History compaction".
@@ -26,7 +27,7 @@ pub(super) struct Garbage {
 
 /// The result of a step that frees compacted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reclaimed {
+pub(crate) enum ReclaimProgress {
     All,
     /// Another step can free more.
     Part,
@@ -60,7 +61,7 @@ impl Kv {
 
     /// Frees all compacted versions that no open view needs.
     pub(super) fn reclaim_all(&mut self) {
-        while self.reclaim() == Reclaimed::Part {}
+        while self.reclaim() == ReclaimProgress::Part {}
     }
 
     /// Returns true if compacted versions may still be in memory.
@@ -69,7 +70,7 @@ impl Kv {
     }
 
     /// Frees a bounded number of compacted versions.
-    pub(crate) fn reclaim(&mut self) -> Reclaimed {
+    pub(crate) fn reclaim(&mut self) -> ReclaimProgress {
         let floor = self.views.oldest().unwrap_or(self.compacted);
         for _ in 0..STEP {
             if let Some(version) = self.garbage.versions.pop() {
@@ -79,9 +80,9 @@ impl Kv {
             let Some(key) = self.changes.take(floor) else {
                 self.garbage = Garbage::default();
                 return if self.has_garbage() {
-                    Reclaimed::Blocked
+                    ReclaimProgress::Blocked
                 } else {
-                    Reclaimed::All
+                    ReclaimProgress::All
                 };
             };
             // An earlier step may have removed the key.
@@ -94,6 +95,6 @@ impl Kv {
             }
             self.garbage = Garbage { key, versions };
         }
-        Reclaimed::Part
+        ReclaimProgress::Part
     }
 }

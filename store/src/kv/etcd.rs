@@ -28,7 +28,7 @@ const DELETED: u8 = b't';
 
 /// The data that etcd needs besides keys and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct RaftMetadata {
     /// Index of the last log entry in the state.
     pub index: u64,
     /// Term of that entry.
@@ -178,7 +178,7 @@ impl Export {
     }
 
     /// Returns the database, which is generated while it is sent.
-    pub fn finish(self, surroundings: &Surroundings) -> Pages<Record> {
+    pub fn finish(self, surroundings: &RaftMetadata) -> Pages<Record> {
         let mut buckets = BTreeMap::from(BUCKETS.map(|name| (name, Vec::new())));
         buckets.insert("key", in_order(self.records));
         buckets.insert("lease", leases(&self.leases));
@@ -206,7 +206,7 @@ const BUCKETS: [&str; 10] = [
     "meta",
 ];
 
-fn meta(compacted: i64, surroundings: &Surroundings) -> Vec<Record> {
+fn meta(compacted: i64, surroundings: &RaftMetadata) -> Vec<Record> {
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     let ids = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let members = format!(
@@ -361,8 +361,8 @@ impl Kv {
         Ok(kv)
     }
 
-    /// Raises the revision and compacts everything before it. After a restore, this makes clients discard what they have
-    /// cached from the revisions that were lost.
+    /// Raises the revision and compacts everything before it. After a restore, this makes clients discard what they
+    /// have cached from the revisions that were lost.
     pub(crate) fn bump_revision(&mut self, amount: u64) {
         self.revision = self.revision.saturating_add_unsigned(amount);
         self.compacted = self.revision;

@@ -10,7 +10,7 @@ use tribunal_history::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::history::History;
-use super::slices::{Access, BYTES_PER_UNIT, Session, Visit, at_once};
+use super::slices::{Access, BYTES_PER_UNIT, ScanControl, Session, at_once};
 use super::{KeyRange, Kv, KvError};
 
 /// A hash and the revisions it covers.
@@ -52,7 +52,7 @@ impl<A: Access> Session<A> {
             let versions = history.since(compacted).iter().skip(done);
             for version in versions.take_while(|version| version.main <= up_to) {
                 if *left == 0 {
-                    return Visit::Again;
+                    return ScanControl::Again;
                 }
                 *left = left.saturating_sub(1 + (key.len() + version.value.len()) / BYTES_PER_UNIT);
                 done += 1;
@@ -71,7 +71,7 @@ impl<A: Access> Session<A> {
                 numbers.iter().for_each(|number| hash.update(&number.to_le_bytes()));
             }
             done = 0;
-            Visit::Next
+            ScanControl::Next
         };
         self.scan_histories(KeyRange::From(&[]), add).await;
         Ok(KvHash {

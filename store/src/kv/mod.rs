@@ -48,18 +48,18 @@ use tribunal_proto::peer::{AuthChange, AuthChanged, Command, CommandReply, comma
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 pub use changes::Change;
-pub use checkpoint::{CHUNK_BYTES, CheckpointError, Decoder, Frozen, Part};
+pub use checkpoint::{CHUNK_BYTES, CheckpointError, Decoder, FrozenKv, Part};
 pub use error::KvError;
-pub use etcd::{Export, ImportError, Record, Surroundings};
+pub use etcd::{Export, ImportError, RaftMetadata, Record};
 pub use hash::KvHash;
 pub use lease::TTL_MAX;
 pub use range::KeyRange;
 pub use room::ANSWER_BYTES_MAX;
 pub use txn::{count_operations, is_read_only};
 
-pub(crate) use compaction::Reclaimed;
+pub(crate) use compaction::ReclaimProgress;
 pub(crate) use slices::{Access, AccessMut, SLICE, Session};
-pub(crate) use weight::{LARGE_BYTES, Weighed};
+pub(crate) use weight::{LARGE_BYTES, ResponseSize};
 
 use crate::auth::Auth;
 use changes::Changes;
@@ -69,6 +69,12 @@ use lease::Leases;
 use slices::at_once;
 use txn::Transaction;
 use view::Views;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::FrozenKv as Frozen;
+#[doc(hidden)]
+pub use self::RaftMetadata as Surroundings;
 
 /// The state: all keys with their histories.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,8 +155,8 @@ impl Kv {
         self.size_bytes
     }
 
-    /// The size that counts toward the quota: [`Kv::size_bytes`], the leases, and a constant, because etcd's tools divide
-    /// by it.
+    /// The size that counts toward the quota: [`Kv::size_bytes`], the leases, and a constant, because etcd's tools
+    /// divide by it.
     pub(crate) fn used_bytes(&self) -> u64 {
         EMPTY_BYTES + self.size_bytes + LEASE_BYTES * self.leases.len() as u64
     }
@@ -158,7 +164,7 @@ impl Kv {
     /// Reads keys, at the newest or an earlier revision.
     ///
     /// # Errors
-    /// The revision is compacted, or in the future; the answer is too large.
+    /// The revision is compacted, or in the future; the response is too large.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
         at_once(Session::new(self).range(request))
     }
@@ -166,7 +172,7 @@ impl Kv {
     /// Executes a read-only transaction.
     ///
     /// # Errors
-    /// A range requests a revision that is compacted, or in the future; the answer is too large.
+    /// A range requests a revision that is compacted, or in the future; the response is too large.
     ///
     /// # Panics
     /// If the transaction may write, see [`is_read_only`].
@@ -187,7 +193,7 @@ impl Kv {
     }
 
     /// Applies a command from the log. The reply's headers hold only the newest revision, after this command. A command
-    /// that is refused changes nothing, except one whose answer is too large: it has taken effect.
+    /// that is refused changes nothing, except one whose response is too large: it has taken effect.
     pub fn apply(&mut self, command: &Command) -> CommandReply {
         let reply = at_once(apply_in_slices(&mut *self, command));
         if is_physical_compaction(command) {

@@ -11,8 +11,8 @@ use tribunal_proto::mvccpb::KeyValue;
 
 use super::KvError;
 use super::history::Version;
-use super::room::Room;
-use super::slices::{Access, Found, Session};
+use super::room::ResponseBudget;
+use super::slices::{Access, CollectedKeys, Session};
 
 /// The keys that a request selects by `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,8 @@ impl<'a> KeyRange<'a> {
 impl<A: Access> Session<A> {
     /// See [`super::Kv::range`].
     pub(crate) async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
-        self.range_at(request, self.view.revision, &mut Room::new()).await
+        self.range_at(request, self.view.revision, &mut ResponseBudget::new())
+            .await
     }
 
     /// Reads with `current` as the newest revision: in a transaction that has written, that is the revision it creates.
@@ -65,7 +66,7 @@ impl<A: Access> Session<A> {
         &mut self,
         request: &RangeRequest,
         current: i64,
-        room: &mut Room,
+        room: &mut ResponseBudget,
     ) -> Result<RangeResponse, KvError> {
         if request.revision > current {
             return Err(KvError::FutureRevision);
@@ -92,7 +93,7 @@ impl<A: Access> Session<A> {
         let (target, order, keys_only) = (request.sort_target(), request.sort_order(), request.keys_only);
         let needs_values = !keys_only || target == SortTarget::Value;
 
-        let (mut count, mut found) = (0, Found::default());
+        let (mut count, mut found) = (0, CollectedKeys::default());
         let collect = |key: &Bytes, version: &Version| {
             count += 1;
             if found.kvs.len() < fetched && passes(request, version) {

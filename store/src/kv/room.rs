@@ -1,8 +1,8 @@
-//! A bound on the size of one answer, since each is in memory as a whole.
+//! A bound on the size of one response, since each is in memory as a whole.
 //!
 //! A read that exceeds it is refused. A transaction that writes is measured and possibly refused before it is proposed.
-//! Concurrent writes may still make its answer exceed the bound: then it takes effect on every member, and its answer
-//! is an error.
+//! Concurrent writes may still make its response exceed the bound: then it takes effect on every member, and its
+//! response is an error.
 
 use tribunal_proto::etcdserverpb::TxnRequest;
 use tribunal_proto::mvccpb::KeyValue;
@@ -12,18 +12,18 @@ use super::txn::{self, Plan};
 use super::weight::bytes_of;
 use super::{Kv, KvError};
 
-/// Maximum bytes of keys and values in one answer, each with a constant for its numbers. etcd's clients and servers
+/// Maximum bytes of keys and values in one response, each with a constant for its numbers. etcd's clients and servers
 /// stop at 2 GiB; nobody pages through a store in steps this large.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// The bytes that an answer may still take.
+/// The bytes that a response may still take.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct ResponseBudget {
     left: Option<usize>,
 }
 
-impl Room {
-    /// Creates the room for a whole answer.
+impl ResponseBudget {
+    /// Creates the room for a whole response.
     pub fn new() -> Self {
         Self {
             left: Some(ANSWER_BYTES_MAX),
@@ -35,7 +35,7 @@ impl Room {
         self.take_bytes(kvs.into_iter().map(bytes_of).sum())
     }
 
-    /// Like [`Room::take`], for keys and values that are already measured.
+    /// Like [`ResponseBudget::take`], for keys and values that are already measured.
     pub fn take_bytes(&mut self, needed: usize) -> Result<(), KvError> {
         self.left = self.left.and_then(|left| left.checked_sub(needed));
         self.check()
@@ -48,10 +48,10 @@ impl Room {
 }
 
 impl Kv {
-    /// Measures the answer to a transaction as if it were applied to the current state.
+    /// Measures the response to a transaction as if it were applied to the current state.
     ///
     /// # Errors
-    /// The answer would be too large.
+    /// The response would be too large.
     pub fn measure(&self, request: &TxnRequest) -> Result<(), KvError> {
         at_once(Session::new(self).measure(request))
     }
@@ -66,6 +66,6 @@ impl<A: Access> Session<A> {
             return Ok(());
         }
         let plan = Plan::decide(self, request).await;
-        plan.measure(self, &mut Room::new()).await
+        plan.measure(self, &mut ResponseBudget::new()).await
     }
 }

@@ -18,7 +18,7 @@ use super::Kv;
 use super::history::{History, Version};
 use super::range::KeyRange;
 use super::view::View;
-use super::weight::{LARGE_BYTES, Weighed, bytes_of};
+use super::weight::{LARGE_BYTES, ResponseSize, bytes_of};
 
 /// Units of work in one slice. Visiting a key is one unit, so a slice takes a fraction of a millisecond.
 pub(crate) const SLICE: usize = 2_048;
@@ -42,7 +42,7 @@ pub(crate) trait Access: Send + Sync {
     }
 
     /// Frees a response that is no longer needed.
-    fn discard(&self, response: impl Weighed + Send + 'static) -> impl Future<Output = ()> + Send {
+    fn discard(&self, response: impl ResponseSize + Send + 'static) -> impl Future<Output = ()> + Send {
         async {
             if response.is_large() {
                 self.offload(move || drop(response)).await;
@@ -81,7 +81,7 @@ pub(super) fn at_once<T>(operation: impl Future<Output = T>) -> T {
 }
 
 /// What a scan does after it has visited a key.
-pub(super) enum Visit {
+pub(super) enum ScanControl {
     Next,
     /// Visits the same key again in the next slice.
     Again,
@@ -139,7 +139,7 @@ impl<A: Access> Session<A> {
     pub(super) async fn scan_histories(
         &mut self,
         range: KeyRange<'_>,
-        mut visit: impl FnMut(&Bytes, &History, &mut usize) -> Visit + Send,
+        mut visit: impl FnMut(&Bytes, &History, &mut usize) -> ScanControl + Send,
     ) {
         let (start, end) = range.bounds();
         let mut resume: Option<Bytes> = None;
@@ -153,9 +153,9 @@ impl<A: Access> Session<A> {
                     }
                     *left -= 1;
                     match visit(key, history, left) {
-                        Visit::Next => {}
-                        Visit::Again => return Some(key.clone()),
-                        Visit::Stop => break,
+                        ScanControl::Next => {}
+                        ScanControl::Again => return Some(key.clone()),
+                        ScanControl::Stop => break,
                     }
                 }
                 None
@@ -178,7 +178,7 @@ impl<A: Access> Session<A> {
             if let Some(version) = history.at(revision) {
                 visit(key, version);
             }
-            Visit::Next
+            ScanControl::Next
         };
         self.scan_histories(range, existing).await;
     }
@@ -186,7 +186,7 @@ impl<A: Access> Session<A> {
     /// Joins the collected keys and passes them to `finish`, on another thread if they are large.
     pub(super) async fn finish<T: Send + 'static>(
         &self,
-        found: Found,
+        found: CollectedKeys,
         finish: impl FnOnce(Vec<KeyValue>) -> T + Send + 'static,
     ) -> T {
         if found.bytes < LARGE_BYTES {
@@ -240,12 +240,12 @@ impl<T> Batches<T> {
 
 /// Keys and values that are collected for a response.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct CollectedKeys {
     pub kvs: Batches<KeyValue>,
     pub bytes: usize,
 }
 
-impl Found {
+impl CollectedKeys {
     pub fn push(&mut self, kv: KeyValue) {
         self.bytes += bytes_of(&kv);
         self.kvs.push(kv);

@@ -23,8 +23,8 @@ use tribunal_proto::etcdserverpb::{
 
 use super::history::{History, Version};
 use super::range::KeyRange;
-use super::room::Room;
-use super::slices::{Access, AccessMut, BYTES_PER_UNIT, Batches, Found, Session, Visit};
+use super::room::ResponseBudget;
+use super::slices::{Access, AccessMut, BYTES_PER_UNIT, Batches, CollectedKeys, ScanControl, Session};
 use super::weight::bytes_of;
 use super::{Kv, KvError};
 
@@ -58,7 +58,7 @@ enum Step<'r> {
     Put(&'r PutRequest),
     DeleteRange(&'r DeleteRangeRequest),
     Txn(Plan<'r>),
-    /// An operation without a request, whose answer has no response.
+    /// An operation without a request, whose response has no response.
     Nothing,
 }
 
@@ -114,11 +114,11 @@ impl<'r> Plan<'r> {
         Ok(())
     }
 
-    /// Takes room for the answer, as estimated from the state before the transaction.
+    /// Takes room for the response, as estimated from the state before the transaction.
     pub fn measure<'a, A: Access>(
         &'a self,
         session: &'a mut Session<A>,
-        room: &'a mut Room,
+        room: &'a mut ResponseBudget,
     ) -> BoxFuture<'a, Result<(), KvError>> {
         Box::pin(async move {
             let newest = session.view.revision;
@@ -127,7 +127,7 @@ impl<'r> Plan<'r> {
                     Step::Put(request) if request.prev_kv => KeyRange::One(&request.key),
                     Step::DeleteRange(request) if request.prev_kv => KeyRange::new(&request.key, &request.range_end),
                     Step::Range(request) => {
-                        // A range that cannot be read is refused for that, and has no answer.
+                        // A range that cannot be read is refused for that, and has no response.
                         if let Ok(response) = session.range_at(request, newest, room).await {
                             session.access.discard(response).await;
                         }
@@ -158,7 +158,7 @@ impl<A: Access> Session<A> {
             "a transaction that may write goes through the log"
         );
         let plan = Plan::new(self, request).await?;
-        let mut room = Room::new();
+        let mut room = ResponseBudget::new();
         let mut response = TxnResponse {
             header: header(self.view.revision),
             succeeded: plan.succeeded,
@@ -198,15 +198,15 @@ impl<A: Access> Session<A> {
         let mut holds = None;
         let compare = |_: &Bytes, history: &History, left: &mut usize| {
             let Some(version) = history.at(revision) else {
-                return Visit::Next;
+                return ScanControl::Next;
             };
             if is_of_value {
                 *left = left.saturating_sub(version.value.len() / BYTES_PER_UNIT);
             }
             if *holds.insert(compares(condition, version)) {
-                Visit::Next
+                ScanControl::Next
             } else {
-                Visit::Stop
+                ScanControl::Stop
             }
         };
         self.scan_histories(KeyRange::new(&condition.key, &condition.range_end), compare)
@@ -220,7 +220,7 @@ pub(super) struct Transaction<A> {
     pub session: Session<A>,
     /// Number of changes so far.
     changes: i64,
-    room: Room,
+    room: ResponseBudget,
 }
 
 impl<A: AccessMut> Transaction<A> {
@@ -228,7 +228,7 @@ impl<A: AccessMut> Transaction<A> {
         Self {
             session: Session::new(access),
             changes: 0,
-            room: Room::new(),
+            room: ResponseBudget::new(),
         }
     }
 
@@ -246,7 +246,7 @@ impl<A: AccessMut> Transaction<A> {
         })
     }
 
-    /// Applies a transaction. Fails if the answer is too large, but the changes remain.
+    /// Applies a transaction. Fails if the response is too large, but the changes remain.
     pub async fn txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
         let plan = Plan::new(&mut self.session, request).await?;
         let response = TxnResponse {
@@ -309,7 +309,7 @@ impl<A: AccessMut> Transaction<A> {
     }
 
     async fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let (mut keys, mut previous) = (Batches::default(), Found::default());
+        let (mut keys, mut previous) = (Batches::default(), CollectedKeys::default());
         let collect = |key: &Bytes, version: &Version| {
             keys.push(key.clone());
             if request.prev_kv {

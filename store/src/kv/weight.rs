@@ -13,7 +13,7 @@ pub(super) fn bytes_of(kv: &KeyValue) -> usize {
 }
 
 /// A response that may be too large to encode or free on the replicating thread.
-pub(crate) trait Weighed {
+pub(crate) trait ResponseSize {
     /// Returns the size in bytes. Counting may stop once the response is known to be large.
     fn weight(&self) -> usize;
 
@@ -34,25 +34,25 @@ fn sum(weights: impl Iterator<Item = usize>) -> usize {
     sum
 }
 
-impl Weighed for [KeyValue] {
+impl ResponseSize for [KeyValue] {
     fn weight(&self) -> usize {
         sum(self.iter().map(bytes_of))
     }
 }
 
-impl Weighed for RangeResponse {
+impl ResponseSize for RangeResponse {
     fn weight(&self) -> usize {
         self.kvs.weight()
     }
 }
 
-impl Weighed for DeleteRangeResponse {
+impl ResponseSize for DeleteRangeResponse {
     fn weight(&self) -> usize {
         self.prev_kvs.weight()
     }
 }
 
-impl Weighed for TxnResponse {
+impl ResponseSize for TxnResponse {
     fn weight(&self) -> usize {
         let weight = |operation: &ResponseOp| match &operation.response {
             Some(response_op::Response::ResponseRange(range)) => range.weight(),
@@ -65,7 +65,7 @@ impl Weighed for TxnResponse {
     }
 }
 
-impl Weighed for CommandReply {
+impl ResponseSize for CommandReply {
     fn weight(&self) -> usize {
         match &self.response {
             Some(command_reply::Response::DeleteRange(delete)) => delete.weight(),

@@ -1,4 +1,4 @@
-//! Calls to a member over one long-lived stream; each answer carries its call's number.
+//! Calls to a member over one long-lived stream; each response carries its call's number.
 //!
 //! A separate unary call costs a third of the time of a single put: headers, and the stream's start and end, on both
 //! sides. So short calls share a stream, while long ones, which would delay the others, are unary. A member of an
@@ -19,7 +19,7 @@ use tribunal_history::MemberId;
 use tribunal_proto::peer::PeerMessage;
 use tribunal_proto::peer::peer_client::PeerClient;
 
-use super::server::Answers;
+use super::server::CallHandler;
 use super::transport::STREAM_LENGTH;
 use crate::consensus::HandlerError;
 
@@ -34,19 +34,19 @@ const ANSWERED: &str = "answered";
 const REFUSED: &str = "refused";
 const FAILED: &str = "failed";
 
-type Answer = oneshot::Sender<Result<Bytes, CallError>>;
+type ResponseSender = oneshot::Sender<Result<Bytes, CallError>>;
 
-/// Calls that wait for their answers, by number; `None` once the stream has ended.
-type Waiting = Arc<Mutex<Option<HashMap<u64, Answer>>>>;
+/// Calls that wait for their responses, by number; `None` once the stream has ended.
+type PendingCalls = Arc<Mutex<Option<HashMap<u64, ResponseSender>>>>;
 
 /// The caller's side of a stream.
-pub(super) struct Calls {
+pub(super) struct CallStream {
     outgoing: mpsc::Sender<PeerMessage>,
-    waiting: Waiting,
+    waiting: PendingCalls,
     reader: AbortHandle,
 }
 
-impl Calls {
+impl CallStream {
     /// Opens the stream. Returns `None` if the other member does not support it.
     pub(super) async fn open(mut client: PeerClient<Channel>, opening: PeerMessage) -> Result<Option<Self>, Status> {
         let (outgoing, mut messages) = mpsc::channel(STREAM_LENGTH);
@@ -57,7 +57,7 @@ impl Calls {
             Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => return Ok(None),
             Err(status) => return Err(status),
         };
-        let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
+        let waiting: PendingCalls = Arc::new(Mutex::new(Some(HashMap::new())));
         let answered = Arc::clone(&waiting);
         let reader = tokio::spawn(async move {
             while let Ok(Some(PeerMessage { seq, method, body, .. })) = incoming.message().await {
@@ -76,7 +76,7 @@ impl Calls {
         }))
     }
 
-    /// Sends a call and waits for its answer. The outer error means that the stream is broken; it is `Refused` if the
+    /// Sends a call and waits for its response. The outer error means that the stream is broken; it is `Refused` if the
     /// call was certainly never sent.
     pub(super) async fn call(&self, call: PeerMessage) -> Result<Result<Bytes, CallError>, CallError> {
         let (sender, answer) = oneshot::channel();
@@ -86,7 +86,7 @@ impl Calls {
             None => return Err(CallError::Refused("the connection was broken".to_owned())),
         };
         // Removes the number if this call is given up.
-        let _given_up = GivenUp {
+        let _given_up = CancelGuard {
             waiting: &self.waiting,
             seq,
         };
@@ -98,7 +98,7 @@ impl Calls {
     }
 }
 
-impl Drop for Calls {
+impl Drop for CallStream {
     /// Stops the reader, which would otherwise keep the connection open.
     fn drop(&mut self) {
         self.reader.abort();
@@ -106,12 +106,12 @@ impl Drop for Calls {
     }
 }
 
-struct GivenUp<'a> {
-    waiting: &'a Waiting,
+struct CancelGuard<'a> {
+    waiting: &'a PendingCalls,
     seq: u64,
 }
 
-impl Drop for GivenUp<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(waiting) = lock(self.waiting).as_mut() {
             waiting.remove(&self.seq);
@@ -119,7 +119,7 @@ impl Drop for GivenUp<'_> {
     }
 }
 
-fn lock(waiting: &Waiting) -> MutexGuard<'_, Option<HashMap<u64, Answer>>> {
+fn lock(waiting: &PendingCalls) -> MutexGuard<'_, Option<HashMap<u64, ResponseSender>>> {
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -132,9 +132,9 @@ fn read(outcome: &str, body: Bytes) -> Result<Bytes, CallError> {
     }
 }
 
-/// The other side of a stream: sends the answer to each call as soon as it is ready. Refuses calls that are meant for
+/// The other side of a stream: sends the response to each call as soon as it is ready. Refuses calls that are meant for
 /// another member.
-pub(super) fn answer_all<A: Answers>(
+pub(super) fn answer_all<A: CallHandler>(
     own: u64,
     answers: Arc<A>,
     mut incoming: Streaming<PeerMessage>,

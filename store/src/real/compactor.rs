@@ -28,12 +28,12 @@ pub enum Retention {
 
 /// The revisions seen so far with their times, and the last compacted one.
 #[derive(Debug, Default)]
-struct Past {
+struct RevisionTimeline {
     seen: VecDeque<(Duration, i64)>,
     compacted: i64,
 }
 
-impl Past {
+impl RevisionTimeline {
     /// Returns the revision to compact now, if there is a new one.
     fn due(&mut self, retention: Retention, now: Duration, revision: i64) -> Option<i64> {
         let due = match retention {
@@ -67,7 +67,7 @@ pub(super) async fn compact<C: Consensus>(
         Retention::Revisions(_) => COUNT_PERIOD,
     };
     let kv = KvService::new(consensus.clone());
-    let mut past = Past::default();
+    let mut past = RevisionTimeline::default();
     loop {
         tokio::time::sleep(period).await;
         let revision = consensus.with_state(|kv| kv.revision().0);
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_revision_is_kept_for_its_time() {
-        let mut past = Past::default();
+        let mut past = RevisionTimeline::default();
         let kept = Retention::Time(Duration::from_secs(10));
         let due: Vec<_> = (0..6_u64)
             .map(|look| past.due(kept, Duration::from_secs(look * 4), 100 + look as i64))
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn so_many_revisions_are_kept() {
-        let mut past = Past::default();
+        let mut past = RevisionTimeline::default();
         let mut due = |revision| past.due(Retention::Revisions(1000), Duration::ZERO, revision);
         assert_eq!(
             [due(10), due(1000), due(1500), due(1500), due(1501)],

@@ -25,7 +25,7 @@ pub enum DiskKind {
 pub struct NodeConfig {
     /// The member's name.
     pub name: String,
-    /// The folder of the member's data.
+    /// The directory of the member's data.
     pub data_dir: PathBuf,
     /// URLs on which it listens for clients.
     pub listen_client_urls: Vec<String>,
@@ -40,7 +40,7 @@ pub struct NodeConfig {
     /// True if the cluster exists: this member was or will be added to it (`MemberAdd`), and asks the others in
     /// `initial_cluster` for its id.
     pub joins: bool,
-    /// True if the member goes on alone from its folder: the others are lost for good.
+    /// True if the member goes on alone from its folder: the others are permanently lost.
     pub forces_new_cluster: bool,
     /// Distinguishes clusters with the same URLs.
     pub cluster_token: String,
@@ -68,7 +68,7 @@ pub struct NodeConfig {
 
 /// Optional settings of a member besides the API.
 #[derive(Clone, Debug, Default)]
-pub struct Upkeep {
+pub struct ServerSettings {
     /// Additional URLs for health and metrics.
     pub metrics_urls: Vec<String>,
     /// The part of the history to keep; everything if `None`.
@@ -111,22 +111,22 @@ pub enum NodeError {
     /// Certificates are missing or unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The data folder cannot be created or written.
+    /// The data directory cannot be created or written.
     #[error("cannot use the data folder {}: {source}", path.display())]
     DataDir {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The system's error.
         source: io::Error,
     },
-    /// Another process uses the data folder.
+    /// Another process uses the data directory.
     #[error(
         "the data folder {} is in use by another process: stop the node that runs there, or give this one another \
          `--data-dir`",
         path.display()
     )]
     DataDirLocked {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
     /// The evidence file cannot be created.
@@ -140,7 +140,7 @@ pub enum NodeError {
     /// The file with the member's identity cannot be read or written.
     #[error("cannot use the member's identity in the data folder {}: {source}", path.display())]
     Identity {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The cause.
         source: WalError,
@@ -154,7 +154,7 @@ pub enum NodeError {
     /// Recovery or consensus failed.
     #[error("cannot start from the data folder {}: {source}", path.display())]
     Start {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The cause.
         source: StartError,

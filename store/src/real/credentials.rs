@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::api;
-use crate::api::Later;
+use crate::api::BoxedFuture;
 use crate::service::{ApiError, Code};
 
 /// etcd's default cost, which takes a twentieth of a second.
@@ -19,7 +19,7 @@ pub const BCRYPT_COST: u32 = 10;
 /// Length in bytes of the key that signs tokens: that of the signature's hash.
 const KEY_BYTES: usize = 32;
 
-/// A hash of no password, without its cost. It is compared if the user does not exist, so that the answer takes as
+/// A hash of no password, without its cost. It is compared if the user does not exist, so that the response takes as
 /// long.
 const NO_PASSWORD: &str = "$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy";
 
@@ -41,7 +41,7 @@ impl Credentials {
         }
     }
 
-    fn compute<T: Send + 'static>(&self, compute: impl FnOnce() -> T + Send + 'static) -> Later<Option<T>> {
+    fn compute<T: Send + 'static>(&self, compute: impl FnOnce() -> T + Send + 'static) -> BoxedFuture<Option<T>> {
         let turns = Arc::clone(&self.turns);
         Box::pin(async move {
             let turn = turns.acquire_owned().await.ok()?;
@@ -55,7 +55,7 @@ impl Credentials {
 }
 
 impl api::Credentials for Credentials {
-    fn hash(&self, password: String) -> Later<Result<String, ApiError>> {
+    fn hash(&self, password: String) -> BoxedFuture<Result<String, ApiError>> {
         let cost = self.cost;
         let hash = self.compute(move || bcrypt::non_truncating_hash(password, cost));
         Box::pin(async move {
@@ -71,7 +71,7 @@ impl api::Credentials for Credentials {
         })
     }
 
-    fn is_right(&self, password: String, hash: Option<Bytes>) -> Later<bool> {
+    fn is_right(&self, password: String, hash: Option<Bytes>) -> BoxedFuture<bool> {
         let none = format!("$2a${:02}{NO_PASSWORD}", self.cost);
         let compared = self.compute(move || {
             let stored = hash.as_deref().unwrap_or(none.as_bytes());

@@ -1,4 +1,4 @@
-//! Files on the system's disk, under one folder.
+//! Files on the system's disk, under one directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -234,7 +234,7 @@ pub(super) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Byt
     Ok(bytes.into())
 }
 
-/// Returns the names of the files in a folder, sorted.
+/// Returns the names of the files in a directory, sorted.
 pub(super) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -144,7 +144,7 @@ impl Logging {
                 |error: io::Error| io::Error::new(error.kind(), format!("cannot open the log file {output}: {error}"));
             outputs.push(Box::new(file.map_err(named)?));
         }
-        let lines = Lines {
+        let lines = LineWriter {
             format: self.format,
             outputs: Mutex::new(outputs),
             limits_repeats: !matches!(self.level, LogLevel::Trace | LogLevel::Debug),
@@ -179,14 +179,14 @@ fn is_stderr(output: &str) -> bool {
 }
 
 /// Writes each event as a line.
-struct Lines {
+struct LineWriter {
     format: LogFormat,
     outputs: Mutex<Vec<Box<dyn Write + Send>>>,
     limits_repeats: bool,
     last_logged: Mutex<HashMap<Identifier, Instant>>,
 }
 
-impl Lines {
+impl LineWriter {
     fn is_repeat(&self, place: Identifier) -> bool {
         let mut last_logged = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         let is_repeat = last_logged
@@ -236,7 +236,7 @@ impl Lines {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for LineWriter {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let logger = match event.metadata().target().split("::").next().unwrap_or_default() {
             "tribunal_store" => "store",

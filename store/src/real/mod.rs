@@ -1,8 +1,8 @@
 //! The real environment: a member as a process, with the system's clock, files and network.
 //!
 //! All blocking code is here. Reads, writes to the page cache and most directory operations run on the calling thread,
-//! since passing them to another thread costs more than they do. Syncs and removals on the real disk, which wait for the
-//! device, run on a blocking thread.
+//! since passing them to another thread costs more than they do. Syncs and removals on the real disk, which wait for
+//! the device, run on a blocking thread.
 
 #![expect(
     clippy::disallowed_methods,
@@ -35,7 +35,7 @@ mod volatile;
 
 pub use clock::RealClock;
 pub use compactor::Retention;
-pub use config::{DiskKind, NodeConfig, NodeError, Upkeep};
+pub use config::{DiskKind, NodeConfig, NodeError, ServerSettings};
 pub use credentials::{BCRYPT_COST, Credentials};
 pub use disk::{AnyDisk, AnyFile};
 pub use env::RealEnv;
@@ -44,7 +44,13 @@ pub use log::{LogFormat, LogLevel, Logging};
 pub use options::NodeOptions;
 pub use restore::{RestoreConfig, RestoreError, Restored, restore, restore_with_bump};
 pub use run::{run, run_with, run_with_options};
-pub use server::{AcceptedStream, Answers, serve_peers};
+pub use server::{AcceptedStream, CallHandler, serve_peers};
 pub use tls::{TlsError, TlsFiles, TlsLimits};
 pub use token_kind::{TokenKind, TokenKindError};
 pub use transport::{GrpcStream, GrpcTransport};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::CallHandler as Answers;
+#[doc(hidden)]
+pub use self::ServerSettings as Upkeep;

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use super::config::Upkeep;
+use super::config::ServerSettings;
 use super::tls::TlsPolicy;
 use super::token_kind::TokenKind;
 
-/// The settings of a member that have defaults. [`Upkeep`] holds some of them, and methods set the others. The methods
-/// are named after etcd's flags.
+/// The settings of a member that have defaults. [`ServerSettings`] holds some of them, and methods set the others. The
+/// methods are named after etcd's flags.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
-    pub(super) upkeep: Upkeep,
+    pub(super) server: ServerSettings,
     pub(super) basic_metrics: bool,
     pub(super) client_http_urls: Vec<String>,
     pub(super) host_whitelist: Vec<String>,
@@ -20,10 +20,10 @@ pub struct NodeOptions {
     pub(super) tls_policy: TlsPolicy,
 }
 
-impl From<Upkeep> for NodeOptions {
-    fn from(upkeep: Upkeep) -> Self {
+impl From<ServerSettings> for NodeOptions {
+    fn from(server: ServerSettings) -> Self {
         Self {
-            upkeep,
+            server,
             ..Self::default()
         }
     }

@@ -1,7 +1,8 @@
-//! File permissions: only the user that runs the member may read its data. Folders are 0700 and files 0600, as in etcd.
+//! File permissions: only the user that runs the member may read its data. Directories are 0700 and files 0600, as in
+//! etcd.
 //!
-//! Everything is created with these permissions. An existing folder may come from an earlier version, or from its user:
-//! the member's own files in it are restricted, and the folder itself unless it contains anything else.
+//! Everything is created with these permissions. An existing directory may come from an earlier version, or from its
+//! user: the member's own files in it are restricted, and the directory itself unless it contains anything else.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
@@ -13,10 +14,10 @@ pub(super) const FILE_MODE: u32 = 0o600;
 /// Permission bits of the group and of others.
 const OTHERS: u32 = 0o077;
 
-/// Names of a member's files in its data folder.
+/// Names of a member's files in its data directory.
 const OURS: [&str; 5] = ["fixtures", "lock", "member", "snap", "wal"];
 
-/// Creates a folder and its missing parents; each is durable when this returns.
+/// Creates a directory and its missing parents; each is durable when this returns.
 pub(super) fn create_dir(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path
         .ancestors()
@@ -42,7 +43,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// Revokes the access of other users to a data folder. Returns messages about changes and failures.
+/// Revokes the access of other users to a data directory. Returns messages about changes and failures.
 pub(super) fn tighten(path: &Path) -> Vec<String> {
     let mut said = Vec::new();
     let mut count = 0;
@@ -85,7 +86,7 @@ pub(super) fn tighten(path: &Path) -> Vec<String> {
 }
 
 fn names_in(folder: &Path) -> Vec<PathBuf> {
-    // A folder that cannot be listed cannot be used either; that error is reported elsewhere.
+    // A directory that cannot be listed cannot be used either; that error is reported elsewhere.
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut names: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     names.sort();

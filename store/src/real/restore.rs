@@ -1,6 +1,6 @@
-//! Restores a data folder from a file that `etcdctl snapshot save` wrote, with this store or etcd.
+//! Restores a data directory from a file that `etcdctl snapshot save` wrote, with this store or etcd.
 //!
-//! The file is a database and its sha256. A database that was copied from a data folder of etcd has no hash.
+//! The file is a database and its sha256. A database that was copied from a data directory of etcd has no hash.
 //!
 //! Source: etcd, `etcdutl/snapshot/v3_snapshot.go`.
 
@@ -32,12 +32,12 @@ const BLOCK_BYTES: u64 = 512;
 /// Number of bytes hashed at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// The member whose folder is created; the fields have the meaning of the flags of `etcdctl snapshot restore`.
+/// The member whose directory is created; the fields have the meaning of the flags of `etcdctl snapshot restore`.
 #[derive(Clone, Debug)]
 pub struct RestoreConfig {
     /// The snapshot file.
     pub snapshot: PathBuf,
-    /// The folder of the member's data. It must be empty, or not exist.
+    /// The directory of the member's data. It must be empty, or not exist.
     pub data_dir: PathBuf,
     /// The member's name.
     pub name: String,
@@ -51,7 +51,7 @@ pub struct RestoreConfig {
     pub skips_hash_check: bool,
 }
 
-/// The content of a restored folder.
+/// The content of a restored directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
     /// The newest revision; the next write gets the one after it.
@@ -109,29 +109,29 @@ pub enum RestoreError {
         /// The member's URLs.
         urls: String,
     },
-    /// The data folder is not empty.
+    /// The data directory is not empty.
     #[error("the data folder {} is not empty; a restore makes a new one: name another with `--data-dir`", path.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Folder(#[from] NodeError),
-    /// The data folder cannot be written.
+    /// The data directory cannot be written.
     #[error("cannot write the data folder {}: {source}. Remove it before you try again", path.display())]
     Write {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The cause.
         source: OpenError,
     },
 }
 
-/// Creates the data folder of a member whose cluster begins with the state of a snapshot.
+/// Creates the data directory of a member whose cluster begins with the state of a snapshot.
 ///
 /// # Errors
-/// The snapshot is damaged or holds data that this store does not support, the folder is not empty, or the flags
+/// The snapshot is damaged or holds data that this store does not support, the directory is not empty, or the flags
 /// contradict each other.
 pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
     restore_with_bump(config, 0).await

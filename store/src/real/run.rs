@@ -15,7 +15,7 @@ use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
 
 use super::compactor::compact;
-use super::config::{NodeConfig, NodeError, Upkeep};
+use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
@@ -26,10 +26,10 @@ use super::monitor::report_quorum;
 use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
-use super::tls::{Acceptor, Dialler, Side, TlsFiles, incoming};
-use super::transport::{GrpcTransport, Neighbours, ask_to_join};
+use super::tls::{Acceptor, Side, TlsDialer, TlsFiles, incoming};
+use super::transport::{GrpcTransport, PeerAddresses, ask_to_join};
 use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
-use crate::consensus::wire::Welcome;
+use crate::consensus::wire::JoinResponse;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
 use crate::folder::manifest;
 use crate::service::{Consensus as _, Context, WatchSettings};
@@ -43,17 +43,21 @@ const FLUSH_PERIOD: Duration = Duration::from_millis(50);
 /// Pause between rounds in which a joining member asks for its id, or a starting one looks for a leader.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
-/// Time after which a member with an empty folder reports that it waits for the others.
+/// Time after which a member with an empty directory reports that it waits for the others.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(3);
 
 /// Runs a member until `shutdown` completes or it cannot go on.
 pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
-    run_with(config, Upkeep::default(), shutdown).await
+    run_with(config, ServerSettings::default(), shutdown).await
 }
 
 /// Like [`run`], with optional settings.
-pub async fn run_with(config: NodeConfig, upkeep: Upkeep, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
-    run_with_options(config, upkeep.into(), shutdown).await
+pub async fn run_with(
+    config: NodeConfig,
+    server: ServerSettings,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    run_with_options(config, server.into(), shutdown).await
 }
 
 /// Like [`run`], with all optional settings.
@@ -80,14 +84,14 @@ async fn serve_until(
     options: NodeOptions,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
-    let upkeep = &options.upkeep;
+    let server = &options.server;
     etcd_data::reject(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
     let tls = Tls::open(&config, &options)?;
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
     let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref()).await?;
-    let metrics_listeners = listen(&upkeep.metrics_urls, tls.clients.as_ref()).await?;
+    let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref()).await?;
     let evidence = match &config.evidence {
         None => None,
         Some(path) => Some(EvidenceFile::create(path).map_err(|source| NodeError::Evidence {
@@ -96,12 +100,12 @@ async fn serve_until(
         })?),
     };
     let disk = AnyDisk::new(config.disk, config.data_dir.clone());
-    let Some((identity, neighbours)) = identify(&config, &disk, tls.dialler.as_ref(), shutdown.as_mut()).await? else {
+    let Some((identity, neighbours)) = identify(&config, &disk, tls.dialer.as_ref(), shutdown.as_mut()).await? else {
         return Ok(());
     };
     let own = identity.member;
     let settings = settings(&config, identity);
-    let transport = GrpcTransport::start_with(own, config.incarnation, [], settings.election, tls.dialler);
+    let transport = GrpcTransport::start_with(own, config.incarnation, [], settings.election, tls.dialer);
     for (member, urls) in neighbours {
         transport.learn(member, &urls);
     }
@@ -130,13 +134,13 @@ async fn serve_until(
     }
     let usual = WatchSettings::default();
     let watches = WatchSettings {
-        progress_period: upkeep.progress_period.unwrap_or(usual.progress_period),
+        progress_period: server.progress_period.unwrap_or(usual.progress_period),
         ..usual
     };
     let users = UserSettings {
-        credentials: Some(Arc::new(Credentials::new(upkeep.bcrypt_cost.unwrap_or(BCRYPT_COST)))),
-        by_certificate: upkeep.client_tls.client_cert_auth,
-        token_ttl: upkeep.token_ttl.unwrap_or(TOKEN_TTL),
+        credentials: Some(Arc::new(Credentials::new(server.bcrypt_cost.unwrap_or(BCRYPT_COST)))),
+        by_certificate: server.client_tls.client_cert_auth,
+        token_ttl: server.token_ttl.unwrap_or(TOKEN_TTL),
     };
     let clock = *env.clock();
     let settings = ApiSettings {
@@ -178,7 +182,7 @@ async fn serve_until(
         }
     };
     let compacting = async {
-        match upkeep.retention {
+        match server.retention {
             Some(retention) => compact(node.clone(), retention, || clock.monotonic()).await,
             None => std::future::pending().await,
         }
@@ -247,12 +251,12 @@ async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
 async fn identify(
     config: &NodeConfig,
     disk: &AnyDisk,
-    dialler: Option<&Dialler>,
+    dialer: Option<&TlsDialer>,
     mut shutdown: Pin<&mut (dyn Future<Output = ()> + '_)>,
-) -> Result<Option<(Identity, Neighbours)>, NodeError> {
+) -> Result<Option<(Identity, PeerAddresses)>, NodeError> {
     let (known, is_damaged) = match manifest::load(disk).await {
         Ok(known) => (known, false),
-        // A damaged manifest is refused later, when the whole folder is opened.
+        // A damaged manifest is refused later, when the whole directory is opened.
         Err(WalError::Corrupt { .. }) => (None, true),
         Err(source) => {
             let path = config.data_dir.clone();
@@ -273,7 +277,7 @@ async fn identify(
             member: MemberId(0),
         },
         _ => tokio::select! {
-            joined = join(config, dialler) => return joined.map(Some),
+            joined = join(config, dialer) => return joined.map(Some),
             () = &mut shutdown => return Ok(None),
         },
     };
@@ -281,7 +285,7 @@ async fn identify(
 }
 
 /// Asks the others for this member's id until they have added it.
-async fn join(config: &NodeConfig, dialler: Option<&Dialler>) -> Result<(Identity, Neighbours), NodeError> {
+async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identity, PeerAddresses), NodeError> {
     let within = Duration::from_millis(config.election_ms);
     let others = || config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
     if others().next().is_none() {
@@ -290,9 +294,9 @@ async fn join(config: &NodeConfig, dialler: Option<&Dialler>) -> Result<(Identit
     let mut reported = None;
     loop {
         for url in others().flat_map(|(_, urls)| urls) {
-            let why = match ask_to_join(url, &config.advertise_peer_urls, within, dialler.cloned()).await {
+            let why = match ask_to_join(url, &config.advertise_peer_urls, within, dialer.cloned()).await {
                 Ok((
-                    Welcome {
+                    JoinResponse {
                         cluster,
                         member: Some(member),
                     },
@@ -301,7 +305,7 @@ async fn join(config: &NodeConfig, dialler: Option<&Dialler>) -> Result<(Identit
                     let member = MemberId(member);
                     return Ok((Identity { cluster, member }, neighbours));
                 }
-                Ok((Welcome { member: None, .. }, _)) => format!(
+                Ok((JoinResponse { member: None, .. }, _)) => format!(
                     "{url} knows no member that is reached at {}; add it first (member add)",
                     config.advertise_peer_urls.join(",")
                 ),
@@ -348,8 +352,8 @@ fn settings(config: &NodeConfig, identity: Identity) -> NodeSettings {
     }
 }
 
-/// Creates the folder, checks that it can be written, and locks it for as long as the files are open. Locks the folder
-/// itself, since everything in it may be deleted, and the file that earlier versions lock.
+/// Creates the directory, checks that it can be written, and locks it for as long as the files are open. Locks the
+/// directory itself, since everything in it may be deleted, and the file that earlier versions lock.
 pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
     let unusable = |source: io::Error| NodeError::DataDir {
         path: path.to_owned(),
@@ -371,14 +375,14 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
         Err(TryLockError::WouldBlock) => return Err(NodeError::DataDirLocked { path: path.to_owned() }),
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
-    for said in privacy::tighten(path).into_iter().chain(strays(path)) {
-        tracing::warn!("{said}");
+    for warning in privacy::tighten(path).into_iter().chain(unknown_files(path)) {
+        tracing::warn!("{warning}");
     }
     Ok([folder, file])
 }
 
 /// Describes unknown files among the member's own, which do no harm.
-fn strays(data: &Path) -> Vec<String> {
+fn unknown_files(data: &Path) -> Vec<String> {
     let names = |folder: &str| {
         let entries = fs::read_dir(data.join(folder)).into_iter().flatten().flatten();
         let mut names: Vec<String> = entries
@@ -402,12 +406,12 @@ fn strays(data: &Path) -> Vec<String> {
 struct Tls {
     clients: Option<Acceptor>,
     peers: Option<Acceptor>,
-    dialler: Option<Dialler>,
+    dialer: Option<TlsDialer>,
 }
 
 impl Tls {
     fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, NodeError> {
-        let (upkeep, policy) = (&options.upkeep, options.tls_policy);
+        let (server, policy) = (&options.server, options.tls_policy);
         let made = config.data_dir.join("fixtures");
         let acceptor = |side: Side, files: &TlsFiles, folder: &str, listen: &[&[String]], advertised: &[String]| {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
@@ -425,34 +429,30 @@ impl Tls {
         };
         let clients = acceptor(
             Side::Client,
-            &upkeep.client_tls,
+            &server.client_tls,
             "client",
             &[
                 &config.listen_client_urls,
                 &options.client_http_urls,
-                &upkeep.metrics_urls,
+                &server.metrics_urls,
             ],
             &config.advertise_client_urls,
         )?;
         let peers = acceptor(
             Side::Peer,
-            &upkeep.peer_tls,
+            &server.peer_tls,
             "peer",
             &[&config.listen_peer_urls],
             &config.advertise_peer_urls,
         )?;
         let members = config.initial_cluster.iter().flat_map(|(_, urls)| urls);
         let dials = config.listen_peer_urls.iter().chain(members).any(|url| is_secure(url));
-        let mut outgoing = upkeep.peer_tls.clone();
+        let mut outgoing = server.peer_tls.clone();
         if let Some((cert, key)) = options.peer_client_identity.clone() {
             (outgoing.cert_file, outgoing.key_file) = (Some(cert), Some(key));
         }
-        let dialler = dials.then(|| Dialler::open(&outgoing, policy)).transpose()?;
-        Ok(Self {
-            clients,
-            peers,
-            dialler,
-        })
+        let dialer = dials.then(|| TlsDialer::open(&outgoing, policy)).transpose()?;
+        Ok(Self { clients, peers, dialer })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The server for other members: passes calls and streams to an implementation of [`Answers`].
+//! The server for other members: passes calls and streams to an implementation of [`CallHandler`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::consensus::{HandlerError, PeerHandler};
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Answers calls and streams of other members.
-pub trait Answers: Send + Sync + 'static {
+pub trait CallHandler: Send + Sync + 'static {
     /// Executes a call. It runs in its own task, so that a caller that disconnects does not leave it half done.
     fn call(&self, method: String, body: Bytes) -> impl Future<Output = Result<Bytes, HandlerError>> + Send;
 
@@ -50,7 +50,7 @@ pub trait Answers: Send + Sync + 'static {
     }
 }
 
-impl Answers for PeerHandler<RealEnv> {
+impl CallHandler for PeerHandler<RealEnv> {
     async fn call(&self, method: String, body: Bytes) -> Result<Bytes, HandlerError> {
         Self::call(self, &method, body).await
     }
@@ -64,7 +64,7 @@ impl Answers for PeerHandler<RealEnv> {
 pub async fn serve_peers(
     listener: TcpListener,
     own: MemberId,
-    answers: Arc<impl Answers>,
+    answers: Arc<impl CallHandler>,
 ) -> Result<(), tonic::transport::Error> {
     serve_peers_with(listener, None, own, answers).await
 }
@@ -74,7 +74,7 @@ pub(super) async fn serve_peers_with(
     listener: TcpListener,
     acceptor: Option<Acceptor>,
     own: MemberId,
-    answers: Arc<impl Answers>,
+    answers: Arc<impl CallHandler>,
 ) -> Result<(), tonic::transport::Error> {
     let service = PeerServer::new(PeerService { own, answers })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -108,7 +108,7 @@ impl<A> PeerService<A> {
 }
 
 #[tonic::async_trait]
-impl<A: Answers> Peer for PeerService<A> {
+impl<A: CallHandler> Peer for PeerService<A> {
     async fn call(&self, request: Request<PeerCall>) -> Result<Response<PeerReply>, Status> {
         let PeerCall {
             from, to, method, body, ..

@@ -1,13 +1,13 @@
 //! gRPC transport to the other members: one HTTP/2 connection to each, maintained by its own task.
 //!
-//! The transport distinguishes *refused* from *no answer*. A connection is used only after the other member has
+//! The transport distinguishes *refused* from *no response*. A connection is used only after the other member has
 //! answered a greeting on it, so a call that is not sent because there is no such connection was certainly not
 //! executed. Once a request is passed to a connection, any failure except a refusal by the other member counts as no
 //! answer. Nothing here sends a request twice.
 //!
-//! A connection that breaks, or that delivers no answer for half an election timeout while calls time out (because of a
-//! partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of a
-//! second. Each connection is probed once per election timeout, so that a follower notices the loss of another one.
+//! A connection that breaks, or that delivers no response for half an election timeout while calls time out (because of
+//! a partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of
+//! a second. Each connection is probed once per election timeout, so that a follower notices the loss of another one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,10 +27,10 @@ use tribunal_history::MemberId;
 use tribunal_proto::peer::peer_client::PeerClient;
 use tribunal_proto::peer::{PeerCall, PeerMessage};
 
-use super::calls::{CALLS, Calls, SHORT_BYTES};
+use super::calls::{CALLS, CallStream, SHORT_BYTES};
 use super::metrics::{NetworkMetrics, PeerMetrics};
-use super::tls::Dialler;
-use crate::consensus::wire::{self, Welcome};
+use super::tls::TlsDialer;
+use crate::consensus::wire::{self, JoinResponse};
 use crate::kv::ANSWER_BYTES_MAX;
 
 /// A greeting, which the server answers before any handler.
@@ -51,31 +51,31 @@ pub(super) const STREAM_LENGTH: usize = 64;
 /// The transport to all members; clones share the connections.
 #[derive(Clone)]
 pub struct GrpcTransport {
-    own: Arc<Own>,
+    own: Arc<LocalMember>,
     peers: Arc<Mutex<BTreeMap<MemberId, Arc<Peer>>>>,
     metrics: Arc<NetworkMetrics>,
 }
 
-struct Own {
+struct LocalMember {
     member: MemberId,
     incarnation: u32,
     seq: AtomicU64,
-    /// Time without an answer, while calls time out, after which a connection is dropped.
+    /// Time without a response, while calls time out, after which a connection is dropped.
     silence: Duration,
     /// Connects to `https` URLs.
-    dialler: Option<Dialler>,
+    dialer: Option<TlsDialer>,
 }
 
 struct Peer {
     member: MemberId,
     urls: Vec<String>,
-    link: watch::Sender<Link>,
+    link: watch::Sender<LinkState>,
     metrics: PeerMetrics,
 }
 
 /// State of the connection to a member.
 #[derive(Clone)]
-enum Link {
+enum LinkState {
     Down {
         /// Number of failed attempts.
         failures: u64,
@@ -89,7 +89,7 @@ enum Link {
 struct Connection {
     client: PeerClient<Channel>,
     /// The stream for short calls; `None` if the other member runs an earlier version.
-    calls: Option<Calls>,
+    calls: Option<CallStream>,
     answered: Mutex<Instant>,
 }
 
@@ -110,14 +110,14 @@ impl GrpcTransport {
         incarnation: u32,
         peers: impl IntoIterator<Item = (MemberId, Vec<String>)>,
         election: Duration,
-        dialler: Option<Dialler>,
+        dialer: Option<TlsDialer>,
     ) -> Self {
-        let own = Arc::new(Own {
+        let own = Arc::new(LocalMember {
             member,
             incarnation,
             seq: AtomicU64::new(0),
             silence: election / 2,
-            dialler,
+            dialer,
         });
         let transport = Self {
             own,
@@ -207,9 +207,9 @@ impl GrpcTransport {
                 _ => {
                     peer.drop_connection(&connection, status.message());
                     if was_never_sent(&status) {
-                        return Err(CallError::Refused(chain_of(&status)));
+                        return Err(CallError::Refused(error_chain(&status)));
                     }
-                    Err(CallError::TimedOut(chain_of(&status)))
+                    Err(CallError::TimedOut(error_chain(&status)))
                 }
             },
             Err(_) => Err(no_answer()),
@@ -236,7 +236,7 @@ impl Transport for GrpcTransport {
         if member == self.own.member || peers.get(&member).is_some_and(|known| known.urls == peer_urls) {
             return;
         }
-        let down = Link::Down {
+        let down = LinkState::Down {
             failures: 0,
             why: "not connected yet".into(),
         };
@@ -251,7 +251,7 @@ impl Transport for GrpcTransport {
         });
         tokio::spawn(keep_connected(Arc::clone(&self.own), Arc::clone(&peer)));
         if let Some(before) = peers.insert(member, peer) {
-            before.link.send_replace(Link::Closed);
+            before.link.send_replace(LinkState::Closed);
         }
     }
 
@@ -261,7 +261,7 @@ impl Transport for GrpcTransport {
 
     fn forget(&self, member: MemberId) {
         if let Some(peer) = self.peers().remove(&member) {
-            peer.link.send_replace(Link::Closed);
+            peer.link.send_replace(LinkState::Closed);
             self.metrics.forget(self.own.member, member);
         }
     }
@@ -295,7 +295,7 @@ impl Transport for GrpcTransport {
 
 /// An ordered stream to another member.
 pub struct GrpcStream {
-    own: Arc<Own>,
+    own: Arc<LocalMember>,
     to: MemberId,
     method: Method,
     outgoing: mpsc::Sender<PeerMessage>,
@@ -336,7 +336,7 @@ impl Drop for GrpcStream {
     }
 }
 
-impl Own {
+impl LocalMember {
     fn call(&self, to: MemberId, method: &str, body: Bytes) -> PeerCall {
         PeerCall {
             from: self.member.0,
@@ -373,19 +373,19 @@ impl Peer {
     async fn connection(&self, within: Duration) -> Result<Arc<Connection>, CallError> {
         let mut link = self.link.subscribe();
         let failures_before = match &*link.borrow_and_update() {
-            Link::Up(connection) => return Ok(Arc::clone(connection)),
-            Link::Down { failures, .. } => *failures,
-            Link::Closed => return Err(closed()),
+            LinkState::Up(connection) => return Ok(Arc::clone(connection)),
+            LinkState::Down { failures, .. } => *failures,
+            LinkState::Closed => return Err(closed()),
         };
         let settled = link.wait_for(|link| match link {
-            Link::Up(_) | Link::Closed => true,
-            Link::Down { failures, .. } => *failures > failures_before,
+            LinkState::Up(_) | LinkState::Closed => true,
+            LinkState::Down { failures, .. } => *failures > failures_before,
         });
         match timeout(within, settled).await {
             Ok(Ok(link)) => match &*link {
-                Link::Up(connection) => Ok(Arc::clone(connection)),
-                Link::Down { why, .. } => Err(CallError::Refused(why.to_string())),
-                Link::Closed => Err(closed()),
+                LinkState::Up(connection) => Ok(Arc::clone(connection)),
+                LinkState::Down { why, .. } => Err(CallError::Refused(why.to_string())),
+                LinkState::Closed => Err(closed()),
             },
             Ok(Err(_)) => Err(CallError::Refused("the transport has stopped".to_owned())),
             Err(_) => Err(CallError::Refused(format!("no connection within {within:?}"))),
@@ -406,9 +406,9 @@ impl Peer {
     /// Drops this connection, unless another one has replaced it.
     fn drop_connection(&self, connection: &Arc<Connection>, why: &str) {
         self.link.send_if_modified(|link| {
-            let is_it = matches!(link, Link::Up(current) if Arc::ptr_eq(current, connection));
+            let is_it = matches!(link, LinkState::Up(current) if Arc::ptr_eq(current, connection));
             if is_it {
-                *link = Link::Down {
+                *link = LinkState::Down {
                     failures: 0,
                     why: why.into(),
                 };
@@ -433,21 +433,21 @@ fn closed() -> CallError {
 }
 
 /// Connects whenever there is no connection, and probes the one that there is.
-async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
+async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
     let mut link = peer.link.subscribe();
     let mut was_reachable = None;
     loop {
         let current = link.borrow_and_update().clone();
         let (is_reachable, why) = match &current {
-            Link::Closed => return,
-            Link::Up(_) => (Some(true), ""),
-            Link::Down { failures: 0, .. } => (was_reachable, ""),
-            Link::Down { why, .. } => (Some(false), &**why),
+            LinkState::Closed => return,
+            LinkState::Up(_) => (Some(true), ""),
+            LinkState::Down { failures: 0, .. } => (was_reachable, ""),
+            LinkState::Down { why, .. } => (Some(false), &**why),
         };
         if std::mem::replace(&mut was_reachable, is_reachable) != is_reachable {
             peer.report(is_reachable == Some(true), why);
         }
-        if let Link::Up(connection) = current {
+        if let LinkState::Up(connection) = current {
             tokio::select! {
                 _ = link.changed() => {}
                 () = probe(&own, &peer, &connection) => {}
@@ -459,9 +459,9 @@ async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
                 Ok(connection) => {
                     let connection = Arc::new(connection);
                     peer.link.send_if_modified(|link| {
-                        let is_wanted = matches!(link, Link::Down { .. });
+                        let is_wanted = matches!(link, LinkState::Down { .. });
                         if is_wanted {
-                            *link = Link::Up(connection);
+                            *link = LinkState::Up(connection);
                         }
                         is_wanted
                     });
@@ -470,7 +470,7 @@ async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
                 Err(reason) => {
                     peer.metrics.failures.inc();
                     peer.link.send_modify(|link| {
-                        if let Link::Down { failures, why } = link {
+                        if let LinkState::Down { failures, why } = link {
                             *failures += 1;
                             *why = reason.as_str().into();
                         }
@@ -482,21 +482,22 @@ async fn keep_connected(own: Arc<Own>, peer: Arc<Peer>) {
     }
 }
 
-/// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or silent.
-async fn probe(own: &Own, peer: &Peer, connection: &Arc<Connection>) {
+/// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or
+/// silent.
+async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
     let mut client = connection.client.clone();
     loop {
         let began = Instant::now();
         let greeting = own.call(peer.member, GREETING, Bytes::new());
         // A slow member is not a lost one, so a probe waits much longer than a heartbeat does.
-        let patience = 6 * own.silence;
-        match timeout(patience, client.call(greeting)).await {
+        let probe_timeout = 6 * own.silence;
+        match timeout(probe_timeout, client.call(greeting)).await {
             Ok(Ok(_)) => {
                 connection.has_answered();
                 peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
             }
             Ok(Err(status)) => return peer.drop_connection(connection, status.message()),
-            Err(_) if connection.silent_for() >= patience => {
+            Err(_) if connection.silent_for() >= probe_timeout => {
                 return peer.drop_connection(connection, "it did not respond to a probe");
             }
             Err(_) => peer.metrics.round_trip.observe(began.elapsed().as_secs_f64()),
@@ -506,27 +507,27 @@ async fn probe(own: &Own, peer: &Peer, connection: &Arc<Connection>) {
 }
 
 /// Dials and exchanges a greeting, which proves that the connection reaches the member and not only a proxy.
-async fn connect(own: &Own, member: MemberId, url: &str) -> Result<Connection, String> {
+async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Connection, String> {
     let endpoint = Endpoint::from_shared(url.to_owned())
         .map_err(|error| format!("{url}: {error}"))?
         .connect_timeout(own.silence)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES * 2)
         .tcp_nodelay(true);
-    let dialler = own.dialler.as_ref().filter(|_| url.starts_with("https://"));
+    let dialer = own.dialer.as_ref().filter(|_| url.starts_with("https://"));
     let failed = |error: &(dyn std::error::Error + 'static)| {
-        if let Some(dialler) = dialler {
-            dialler.tell(url, error);
+        if let Some(dialer) = dialer {
+            dialer.tell(url, error);
         }
-        chain_of(error)
+        error_chain(error)
     };
     let greet = async {
-        let channel = match dialler {
-            Some(dialler) => {
-                let (dialler, url) = (dialler.clone(), url.to_owned());
+        let channel = match dialer {
+            Some(dialer) => {
+                let (dialer, url) = (dialer.clone(), url.to_owned());
                 let dial = move |_: Uri| {
-                    let (dialler, url) = (dialler.clone(), url.clone());
-                    async move { dialler.connect(&url).await }
+                    let (dialer, url) = (dialer.clone(), url.clone());
+                    async move { dialer.connect(&url).await }
                 };
                 endpoint.connect_with_connector(service_fn(dial)).await
             }
@@ -543,7 +544,7 @@ async fn connect(own: &Own, member: MemberId, url: &str) -> Result<Connection, S
             MemberId(0) => None,
             _ => {
                 let opening = own.message(member, CALLS, Bytes::new());
-                let opened = Calls::open(client.clone(), opening).await;
+                let opened = CallStream::open(client.clone(), opening).await;
                 opened.map_err(|status| failed(&status))?
             }
         };
@@ -573,7 +574,7 @@ fn was_never_sent(status: &Status) -> bool {
 }
 
 /// Formats an error with its causes: tonic's own text says only "transport error".
-fn chain_of(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -584,21 +585,21 @@ fn chain_of(error: &dyn std::error::Error) -> String {
 }
 
 /// Members with their peer URLs.
-pub(super) type Neighbours = Vec<(MemberId, Vec<String>)>;
+pub(super) type PeerAddresses = Vec<(MemberId, Vec<String>)>;
 
 /// Asks the member at `url`, whichever it is, for the member with these peer URLs, and for the other members.
 pub(super) async fn ask_to_join(
     url: &str,
     peer_urls: &[String],
     within: Duration,
-    dialler: Option<Dialler>,
-) -> Result<(Welcome, Neighbours), String> {
-    let nobody = Own {
+    dialer: Option<TlsDialer>,
+) -> Result<(JoinResponse, PeerAddresses), String> {
+    let nobody = LocalMember {
         member: MemberId(0),
         incarnation: 0,
         seq: AtomicU64::new(0),
         silence: within,
-        dialler,
+        dialer,
     };
     let connection = connect(&nobody, MemberId(0), url).await?;
     let question = nobody.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
@@ -607,5 +608,5 @@ pub(super) async fn ask_to_join(
     let answer = answer.map_err(|_| format!("{url} did not answer within {within:?}"))?;
     let answer = answer.map_err(|status| format!("{url}: {}", status.message()))?;
     let body = answer.into_inner().body;
-    Ok((wire::read_welcome(&body)?, wire::read_neighbours(&body)))
+    Ok((wire::decode_join_response(&body)?, wire::read_neighbours(&body)))
 }

@@ -6,7 +6,7 @@
 //! its disk kept only synced data. No `fsync` is called: the page cache outlives the process, and this disk need not
 //! survive more.
 //!
-//! A file that was created and synced, but whose folder was not, is kept in memory and lost with the process.
+//! A file that was created and synced, but whose directory was not, is kept in memory and lost with the process.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -21,7 +21,7 @@ use tribunal_env::OpenMode;
 use super::disk::{names_in, read_at};
 use super::privacy;
 
-/// Prefix of a file that is being added to its folder; leftovers of a killed process are removed.
+/// Prefix of a file that is being added to its directory; leftovers of a killed process are removed.
 const UNFINISHED: &str = ".unfinished-";
 
 /// The disk; clones share it.
@@ -31,7 +31,7 @@ pub struct VolatileDisk {
     folders: Arc<Mutex<BTreeMap<String, Folder>>>,
 }
 
-/// A folder as the process sees it, and as it is in the file system.
+/// A directory as the process sees it, and as it is in the file system.
 #[derive(Default)]
 struct Folder {
     seen: BTreeMap<String, Arc<Inode>>,
@@ -62,7 +62,7 @@ struct Content {
 enum Synced {
     /// Content in the file system.
     File(File),
-    /// Content in memory, as no folder has the file yet; bytes beyond the vector are zeros.
+    /// Content in memory, as no directory has the file yet; bytes beyond the vector are zeros.
     Memory { bytes: Vec<u8>, length: u64 },
 }
 
@@ -132,8 +132,8 @@ impl VolatileDisk {
         self.with(folder, |folder, _| Ok(folder.seen.keys().cloned().collect()))
     }
 
-    /// Updates the folder in the file system to what the process sees: first renamed files, then new ones, each under
-    /// its final name in one step, then removed ones.
+    /// Updates the directory in the file system to what the process sees: first renamed files, then new ones, each
+    /// under its final name in one step, then removed ones.
     pub(super) fn sync_dir(&self, folder: &str) -> io::Result<()> {
         self.with(folder, |folder, path| {
             folder.move_all(path)?;
@@ -157,7 +157,7 @@ impl VolatileDisk {
         })
     }
 
-    /// Runs `work` on a folder, which is read from the file system the first time.
+    /// Runs `work` on a directory, which is read from the file system the first time.
     fn with<T>(&self, name: &str, work: impl FnOnce(&mut Folder, &Path) -> io::Result<T>) -> io::Result<T> {
         let path = self.root.join(name);
         let mut folders = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -366,7 +366,7 @@ fn overlay(bytes: &mut [u8], offset: u64, at: u64, written: &[u8]) {
     }
 }
 
-/// Splits a path into folder and name.
+/// Splits a path into directory and name.
 fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }

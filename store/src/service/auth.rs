@@ -61,7 +61,7 @@ impl<C: Consensus> AuthService<C> {
     /// Returns whether authentication is enabled.
     ///
     /// # Errors
-    /// There is no leader, or no answer in time.
+    /// There is no leader, or no response in time.
     pub async fn status(&self, context: Context) -> Result<pb::AuthStatusResponse, ApiError> {
         self.consensus.read_barrier(context).await?;
         let (enabled, auth_revision) = self
@@ -77,7 +77,7 @@ impl<C: Consensus> AuthService<C> {
     /// Returns the roles of a user, to that user and to administrators.
     ///
     /// # Errors
-    /// The user does not exist, or the caller lacks the permission; there is no answer in time.
+    /// The user does not exist, or the caller lacks the permission; there is no response in time.
     pub async fn user_get(
         &self,
         context: Context,
@@ -101,7 +101,7 @@ impl<C: Consensus> AuthService<C> {
     /// Returns the names of all users.
     ///
     /// # Errors
-    /// The user lacks the permission; there is no answer in time.
+    /// The user lacks the permission; there is no response in time.
     pub async fn user_list(&self, context: Context) -> Result<pb::AuthUserListResponse, ApiError> {
         self.consensus.read_barrier(context).await?;
         let users = self.consensus.with_state(|kv| {
@@ -117,7 +117,7 @@ impl<C: Consensus> AuthService<C> {
     /// Returns the permissions of a role, to users who have it and to administrators.
     ///
     /// # Errors
-    /// The role does not exist, or the caller lacks the permission; there is no answer in time.
+    /// The role does not exist, or the caller lacks the permission; there is no response in time.
     pub async fn role_get(
         &self,
         context: Context,
@@ -144,7 +144,7 @@ impl<C: Consensus> AuthService<C> {
     /// Returns the names of all roles.
     ///
     /// # Errors
-    /// The user lacks the permission; there is no answer in time.
+    /// The user lacks the permission; there is no response in time.
     pub async fn role_list(&self, context: Context) -> Result<pb::AuthRoleListResponse, ApiError> {
         self.consensus.read_barrier(context).await?;
         let roles = self.consensus.with_state(|kv| {

@@ -145,7 +145,7 @@ impl<C: Consensus> ClaimService<C> {
     /// Returns the current leader.
     ///
     /// # Errors
-    /// There is no leader; there is no answer in time.
+    /// There is no leader; there is no response in time.
     pub async fn leader(&self, context: Context, request: LeaderRequest) -> Result<LeaderResponse, ApiError> {
         let response = self.kv.range(context, oldest(&below(&request.name), 0)).await?;
         let kv = response.kvs.into_iter().next();

@@ -24,7 +24,7 @@ impl<C: Consensus> ClusterService<C> {
     /// Returns the members known to this one; a linearizable request returns the current ones.
     ///
     /// # Errors
-    /// There is no leader for a linearizable request, or no answer in time.
+    /// There is no leader for a linearizable request, or no response in time.
     pub async fn member_list(
         &self,
         context: Context,

@@ -35,7 +35,7 @@ impl<C: Consensus> KvService<C> {
     /// Reads keys.
     ///
     /// # Errors
-    /// The request is invalid; its revision is compacted or in the future; there is no leader, or no answer in time.
+    /// The request is invalid; its revision is compacted or in the future; there is no leader, or no response in time.
     pub async fn range(&self, context: Context, request: RangeRequest) -> Result<RangeResponse, ApiError> {
         validate::range(&request)?;
         let barrier = self.barrier(context, request.serializable).await?;
@@ -91,7 +91,7 @@ impl<C: Consensus> KvService<C> {
     /// Compares, then executes one of two lists of operations. A read-only transaction needs no log entry.
     ///
     /// # Errors
-    /// An operation fails; there are too many, or a key is changed twice; the answer would be too large.
+    /// An operation fails; there are too many, or a key is changed twice; the response would be too large.
     pub async fn txn(&self, context: Context, request: TxnRequest) -> Result<TxnResponse, ApiError> {
         // Checked first, since the size bounds the work of the other checks.
         validate::size(&request)?;

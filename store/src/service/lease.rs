@@ -129,7 +129,7 @@ impl<C: Consensus> LeaseService<C> {
     /// Lists all leases.
     ///
     /// # Errors
-    /// There is no leader, or no answer in time.
+    /// There is no leader, or no response in time.
     pub async fn leases(
         &self,
         context: Context,

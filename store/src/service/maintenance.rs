@@ -17,8 +17,8 @@ use crate::kv::{KvError, KvHash, Session};
 
 /// The version of etcd whose API this store implements. etcd's clients request it and reject servers that are too old.
 ///
-/// Kubernetes relies on watch progress requests only from 3.5.13 on. Version 3.6 would promise downgrades and a versioned
-/// storage format, which this store does not have.
+/// Kubernetes relies on watch progress requests only from 3.5.13 on. Version 3.6 would promise downgrades and a
+/// versioned storage format, which this store does not have.
 pub const ETCD_VERSION: &str = "3.5.24";
 
 /// etcd's service `Maintenance`, except for methods that this store lacks.
@@ -144,8 +144,8 @@ impl<C: Consensus> MaintenanceService<C> {
     /// Lists alarms, raises one, or ends one.
     ///
     /// The store itself raises `CORRUPT` for a member whose state differs from the others', and `NOSPACE` for a
-    /// member that has reached its quota. These end with their cause, and are raised again as long as it lasts. An alarm that
-    /// a client raises restricts all members until a client ends it.
+    /// member that has reached its quota. These end with their cause, and are raised again as long as it lasts. An
+    /// alarm that a client raises restricts all members until a client ends it.
     ///
     /// # Errors
     /// The user lacks the permission; a member's version cannot apply an alarm; see also [`Consensus::propose`].

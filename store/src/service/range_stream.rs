@@ -17,7 +17,7 @@ use super::{KvService, header};
 const FIRST_KEYS: i64 = 10;
 
 /// The state of a stream.
-struct Parts<C> {
+struct RangeCursor<C> {
     service: KvService<C>,
     context: Context,
     /// The remaining part of the range.
@@ -25,7 +25,7 @@ struct Parts<C> {
     /// Number of keys that may still be sent; `None` without a limit.
     left: Option<i64>,
     sent: i64,
-    /// The revision of the whole answer.
+    /// The revision of the whole response.
     revision: i64,
 }
 
@@ -58,7 +58,7 @@ pub fn range_stream<C: Consensus>(
     if !request.count_only {
         request.limit = left.map_or(FIRST_KEYS, |left| left.min(FIRST_KEYS));
     }
-    let parts = Parts {
+    let parts = RangeCursor {
         service,
         context,
         request,
@@ -74,7 +74,7 @@ pub fn range_stream<C: Consensus>(
     }))
 }
 
-impl<C: Consensus> Parts<C> {
+impl<C: Consensus> RangeCursor<C> {
     /// Returns the next part, and the remaining stream.
     async fn next(mut self) -> Result<(RangeStreamResponse, Option<Self>), ApiError> {
         let response = self.service.range(self.context, self.request.clone()).await?;

@@ -39,7 +39,7 @@ use super::{header, planted};
 use crate::auth::{Access, Caller};
 use crate::defect::Defect;
 use crate::kv::{KeyRange, Kv};
-use interests::{Interests, Subscription};
+use interests::{Subscription, WatchedRanges};
 use intervals::Intervals;
 use read::{Read, read_events};
 
@@ -100,7 +100,7 @@ impl Watch {
 #[derive(Clone)]
 pub struct WatchService<C> {
     consensus: C,
-    interests: Interests,
+    interests: WatchedRanges,
 }
 
 impl<C: Consensus> WatchService<C> {
@@ -108,7 +108,7 @@ impl<C: Consensus> WatchService<C> {
     pub fn new(consensus: C) -> Self {
         Self {
             consensus,
-            interests: Interests::default(),
+            interests: WatchedRanges::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl<C: Consensus> WatchService<C> {
         E: Send,
     {
         let consensus = self.consensus.clone();
-        let (delivered, users) = consensus.with_state(|kv| (kv.revision().0, Users::of(kv)));
+        let (delivered, users) = consensus.with_state(|kv| (kv.revision().0, AuthVersion::of(kv)));
         let watches = Watches {
             delivered,
             users,
@@ -165,12 +165,12 @@ impl<C: Consensus> WatchService<C> {
 
 /// Identifies the state of users and roles at one moment.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Users {
+struct AuthVersion {
     are_in_force: bool,
     revision: u64,
 }
 
-impl Users {
+impl AuthVersion {
     fn of(kv: &Kv) -> Self {
         Self {
             are_in_force: kv.auth().is_enabled(),
@@ -189,7 +189,7 @@ struct Watches<C> {
     /// True if there may be later changes that concern the stream.
     has_unread: bool,
     /// The users and roles against which all watches were checked.
-    users: Users,
+    users: AuthVersion,
     next_id: i64,
     watches: BTreeMap<i64, Watch>,
     /// The watches that are not behind, by their keys.
@@ -215,7 +215,7 @@ fn sleep<C: Consensus>(consensus: &C, duration: Duration) -> Pin<Box<dyn Future<
 }
 
 /// The event that woke a stream.
-enum Woken<T> {
+enum WakeReason<T> {
     Request(T),
     Changed,
     Progress,
@@ -264,22 +264,24 @@ impl<C: Consensus> Watches<C> {
                 continue;
             }
             match self.wait(requests).await {
-                Woken::Request(Some(Ok(request))) => self.answer(request),
-                Woken::Request(Some(Err(_))) => return None,
-                Woken::Request(None) => *requests = None,
-                Woken::Changed => {}
-                Woken::Progress => {
+                WakeReason::Request(Some(Ok(request))) => self.answer(request),
+                WakeReason::Request(Some(Err(_))) => return None,
+                WakeReason::Request(None) => *requests = None,
+                WakeReason::Changed => {}
+                WakeReason::Progress => {
                     self.period_ended = true;
                     self.read_up_to_now();
                     self.progress_due = sleep(&self.consensus, self.settings.progress_period);
                 }
-                Woken::Leader if self.consensus.status().leader.is_none() => return Some(Err(ApiError::no_leader())),
-                Woken::Leader => {}
+                WakeReason::Leader if self.consensus.status().leader.is_none() => {
+                    return Some(Err(ApiError::no_leader()));
+                }
+                WakeReason::Leader => {}
             }
         }
     }
 
-    async fn wait<R: Stream + Unpin>(&mut self, requests: &mut Option<R>) -> Woken<Option<R::Item>> {
+    async fn wait<R: Stream + Unpin>(&mut self, requests: &mut Option<R>) -> WakeReason<Option<R::Item>> {
         let request = async {
             match requests {
                 Some(requests) => requests.next().await,
@@ -295,10 +297,10 @@ impl<C: Consensus> Watches<C> {
         };
         let (request, changed, leader) = (pin!(request), pin!(self.subscription.changed()), pin!(leader));
         match select(request, select(changed, select(&mut self.progress_due, leader))).await {
-            Either::Left((request, _)) => Woken::Request(request),
-            Either::Right((Either::Left(_), _)) => Woken::Changed,
-            Either::Right((Either::Right((Either::Left(_), _)), _)) => Woken::Progress,
-            Either::Right((Either::Right((Either::Right(_), _)), _)) => Woken::Leader,
+            Either::Left((request, _)) => WakeReason::Request(request),
+            Either::Right((Either::Left(_), _)) => WakeReason::Changed,
+            Either::Right((Either::Right((Either::Left(_), _)), _)) => WakeReason::Progress,
+            Either::Right((Either::Right((Either::Right(_), _)), _)) => WakeReason::Leader,
         }
     }
 
@@ -427,7 +429,7 @@ impl<C: Consensus> Watches<C> {
                 let permitted = self.check_permission(kv, &watch.key, &watch.range_end);
                 permitted.err().map(|why| (*id, why))
             });
-            (Users::of(kv), refused.collect::<Vec<_>>())
+            (AuthVersion::of(kv), refused.collect::<Vec<_>>())
         });
         self.users = users;
         for (id, why) in refused {

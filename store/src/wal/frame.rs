@@ -188,7 +188,9 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
                     }
                     Err(damage) => {
                         scan.records.truncate(read);
-                        if last && !batch_follows(bytes, end, number) && is_cut(bytes, body, end) {
+                        // Only the final write can be torn. A bad batch before a valid one was durable, so it is
+                        // damage.
+                        if last && !batch_follows(bytes, end, number) && may_be_torn(bytes, body, end) {
                             scan.torn = true;
                             break;
                         }
@@ -201,7 +203,7 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
                 return (scan, Some(Damage { offset: start, what }));
             }
             None => {
-                let cut = is_cut(bytes, start, start + BATCH_HEAD_BYTES);
+                let cut = may_be_torn(bytes, start, start + BATCH_HEAD_BYTES);
                 if last && cut && !batch_follows(bytes, start + 1, scan.next_batch) {
                     scan.torn = true;
                     break;
@@ -251,7 +253,7 @@ fn add_records(bytes: &[u8], body: usize, end: usize, records: &mut Vec<(usize, 
 
 /// Returns true if a write of `start..end` may be torn: its last byte, which is never zero, is missing, or its part of
 /// one sector is.
-fn is_cut(bytes: &[u8], start: usize, end: usize) -> bool {
+fn may_be_torn(bytes: &[u8], start: usize, end: usize) -> bool {
     if bytes.len() < end || bytes[end - 1] == 0 {
         return true;
     }

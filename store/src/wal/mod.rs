@@ -9,7 +9,7 @@
 //! before it, so that recovery ([`recovery`]) can tell a torn write from damage. A torn write is accepted only as the
 //! last batch of the last segment, which was never reported as durable; anything else is an error that names file and
 //! offset. After a failed sync it is unknown what is durable (the kernel may have dropped the dirty pages and forgotten
-//! the error), so the log never tries again: it fails for good and the node stops.
+//! the error), so the log never tries again: it fails permanently and the node stops.
 //!
 //! A segment is extended to its full size with `set_len` when it is created, so that later syncs need not write a new
 //! file length; the unwritten part reads as zeros, and zeros end the log. Each segment starts with a copy of the state
@@ -32,12 +32,18 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::defect::Defects;
 
 pub use record::{Ballot, Entry, Position, Record};
-pub use recovery::Image;
+pub use recovery::LogImage;
 pub use snapshot::SnapshotStore;
 pub use tribunal_history::evidence::Chain;
-pub use writer::{Done, Wal};
+pub use writer::{DurableCallback, Wal};
 
-/// The folder of the segments, relative to the data folder.
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::DurableCallback as Done;
+#[doc(hidden)]
+pub use self::LogImage as Image;
+
+/// The directory of the segments, relative to the data directory.
 pub const FOLDER: &str = "wal";
 
 /// Settings of the log.
@@ -69,7 +75,7 @@ pub enum WalError {
     Io {
         /// The operation.
         what: &'static str,
-        /// The file or folder, relative to the data folder.
+        /// The file or directory, relative to the data directory.
         path: String,
         /// The system's error message.
         message: String,
@@ -79,7 +85,7 @@ pub enum WalError {
     /// A file does not hold what was written to it.
     #[error("{path} is damaged at byte {offset}: {what}")]
     Corrupt {
-        /// The file, relative to the data folder.
+        /// The file, relative to the data directory.
         path: String,
         /// The offset of the damage.
         offset: u64,

@@ -1,8 +1,8 @@
 //! Recovery of the log's state from its segment files.
 //!
-//! Recovery is a fold: [`Image::apply`] is called with each record in the order in which it was written, and the result
-//! is what the node knew at its last sync. The writer runs the same fold, so the state at the start of a segment is
-//! what recovery would find.
+//! Recovery is a fold: [`LogImage::apply`] is called with each record in the order in which it was written, and the
+//! result is what the node knew at its last sync. The writer runs the same fold, so the state at the start of a segment
+//! is what recovery would find.
 
 use std::collections::VecDeque;
 
@@ -13,12 +13,16 @@ use super::frame::{self, Damage, Head, SEGMENT_HEAD_BYTES, Scan};
 use super::record::State;
 use super::{Ballot, Entry, FOLDER, Position, Record, WalError, chain};
 use crate::defect::{Defect, Defects};
-use crate::folder::Reached;
+use crate::folder::DurablePoint;
 use crate::points;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::LogImage as Image;
 
 /// The result of applying a log's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Image {
+pub struct LogImage {
     /// The last vote.
     pub vote: Option<Ballot>,
     /// The last commit point that was written; a hint, which is true but may be old.
@@ -31,7 +35,7 @@ pub struct Image {
     pub entries: VecDeque<Entry>,
 }
 
-impl Image {
+impl LogImage {
     /// Returns the state without the entries.
     pub fn state(&self) -> State {
         State {
@@ -108,12 +112,12 @@ impl Image {
     }
 }
 
-impl Image {
-    /// Like [`Image::apply`], for a node with planted defects.
+impl LogImage {
+    /// Like [`LogImage::apply`], for a node with planted defects.
     fn apply_with(&mut self, record: Record, defects: &Defects) -> Result<(), String> {
         match record {
             Record::Entry(entry) if defects.contains(&Defect::TruncationNotLogged) => self.replace(entry),
-            Record::Entry(entry) if defects.contains(&Defect::TornRecordAccepted) => self.append_unproved(entry),
+            Record::Entry(entry) if defects.contains(&Defect::TornRecordAccepted) => self.append_unchecked(entry),
             Record::State(state) if defects.contains(&Defect::TruncationNotLogged) && self.last.is_some() => {
                 (self.vote, self.committed, self.purged) = (state.vote, state.committed, state.purged);
                 Ok(())
@@ -147,14 +151,14 @@ impl Image {
     }
 
     /// Planted defect `torn-record-accepted`: appends an entry without checking its hash chain.
-    fn append_unproved(&mut self, entry: Entry) -> Result<(), String> {
+    fn append_unchecked(&mut self, entry: Entry) -> Result<(), String> {
         self.advance(entry.position)?;
         self.entries.push_back(entry);
         Ok(())
     }
 
     /// Describes the gap between the last purged entry and the first one in the log, left by missing segments.
-    fn hole(&self) -> Option<String> {
+    fn missing_prefix(&self) -> Option<String> {
         let next = self.purged.map_or(0, |purged| purged.index.0 + 1);
         let first = match self.entries.front() {
             Some(entry) => entry.position.index.0,
@@ -178,7 +182,7 @@ pub(super) struct Segment {
 /// The recovered log.
 pub(super) struct Recovered<F> {
     /// The state and entries.
-    pub image: Image,
+    pub image: LogImage,
     /// All segments, the active one last; empty for an empty log.
     pub segments: Vec<Segment>,
     /// File, size, and offset of the next batch.
@@ -198,7 +202,7 @@ pub(super) fn path_of(segment: u64) -> String {
 pub(super) async fn recover<E: Env>(
     env: &E,
     defects: &Defects,
-    reached: Reached,
+    reached: DurablePoint,
 ) -> Result<Recovered<<E::Disk as Disk>::File>, WalError> {
     let disk = env.disk();
     disk.create_dir(FOLDER)
@@ -206,7 +210,7 @@ pub(super) async fn recover<E: Env>(
         .map_err(|e| WalError::io("create", FOLDER, &e))?;
     let mut numbers = segment_numbers(disk).await?;
     let mut recovered = Recovered {
-        image: Image::default(),
+        image: LogImage::default(),
         segments: Vec::new(),
         active: None,
         next_batch: 1,
@@ -263,6 +267,7 @@ pub(super) async fn recover<E: Env>(
         }
         let scan = scan.map_err(|damage| corrupt(damage.offset, damage.what.to_owned()))?;
         let found = scan.next_batch - 1;
+        // The watermark proves that this batch was durable, so its absence is data loss and not a torn write.
         if is_last && found < reached.batch {
             return Err(short(found));
         }
@@ -302,12 +307,15 @@ pub(super) async fn recover<E: Env>(
             let end = scan.end as u64;
             if scan.torn {
                 points::pass(env, points::RECOVERY_BEFORE_REPAIR);
-                let tidy = async {
+                let repair = async {
+                    // Shrinking and regrowing zeroes the torn bytes, so that they cannot mix with the next batch.
                     file.set_len(end).await?;
                     file.set_len(size.max(end)).await?;
                     file.sync_data().await
                 };
-                tidy.await.map_err(|e| WalError::io("cut the torn end of", &path, &e))?;
+                repair
+                    .await
+                    .map_err(|e| WalError::io("cut the torn end of", &path, &e))?;
             }
             // The previous process may have died before its sync, while the system still shows what it wrote. That must
             // be made durable now, or this member would report entries that the next power loss takes.
@@ -320,7 +328,7 @@ pub(super) async fn recover<E: Env>(
             recovered.active = Some((file, size.max(end), end));
         }
     }
-    if let Some(what) = recovered.image.hole() {
+    if let Some(what) = recovered.image.missing_prefix() {
         let first = numbers.first().copied().unwrap_or_default();
         let path = path_of(first);
         return Err(WalError::Corrupt { path, offset: 0, what });

@@ -6,7 +6,7 @@
 //! truncated or lacks a frame is never taken for a whole one.
 //!
 //! A file is written under a temporary name, whether it is made here or received in pieces; it is synced, checked,
-//! renamed and the folder synced. A name ending in `.snap` therefore always belongs to a whole file. The previous
+//! renamed and the directory synced. A name ending in `.snap` therefore always belongs to a whole file. The previous
 //! snapshot is removed only then, so only the newest is kept. Memory holds one chunk or piece at a time.
 //!
 //! The name contains the last entry of the snapshot, and the batch of the member's log that was durable by then: a log
@@ -22,6 +22,14 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::WalError;
 use crate::points;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::SnapshotReceiver as Incoming;
+#[doc(hidden)]
+pub use self::SnapshotWriter as Outgoing;
+#[doc(hidden)]
+pub use self::StoredSnapshot as Stored;
 
 /// The directory of the snapshots, relative to the data directory.
 pub(crate) const FOLDER: &str = "snap";
@@ -45,7 +53,7 @@ const SYNC_BYTES: u64 = 4 << 20;
 pub type ContentId = u128;
 
 /// A whole snapshot, open for reading. It stays readable while this value lives, even after a newer one replaced it.
-pub struct Stored<E: Env> {
+pub struct StoredSnapshot<E: Env> {
     name: Arc<str>,
     content: Arc<Content<E>>,
 }
@@ -63,13 +71,13 @@ struct Content<E: Env> {
 /// The snapshots of a node; clones share them.
 pub struct SnapshotStore<E: Env> {
     env: E,
-    current: Arc<Mutex<Option<Stored<E>>>>,
+    current: Arc<Mutex<Option<StoredSnapshot<E>>>>,
     /// Number of files begun, so that no two have the same name.
     begun: Arc<AtomicU64>,
 }
 
 impl<E: Env> SnapshotStore<E> {
-    /// Opens the folder, removes unfinished and outdated files that a crash left, and checks the newest snapshot.
+    /// Opens the directory, removes unfinished and outdated files that a crash left, and checks the newest snapshot.
     pub async fn open(env: &E) -> Result<Self, WalError> {
         let disk = env.disk();
         disk.create_dir(FOLDER)
@@ -87,7 +95,7 @@ impl<E: Env> SnapshotStore<E> {
         disk.sync_dir(FOLDER)
             .await
             .map_err(|e| WalError::io("sync", FOLDER, &e))?;
-        // Other files in the folder are left alone.
+        // Other files in the directory are left alone.
         let is_ours = |name: &&String| name.starts_with(UNFINISHED) || entry_of(name).is_some();
         for name in names.iter().filter(is_ours).filter(|name| Some(*name) != newest) {
             remove(disk, name).await?;
@@ -100,12 +108,16 @@ impl<E: Env> SnapshotStore<E> {
     }
 
     /// The newest snapshot, or `None` if there never was one.
-    pub fn current(&self) -> Option<Stored<E>> {
+    pub fn current(&self) -> Option<StoredSnapshot<E>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Writes a temporary file, durable when this returns. [`SnapshotStore::keep`] makes it current.
-    pub async fn write(&self, meta: &[u8], chunks: impl IntoIterator<Item = Bytes>) -> Result<Stored<E>, WalError> {
+    pub async fn write(
+        &self,
+        meta: &[u8],
+        chunks: impl IntoIterator<Item = Bytes>,
+    ) -> Result<StoredSnapshot<E>, WalError> {
         let mut outgoing = self.begin(meta).await?;
         for chunk in chunks {
             outgoing.add(&chunk).await?;
@@ -114,8 +126,8 @@ impl<E: Env> SnapshotStore<E> {
     }
 
     /// Begins a snapshot whose chunks are added one by one.
-    pub async fn begin(&self, meta: &[u8]) -> Result<Outgoing<E>, WalError> {
-        let mut outgoing = Outgoing {
+    pub async fn begin(&self, meta: &[u8]) -> Result<SnapshotWriter<E>, WalError> {
+        let mut outgoing = SnapshotWriter {
             incoming: self.receive().await?,
             hash: Xxh3::new(),
             unwritten: BytesMut::from(&MAGIC[..]),
@@ -125,11 +137,11 @@ impl<E: Env> SnapshotStore<E> {
     }
 
     /// Begins a file that is received in pieces.
-    pub async fn receive(&self) -> Result<Incoming<E>, WalError> {
+    pub async fn receive(&self) -> Result<SnapshotReceiver<E>, WalError> {
         let name = format!("{UNFINISHED}{}", self.begun.fetch_add(1, Ordering::Relaxed));
         let path = path_of(&name);
         let file = self.env.disk().open(&path, OpenMode::Create).await;
-        Ok(Incoming {
+        Ok(SnapshotReceiver {
             env: self.env.clone(),
             file: file.map_err(|e| WalError::io("create", &path, &e))?,
             name,
@@ -141,7 +153,7 @@ impl<E: Env> SnapshotStore<E> {
 
     /// Makes a snapshot as of an entry the current one and removes the previous one; durable when it returns. A
     /// snapshot that is not newer than the current one is removed instead. Returns whether it was kept.
-    pub async fn keep(&self, term: Term, index: LogIndex, stored: Stored<E>) -> Result<bool, WalError> {
+    pub async fn keep(&self, term: Term, index: LogIndex, stored: StoredSnapshot<E>) -> Result<bool, WalError> {
         self.keep_after(term, index, 0, stored).await
     }
 
@@ -152,7 +164,7 @@ impl<E: Env> SnapshotStore<E> {
         term: Term,
         index: LogIndex,
         batch: u64,
-        mut stored: Stored<E>,
+        mut stored: StoredSnapshot<E>,
     ) -> Result<bool, WalError> {
         if !Arc::ptr_eq(&self.begun, &stored.content.home) {
             stored = self.copy(&stored).await?;
@@ -199,7 +211,7 @@ impl<E: Env> SnapshotStore<E> {
     }
 
     /// Copies a snapshot from another node's disk.
-    async fn copy(&self, stored: &Stored<E>) -> Result<Stored<E>, WalError> {
+    async fn copy(&self, stored: &StoredSnapshot<E>) -> Result<StoredSnapshot<E>, WalError> {
         let mut incoming = self.receive().await?;
         while incoming.length < stored.length() {
             incoming.write(stored.piece(incoming.length, COPY_BYTES).await?).await?;
@@ -216,7 +228,7 @@ impl<E: Env> SnapshotStore<E> {
     }
 }
 
-impl<E: Env> Stored<E> {
+impl<E: Env> StoredSnapshot<E> {
     /// The owner's metadata.
     pub fn meta(&self) -> &Bytes {
         &self.content.meta
@@ -259,7 +271,7 @@ impl<E: Env> Stored<E> {
 
 /// The chunks of a snapshot that have not been read yet.
 pub struct Chunks<E: Env> {
-    stored: Stored<E>,
+    stored: StoredSnapshot<E>,
     at: u64,
 }
 
@@ -273,13 +285,13 @@ impl<E: Env> Chunks<E> {
 }
 
 /// A snapshot that is being written.
-pub struct Outgoing<E: Env> {
-    incoming: Incoming<E>,
+pub struct SnapshotWriter<E: Env> {
+    incoming: SnapshotReceiver<E>,
     hash: Xxh3,
     unwritten: BytesMut,
 }
 
-impl<E: Env> Outgoing<E> {
+impl<E: Env> SnapshotWriter<E> {
     /// Name of the file.
     pub fn name(&self) -> &str {
         self.incoming.name()
@@ -295,7 +307,7 @@ impl<E: Env> Outgoing<E> {
     }
 
     /// Completes the snapshot and makes it durable.
-    pub async fn finish(mut self) -> Result<Stored<E>, WalError> {
+    pub async fn finish(mut self) -> Result<StoredSnapshot<E>, WalError> {
         put_frame(&mut self.unwritten, &[]);
         self.hash.update(&self.unwritten);
         self.unwritten.put_u128_le(self.hash.digest128());
@@ -305,7 +317,7 @@ impl<E: Env> Outgoing<E> {
 }
 
 /// A file that is received in pieces.
-pub struct Incoming<E: Env> {
+pub struct SnapshotReceiver<E: Env> {
     env: E,
     file: <E::Disk as Disk>::File,
     name: String,
@@ -315,7 +327,7 @@ pub struct Incoming<E: Env> {
     home: Arc<AtomicU64>,
 }
 
-impl<E: Env> Incoming<E> {
+impl<E: Env> SnapshotReceiver<E> {
     /// Bytes received so far.
     pub fn length(&self) -> u64 {
         self.length
@@ -341,7 +353,7 @@ impl<E: Env> Incoming<E> {
     }
 
     /// Makes the file durable and checks that it is complete.
-    pub async fn finish(self) -> Result<Stored<E>, WalError> {
+    pub async fn finish(self) -> Result<StoredSnapshot<E>, WalError> {
         let path = path_of(&self.name);
         points::linger(&self.env, points::SNAPSHOT_SAVE_BEFORE_SYNC).await;
         self.file
@@ -362,7 +374,7 @@ impl<E: Env> Clone for SnapshotStore<E> {
     }
 }
 
-impl<E: Env> Clone for Stored<E> {
+impl<E: Env> Clone for StoredSnapshot<E> {
     fn clone(&self) -> Self {
         Self {
             name: Arc::clone(&self.name),
@@ -398,7 +410,7 @@ fn numbers_of(name: &str) -> Option<[u64; 3]> {
 }
 
 /// Reads a whole file and checks it.
-async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Stored<E>, WalError> {
+async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<StoredSnapshot<E>, WalError> {
     let path = path_of(name);
     let file = env.disk().open(&path, OpenMode::Read).await;
     let file = file.map_err(|e| WalError::io("open", &path, &e))?;
@@ -442,7 +454,7 @@ async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Sto
         length,
         home: Arc::clone(home),
     };
-    Ok(Stored {
+    Ok(StoredSnapshot {
         name: name.into(),
         content: Arc::new(content),
     })

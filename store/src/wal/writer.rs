@@ -17,21 +17,25 @@ use tribunal_env::{AsyncRuntime, Disk, DiskFile, Env, OpenMode};
 use tribunal_history::{Evidence, LogIndex, Term};
 
 use super::frame::{self, SEGMENT_HEAD_BYTES};
-use super::recovery::{self, Image, Segment, path_of, term_of};
+use super::recovery::{self, LogImage, Segment, path_of, term_of};
 use super::{Ballot, Entry, FOLDER, Position, Record, Settings, WalError};
 use crate::defect::Defect;
-use crate::folder::{Reached, Watermark};
+use crate::folder::{DurablePoint, Watermark};
 use crate::points::{self, Point};
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::DurableCallback as Done;
+
 /// Called once, when a request is durable or cannot become so.
-pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
+pub type DurableCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// Maximum size of a batch in bytes, unless one request alone is larger: about what a disk writes within one heartbeat.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes reserved for what usually follows the entries in a batch, a commit point and the end mark: growing would copy
 /// them.
-const ROOM_BEHIND_ENTRIES: usize = 64;
+const BATCH_TRAILER_BYTES: usize = 64;
 
 /// Maximum length of the queue; consensus itself keeps fewer requests in flight.
 const QUEUE_LENGTH: usize = 65_536;
@@ -42,13 +46,13 @@ type WatchSender<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>
 type WatchReceiver<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Receiver<T>;
 
 enum Job {
-    Append(Vec<Entry>, Done),
-    Vote(Ballot, Done),
+    Append(Vec<Entry>, DurableCallback),
+    Vote(Ballot, DurableCallback),
     Committed(LogIndex, Term),
-    Truncate(Option<Position>, Done),
-    Purge(Position, Done),
-    Covered(LogIndex, Done),
-    Flush(Done),
+    Truncate(Option<Position>, DurableCallback),
+    Purge(Position, DurableCallback),
+    Covered(LogIndex, DurableCallback),
+    Flush(DurableCallback),
 }
 
 /// The source of the log's watermark, which records how far it was durable.
@@ -73,7 +77,7 @@ pub struct Wal<E: Env> {
 
 impl<E: Env> Wal<E> {
     /// Recovers the log from the disk and starts its writer. A missing end of the log goes unnoticed.
-    pub async fn open(env: &E, settings: Settings) -> Result<(Self, Image), WalError> {
+    pub async fn open(env: &E, settings: Settings) -> Result<(Self, LogImage), WalError> {
         Self::open_by(env, settings, WatermarkSource::Absent).await
     }
 
@@ -85,7 +89,7 @@ impl<E: Env> Wal<E> {
         env: &E,
         settings: Settings,
         watermark: Option<Watermark<E>>,
-    ) -> Result<(Self, Image), WalError> {
+    ) -> Result<(Self, LogImage), WalError> {
         Self::open_by(
             env,
             settings,
@@ -94,10 +98,10 @@ impl<E: Env> Wal<E> {
         .await
     }
 
-    async fn open_by(env: &E, settings: Settings, source: WatermarkSource<E>) -> Result<(Self, Image), WalError> {
+    async fn open_by(env: &E, settings: Settings, source: WatermarkSource<E>) -> Result<(Self, LogImage), WalError> {
         let reached = match &source {
             WatermarkSource::Existing(watermark) => watermark.reached(),
-            WatermarkSource::Absent | WatermarkSource::New => Reached::default(),
+            WatermarkSource::Absent | WatermarkSource::New => DurablePoint::default(),
         };
         let recovered = recovery::recover(env, &settings.defects, reached).await?;
         let image = recovered.image.clone();
@@ -116,7 +120,7 @@ impl<E: Env> Wal<E> {
             active: recovered.active,
             next_batch: recovered.next_batch,
             mark: recovered.mark,
-            put_off: Vec::new(),
+            deferred_commit: Vec::new(),
             failed,
             unsynced: Vec::new(),
             size_bytes: Arc::clone(&size_bytes),
@@ -155,12 +159,12 @@ impl<E: Env> Wal<E> {
     }
 
     /// Appends entries whose positions follow the log's last one.
-    pub async fn append(&self, entries: Vec<Entry>, done: Done) {
+    pub async fn append(&self, entries: Vec<Entry>, done: DurableCallback) {
         self.submit(Job::Append(entries, done)).await;
     }
 
     /// Saves a vote.
-    pub async fn vote(&self, ballot: Ballot, done: Done) {
+    pub async fn vote(&self, ballot: Ballot, done: DurableCallback) {
         self.submit(Job::Vote(ballot, done)).await;
     }
 
@@ -170,22 +174,22 @@ impl<E: Env> Wal<E> {
     }
 
     /// Removes everything after an entry.
-    pub async fn truncate(&self, after: Option<Position>, done: Done) {
+    pub async fn truncate(&self, after: Option<Position>, done: DurableCallback) {
         self.submit(Job::Truncate(after, done)).await;
     }
 
     /// Removes everything up to an entry, and the segments that hold nothing else.
-    pub async fn purge(&self, upto: Position, done: Done) {
+    pub async fn purge(&self, upto: Position, done: DurableCallback) {
         self.submit(Job::Purge(upto, done)).await;
     }
 
     /// Notes that a snapshot that ends with this entry is durable: from now on the member needs it, or the log.
-    pub async fn covered(&self, index: LogIndex, done: Done) {
+    pub async fn covered(&self, index: LogIndex, done: DurableCallback) {
         self.submit(Job::Covered(index, done)).await;
     }
 
     /// Writes everything pending, including commit points, and syncs.
-    pub async fn flush(&self, done: Done) {
+    pub async fn flush(&self, done: DurableCallback) {
         self.submit(Job::Flush(done)).await;
     }
 
@@ -250,7 +254,7 @@ struct Writer<E: Env> {
     env: E,
     settings: Settings,
     /// The result of all records so far, without entries.
-    state: Image,
+    state: LogImage,
     segments: Vec<Segment>,
     /// File, size, and offset of the next batch.
     active: Option<(<E::Disk as Disk>::File, u64, u64)>,
@@ -258,7 +262,7 @@ struct Writer<E: Env> {
     /// The checksum of the last batch.
     mark: u32,
     /// Encoded commit points that wait for the next batch.
-    put_off: Vec<u8>,
+    deferred_commit: Vec<u8>,
     failed: WatchSender<E, Option<WalError>>,
     /// With a planted defect: evidence of what is written but not synced yet.
     unsynced: Vec<Evidence>,
@@ -274,16 +278,16 @@ struct Writer<E: Env> {
 
 /// The effects of a batch, reported once it is durable.
 #[derive(Default)]
-struct Outcome {
+struct BatchEffects {
     evidence: Vec<Evidence>,
-    callbacks: Vec<Done>,
+    callbacks: Vec<DurableCallback>,
     purged: bool,
-    weight: Weight,
+    kind: BatchKind,
 }
 
 /// The most important request of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Weight {
+enum BatchKind {
     /// The batch holds only entries and commit points.
     #[default]
     Entries,
@@ -293,7 +297,7 @@ enum Weight {
     Truncate,
 }
 
-impl Weight {
+impl BatchKind {
     /// Returns the fault points before and after the sync.
     fn points(self) -> (Point, Option<Point>) {
         match self {
@@ -305,7 +309,7 @@ impl Weight {
     }
 }
 
-impl Outcome {
+impl BatchEffects {
     fn fail(self, error: &WalError) {
         for done in self.callbacks {
             done(Err(error.clone()));
@@ -340,6 +344,7 @@ impl<E: Env> Writer<E> {
                     Err(TryRecvError::Disconnected) => return,
                 }
             }
+            // Group commit: everything that arrived during the previous sync shares the next one.
             while let Ok(job) = requests.try_recv() {
                 waiting.push_back(job);
             }
@@ -350,7 +355,7 @@ impl<E: Env> Writer<E> {
                     Err(error)
                 }
                 // Three planted defects act here: the requests are answered before the batch is durable.
-                Ok(()) if self.is_answered_early(&outcome) => {
+                Ok(()) if self.is_acknowledged_early(&outcome) => {
                     self.unsynced.extend(outcome.evidence);
                     for done in outcome.callbacks {
                         done(Ok(()));
@@ -360,7 +365,7 @@ impl<E: Env> Writer<E> {
                         continue;
                     }
                     sync_due = None;
-                    self.sync(Outcome::default()).await
+                    self.sync(BatchEffects::default()).await
                 }
                 Ok(()) => {
                     sync_due = None;
@@ -375,17 +380,17 @@ impl<E: Env> Writer<E> {
     }
 
     /// Takes one truncation, or other jobs up to the bound or a truncation, and writes them as one batch.
-    async fn take_batch(&mut self, waiting: &mut VecDeque<Job>) -> (Outcome, Result<(), WalError>) {
-        let mut outcome = Outcome::default();
+    async fn take_batch(&mut self, waiting: &mut VecDeque<Job>) -> (BatchEffects, Result<(), WalError>) {
+        let mut outcome = BatchEffects::default();
         let before = self.state.state();
         let mut batch = Vec::new();
         frame::begin_batch(&mut batch);
-        batch.extend_from_slice(&self.put_off);
+        batch.extend_from_slice(&self.deferred_commit);
         let start = batch.len();
         let mut index_max = None;
         while batch.len() < BATCH_BYTES_MAX {
-            let cuts = matches!(waiting.front(), Some(Job::Truncate(..)));
-            if cuts && !outcome.callbacks.is_empty() {
+            let is_truncation = matches!(waiting.front(), Some(Job::Truncate(..)));
+            if is_truncation && !outcome.callbacks.is_empty() {
                 break;
             }
             let Some(job) = waiting.pop_front() else { break };
@@ -396,7 +401,7 @@ impl<E: Env> Writer<E> {
                 }
                 Job::Vote(ballot, done) => {
                     self.put(Record::Vote(ballot), &mut batch);
-                    outcome.weight = outcome.weight.max(Weight::Vote);
+                    outcome.kind = outcome.kind.max(BatchKind::Vote);
                     outcome.evidence.push(Evidence::Vote {
                         term: ballot.term,
                         voted_for: ballot.voted_for,
@@ -407,7 +412,7 @@ impl<E: Env> Writer<E> {
                 Job::Committed(index, term) => self.put(Record::Committed { index, term }, &mut batch),
                 Job::Truncate(after, done) => {
                     // Evidence of the removed entries must precede that of the truncation.
-                    if let Err(error) = self.sync(Outcome::default()).await {
+                    if let Err(error) = self.sync(BatchEffects::default()).await {
                         done(Err(error.clone()));
                         return (outcome, Err(error));
                     }
@@ -417,7 +422,7 @@ impl<E: Env> Writer<E> {
                     } else {
                         self.put(record, &mut batch);
                     }
-                    outcome.weight = Weight::Truncate;
+                    outcome.kind = BatchKind::Truncate;
                     outcome.callbacks.push(done);
                     let after = after.map(|position| position.index);
                     // Recorded before the sync: a crash between the sync and its evidence would otherwise look like a
@@ -429,22 +434,22 @@ impl<E: Env> Writer<E> {
                 }
                 Job::Purge(upto, done) => {
                     self.put(Record::Purge(upto), &mut batch);
-                    outcome.weight = outcome.weight.max(Weight::Purge);
+                    outcome.kind = outcome.kind.max(BatchKind::Purge);
                     outcome.purged = true;
                     outcome.evidence.push(Evidence::Purge { upto });
                     outcome.callbacks.push(done);
                 }
                 Job::Covered(index, done) => {
                     self.covered = self.covered.max(index.0 + 1);
-                    outcome.weight = outcome.weight.max(Weight::Flush);
+                    outcome.kind = outcome.kind.max(BatchKind::Flush);
                     outcome.callbacks.push(done);
                 }
                 Job::Flush(done) => {
-                    outcome.weight = outcome.weight.max(Weight::Flush);
+                    outcome.kind = outcome.kind.max(BatchKind::Flush);
                     outcome.callbacks.push(done);
                 }
             }
-            if cuts {
+            if is_truncation {
                 break;
             }
         }
@@ -452,7 +457,7 @@ impl<E: Env> Writer<E> {
             // Only commit points: they wait for the next batch, so that they need no sync of their own. A newer one
             // replaces an older one.
             if batch.len() > start {
-                self.put_off = batch.split_off(start);
+                self.deferred_commit = batch.split_off(start);
             }
             return (outcome, Ok(()));
         }
@@ -469,10 +474,10 @@ impl<E: Env> Writer<E> {
     ) {
         let Some(last) = entries.last() else { return };
         *index_max = (*index_max).max(Some(last.position.index));
-        records.reserve(entries.iter().map(Entry::record_bytes).sum::<usize>() + ROOM_BEHIND_ENTRIES);
+        records.reserve(entries.iter().map(Entry::record_bytes).sum::<usize>() + BATCH_TRAILER_BYTES);
         let under = term_of(self.state.vote);
         for entry in entries {
-            tell(evidence, entry.position, under);
+            push_persist_evidence(evidence, entry.position, under);
             self.put(Record::Entry(entry), records);
         }
     }
@@ -500,13 +505,14 @@ impl<E: Env> Writer<E> {
         index_max: Option<LogIndex>,
     ) -> Result<(), WalError> {
         // The batch starts with them.
-        self.put_off.clear();
+        self.deferred_commit.clear();
         let bytes = batch.len() + frame::BATCH_END_BYTES;
         let room = self.active.as_ref().map_or(0, |(_, size, at)| size - at);
         if bytes as u64 > room {
+            // The new segment must open with the state before this batch, because recovery replays the batch.
             let after = std::mem::replace(
                 &mut self.state,
-                Image {
+                LogImage {
                     vote: before.vote,
                     committed: before.committed,
                     purged: before.purged,
@@ -514,7 +520,7 @@ impl<E: Env> Writer<E> {
                     entries: VecDeque::new(),
                 },
             );
-            self.sync(Outcome::default()).await?;
+            self.sync(BatchEffects::default()).await?;
             let added = self.add_segment(bytes as u64).await;
             self.state = after;
             added?;
@@ -536,13 +542,14 @@ impl<E: Env> Writer<E> {
     }
 
     /// Syncs, then records evidence and completes the callbacks.
-    async fn sync(&mut self, outcome: Outcome) -> Result<(), WalError> {
+    async fn sync(&mut self, outcome: BatchEffects) -> Result<(), WalError> {
         if outcome.callbacks.is_empty() && self.unsynced.is_empty() {
             return Ok(());
         }
-        let (before, after) = outcome.weight.points();
+        let (before, after) = outcome.kind.points();
         points::linger(&self.env, before).await;
         let path = self.active_path();
+        // A failed sync is never retried: the kernel may have dropped the dirty pages and would then report success.
         if let Some((file, _, _)) = &self.active
             && let Err(error) = file.sync_data().await
         {
@@ -554,7 +561,7 @@ impl<E: Env> Writer<E> {
             points::pass(&self.env, after);
         }
         // Noted before the callbacks: a loss of data that others rely on must be noticed.
-        if let Err(error) = self.note(outcome.weight == Weight::Flush).await {
+        if let Err(error) = self.note(outcome.kind == BatchKind::Flush).await {
             outcome.fail(&error);
             return Err(error);
         }
@@ -585,8 +592,8 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    fn reached(&self) -> Reached {
-        Reached {
+    fn reached(&self) -> DurablePoint {
+        DurablePoint {
             batch: self.next_batch - 1,
             mark: self.mark,
             covered: self.covered,
@@ -607,10 +614,12 @@ impl<E: Env> Writer<E> {
         let disk = self.env.disk();
         let create = async {
             let file = disk.open(&path, OpenMode::Create).await?;
+            // Preallocating makes unwritten bytes read as zeros, which is how recovery recognizes a torn write.
             file.set_len(size).await?;
             file.write_at(0, content.into()).await?;
             file.sync_data().await?;
             points::pass(&self.env, points::SEGMENT_BEFORE_DIR_SYNC);
+            // Without this sync, a power failure could lose the file's name and with it acknowledged entries.
             if syncs_folder {
                 disk.sync_dir(FOLDER).await?;
             }
@@ -657,7 +666,7 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    /// Fails for good: answers all pending and future requests with the error.
+    /// Fails permanently: answers all pending and future requests with the error.
     async fn stop(self, error: WalError, waiting: VecDeque<Job>, mut requests: Receiver<E, Job>) {
         self.env.record(Evidence::SyncFailed {
             error: error.to_string(),
@@ -679,7 +688,7 @@ impl<E: Env> Writer<E> {
 
     /// Planted defects `ack-before-sync` and `count-unsynced-follower` (for entries), and `vote-not-synced` (for
     /// votes).
-    fn is_answered_early(&self, outcome: &Outcome) -> bool {
+    fn is_acknowledged_early(&self, outcome: &BatchEffects) -> bool {
         let only_votes = || {
             let mut events = outcome.evidence.iter();
             events.all(|event| matches!(event, Evidence::Vote { .. }))
@@ -690,12 +699,12 @@ impl<E: Env> Writer<E> {
                 .is_some_and(|vote| vote.voted_for != self.settings.member)
         };
         !self.settings.defects.is_empty()
-            && match outcome.weight {
-                Weight::Entries => {
+            && match outcome.kind {
+                BatchKind::Entries => {
                     self.has(Defect::AckBeforeSync) || self.has(Defect::CountUnsyncedFollower) && follows()
                 }
-                Weight::Vote => self.has(Defect::VoteNotSynced) && only_votes(),
-                Weight::Flush | Weight::Purge | Weight::Truncate => false,
+                BatchKind::Vote => self.has(Defect::VoteNotSynced) && only_votes(),
+                BatchKind::Flush | BatchKind::Purge | BatchKind::Truncate => false,
             }
     }
 
@@ -706,7 +715,7 @@ impl<E: Env> Writer<E> {
 
 /// Adds an entry to the evidence of a batch. Successive entries of one term under one vote are merged into one event,
 /// so that the term of every entry is known.
-fn tell(evidence: &mut Vec<Evidence>, position: Position, under: Term) {
+fn push_persist_evidence(evidence: &mut Vec<Evidence>, position: Position, under: Term) {
     let Position { index, term, chain } = position;
     if let Some(Evidence::Persist {
         to,

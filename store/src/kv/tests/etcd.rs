@@ -1,7 +1,7 @@
 //! Conversion of a state to an etcd database and back.
 
 use super::*;
-use crate::kv::{Export, ImportError, Surroundings};
+use crate::kv::{Export, ImportError, RaftMetadata};
 
 fn export(kv: &mut Kv) -> Vec<u8> {
     let mut frozen = kv.freeze();
@@ -9,7 +9,7 @@ fn export(kv: &mut Kv) -> Vec<u8> {
     while let Some(part) = frozen.next(kv) {
         export.add(part);
     }
-    export.finish(&Surroundings::default()).collect::<Vec<_>>().concat()
+    export.finish(&RaftMetadata::default()).collect::<Vec<_>>().concat()
 }
 
 /// Reads the state at every readable revision.

@@ -219,7 +219,7 @@ fn compacted_versions_are_freed_in_small_steps_once_no_view_needs_them() {
     let (full, view) = (kv.size_bytes(), kv.view());
     let version_bytes = full / KEYS as u64;
     compact_now(&mut kv, true);
-    assert_eq!((kv.reclaim(), kv.size_bytes()), (Reclaimed::Blocked, full));
+    assert_eq!((kv.reclaim(), kv.size_bytes()), (ReclaimProgress::Blocked, full));
 
     // A view of the compacted state does not keep what was compacted before it.
     let _later = kv.view();

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{DiskKind, NodeConfig, NodeOptions, Upkeep, run_with_options};
+use super::{DiskKind, NodeConfig, NodeOptions, ServerSettings, run_with_options};
 use crate::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
 
 const CLIENT: u16 = 2379;
@@ -35,10 +35,10 @@ impl Member {
     }
 
     fn options(self) -> NodeOptions {
-        NodeOptions::from(Upkeep {
+        NodeOptions::from(ServerSettings {
             metrics_urls: self.urls(METRICS),
             bcrypt_cost: Some(4),
-            ..Upkeep::default()
+            ..ServerSettings::default()
         })
     }
 

@@ -1,7 +1,7 @@
 //! Checks that a member connects from an address that its certificate names.
 //!
-//! The address must be one of the certificate's IP addresses, or belong to one of its DNS names by a forward or a reverse
-//! lookup. A certificate without either kind of name is accepted from anywhere.
+//! The address must be one of the certificate's IP addresses, or belong to one of its DNS names by a forward or a
+//! reverse lookup. A certificate without either kind of name is accepted from anywhere.
 //!
 //! Source: etcd, `checkCertSAN` in `client/pkg/transport/listener_tls.go`.
 

@@ -13,21 +13,21 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::files::{self, Reread, TlsError};
+use super::files::{self, Reloadable, TlsError};
 use super::name::host_of;
-use super::refusal::Refusals;
+use super::refusal::RejectionLog;
 use super::trusted::{AnyCertificate, OrTrusted};
 use super::{Side, TlsFiles, TlsLimits, TlsPolicy, own_files, roots};
 
 /// Opens connections to members with `https` URLs.
 #[derive(Clone)]
-pub struct Dialler {
-    config: Arc<Reread<Arc<ClientConfig>>>,
+pub struct TlsDialer {
+    config: Arc<Reloadable<Arc<ClientConfig>>>,
     limits: Arc<TlsLimits>,
-    refusals: Arc<Refusals>,
+    refusals: Arc<RejectionLog>,
 }
 
-impl Dialler {
+impl TlsDialer {
     /// Reads the files, whose certificate is shown to the other members.
     ///
     /// # Errors
@@ -52,8 +52,8 @@ impl Dialler {
         let read = move || config(own.as_ref(), authorities.as_deref(), &chosen, policy);
         Ok(Self {
             limits,
-            config: Arc::new(Reread::new(paths, read)?),
-            refusals: Arc::new(Refusals::new(Side::Peer)),
+            config: Arc::new(Reloadable::new(paths, read)?),
+            refusals: Arc::new(RejectionLog::new(Side::Peer)),
         })
     }
 

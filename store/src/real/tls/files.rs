@@ -144,16 +144,16 @@ pub(super) fn exposure(key: &Path) -> Option<TlsError> {
 }
 
 /// A value that is read from files, and again when they have changed.
-pub(super) struct Reread<T> {
+pub(super) struct Reloadable<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
-    present: Mutex<(Vec<Option<Stamp>>, T)>,
+    present: Mutex<(Vec<Option<FileVersion>>, T)>,
 }
 
 /// Distinguishes versions of a file: its modification time, length and inode number.
-type Stamp = (i64, i64, u64, u64);
+type FileVersion = (i64, i64, u64, u64);
 
-impl<T: Clone> Reread<T> {
+impl<T: Clone> Reloadable<T> {
     pub fn new(
         paths: Vec<PathBuf>,
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
@@ -193,7 +193,7 @@ impl<T: Clone> Reread<T> {
     }
 }
 
-fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
+fn stamps(paths: &[PathBuf]) -> Vec<Option<FileVersion>> {
     let stamp = |path: &PathBuf| {
         let metadata = fs::metadata(path).ok()?;
         Some((metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino()))

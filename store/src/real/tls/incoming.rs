@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::refusal::Refusals;
+use super::refusal::RejectionLog;
 use super::{Acceptor, Connection, Side, address};
 
 /// Maximum time of a handshake: more than one across the world takes.
@@ -25,7 +25,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent handshakes. More clients wait in the system's queue.
 const HANDSHAKES_MAX: usize = 1024;
 
-/// The answer to clients that do not use TLS.
+/// The response to clients that do not use TLS.
 const NO_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// Pause after an error of the system, such as too many open files.
@@ -37,15 +37,15 @@ pub fn incoming(
     side: Side,
     acceptor: Option<Acceptor>,
 ) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
-    let refusals = Refusals::new(side);
+    let refusals = RejectionLog::new(side);
     let state = (listener, acceptor, refusals, FuturesUnordered::new());
     stream::unfold(state, |(listener, acceptor, refusals, mut handshakes)| async move {
         loop {
             let has_room = handshakes.len() < HANDSHAKES_MAX;
             let accepted = tokio::select! {
                 accepted = accept(&listener), if has_room => accepted,
-                Some(shaken) = handshakes.next(), if !handshakes.is_empty() => {
-                    match shaken {
+                Some(finished) = handshakes.next(), if !handshakes.is_empty() => {
+                    match finished {
                         (_, Ok(connection)) => return Some((Ok(connection), (listener, acceptor, refusals, handshakes))),
                         (from, Err(error)) => refusals.incoming(from, &error),
                     }
@@ -55,7 +55,7 @@ pub fn incoming(
             let (tcp, from) = accepted;
             match &acceptor {
                 None => return Some((Ok(Connection::Plain(tcp)), (listener, acceptor, refusals, handshakes))),
-                Some(acceptor) => handshakes.push(shake(acceptor.clone(), tcp, from)),
+                Some(acceptor) => handshakes.push(handshake_with_timeout(acceptor.clone(), tcp, from)),
             }
         }
     })
@@ -79,8 +79,12 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-async fn shake(acceptor: Acceptor, tcp: TcpStream, from: SocketAddr) -> (SocketAddr, io::Result<Connection>) {
-    let connection = match timeout(HANDSHAKE_MAX, greet(&acceptor, tcp, from)).await {
+async fn handshake_with_timeout(
+    acceptor: Acceptor,
+    tcp: TcpStream,
+    from: SocketAddr,
+) -> (SocketAddr, io::Result<Connection>) {
+    let connection = match timeout(HANDSHAKE_MAX, handshake(&acceptor, tcp, from)).await {
         Ok(Ok(stream)) => Ok(Connection::Secure(Box::new(stream))),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -88,9 +92,9 @@ async fn shake(acceptor: Acceptor, tcp: TcpStream, from: SocketAddr) -> (SocketA
     (from, connection)
 }
 
-/// Performs the handshake. A connection that begins with a letter is HTTP, and gets an answer in HTTP, as from a server
-/// in Go.
-async fn greet(acceptor: &Acceptor, mut tcp: TcpStream, from: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+/// Performs the handshake. A connection that begins with a letter is HTTP, and gets a response in HTTP, as from a
+/// server in Go.
+async fn handshake(acceptor: &Acceptor, mut tcp: TcpStream, from: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
     let mut first = [0];
     tcp.peek(&mut first).await?;
     if first[0].is_ascii_uppercase() {

@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpos
 use super::files::{TlsError, unreadable, unusable};
 use crate::real::privacy;
 
-/// Returns the certificate and key in a folder, generated for these hosts if missing.
+/// Returns the certificate and key in a directory, generated for these hosts if missing.
 pub(super) fn certificate(folder: &Path, hosts: impl Iterator<Item = String>) -> Result<(PathBuf, PathBuf), TlsError> {
     let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
     if cert.exists() && key.exists() {

@@ -25,12 +25,12 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 
-use files::Reread;
+use files::Reloadable;
 use name::host_of;
 use trusted::OrTrusted;
 
 pub use connection::Connection;
-pub use dial::Dialler;
+pub use dial::TlsDialer;
 pub use files::TlsError;
 pub use incoming::incoming;
 pub use limits::{TlsLimits, TlsPolicy};
@@ -84,7 +84,7 @@ impl Side {
 /// The TLS configuration of a listener.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Arc<Reread<Arc<rustls::ServerConfig>>>,
+    config: Arc<Reloadable<Arc<rustls::ServerConfig>>>,
     limits: Arc<TlsLimits>,
     /// True if a certificate must name the address that its connection comes from.
     checks_address: bool,
@@ -155,7 +155,7 @@ impl Acceptor {
             Ok(Arc::new(config))
         };
         Ok(Self {
-            config: Arc::new(Reread::new(paths, read)?),
+            config: Arc::new(Reloadable::new(paths, read)?),
             limits,
             checks_address: side == Side::Peer && !policy.skips_address_check,
         })

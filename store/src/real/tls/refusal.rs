@@ -28,12 +28,12 @@ pub(super) fn is_version_1(error: &Error) -> bool {
 }
 
 /// Logs the reasons of refused connections.
-pub(super) struct Refusals {
+pub(super) struct RejectionLog {
     side: Side,
     logged: Mutex<BTreeMap<(String, String), Instant>>,
 }
 
-impl Refusals {
+impl RejectionLog {
     pub fn new(side: Side) -> Self {
         Self {
             side,

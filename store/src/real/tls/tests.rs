@@ -17,7 +17,7 @@ use super::name::common_name;
 use super::*;
 use crate::api::CertificateName;
 
-/// An authority that signs certificates into a folder.
+/// An authority that signs certificates into a directory.
 struct Authority {
     folder: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -95,7 +95,7 @@ impl Authority {
 
 /// Connects a member to a listener. Returns the name in the certificate that the listener saw, or the reason of a
 /// refusal.
-async fn meet(acceptor: &Acceptor, dialler: &Dialler) -> Result<CertificateName, String> {
+async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName, String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("https://{}", listener.local_addr().expect("an address"));
     let serve = async {
@@ -106,7 +106,7 @@ async fn meet(acceptor: &Acceptor, dialler: &Dialler) -> Result<CertificateName,
         std::io::Result::Ok(Connection::Secure(Box::new(stream)).connect_info())
     };
     let dial = async {
-        let mut stream = dialler.connect(&url).await?.into_inner();
+        let mut stream = dialer.connect(&url).await?.into_inner();
         // With TLS 1.3, a client learns of a refusal only now.
         stream.read_u8().await
     };
@@ -121,8 +121,8 @@ async fn meet(acceptor: &Acceptor, dialler: &Dialler) -> Result<CertificateName,
     }
 }
 
-fn open_dialler(files: &TlsFiles) -> Result<Dialler, TlsError> {
-    Dialler::open(files, TlsPolicy::default())
+fn open_dialler(files: &TlsFiles) -> Result<TlsDialer, TlsError> {
+    TlsDialer::open(files, TlsPolicy::default())
 }
 
 fn open(files: &TlsFiles) -> Result<Acceptor, TlsError> {
@@ -136,12 +136,12 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         authority.sign(name, until);
     }
     let server = open(&authority.files("server")).expect("good files");
-    let dialler = |files: TlsFiles| open_dialler(&files).expect("good files");
+    let dialer = |files: TlsFiles| open_dialler(&files).expect("good files");
 
-    let met = meet(&server, &dialler(authority.files("alice"))).await;
+    let met = meet(&server, &dialer(authority.files("alice"))).await;
     assert_eq!(met, Ok(CertificateName(Some("alice".into()))));
 
-    let late = meet(&server, &dialler(authority.files("late")))
+    let late = meet(&server, &dialer(authority.files("late")))
         .await
         .expect_err("expired");
     assert!(late.starts_with("its certificate has expired"), "{late}");
@@ -150,7 +150,7 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         key_file: None,
         ..authority.files("server")
     };
-    let nobody = meet(&server, &dialler(nobody)).await.expect_err("no certificate");
+    let nobody = meet(&server, &dialer(nobody)).await.expect_err("no certificate");
     assert!(nobody.starts_with("it shows no certificate"), "{nobody}");
 
     let other = Authority::new();
@@ -159,7 +159,7 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         trusted_ca_file: authority.files("server").trusted_ca_file,
         ..other.files("mallory")
     };
-    let stranger = meet(&server, &dialler(stranger)).await.expect_err("another authority");
+    let stranger = meet(&server, &dialer(stranger)).await.expect_err("another authority");
     assert!(stranger.contains("signed by none of the authorities"), "{stranger}");
 
     let lists = TlsFiles {
@@ -167,11 +167,11 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         ..authority.files("server")
     };
     let strict = open(&lists).expect("good files");
-    let revoked = meet(&strict, &dialler(authority.files("alice")))
+    let revoked = meet(&strict, &dialer(authority.files("alice")))
         .await
         .expect_err("revoked");
     assert!(revoked.starts_with("its certificate was revoked"), "{revoked}");
-    meet(&strict, &dialler(authority.files("server")))
+    meet(&strict, &dialer(authority.files("server")))
         .await
         .expect("it is on no list");
 
@@ -191,7 +191,7 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
     }
 
     let old = open(&authority.files("late")).expect("nobody looks at the time yet");
-    let refused = meet(&old, &dialler(authority.files("alice")))
+    let refused = meet(&old, &dialer(authority.files("alice")))
         .await
         .expect_err("expired");
     let (server, client) = refused.split_once(" | ").expect("both sides");
@@ -207,14 +207,14 @@ async fn changed_files_are_read_again_and_wrong_ones_are_not_used() {
     authority.sign("server", 2001);
     authority.sign("alice", 2999);
     let server = open(&authority.files("server")).expect("good files");
-    let dialler = open_dialler(&authority.files("alice")).expect("good files");
-    meet(&server, &dialler).await.expect_err("it has expired");
+    let dialer = open_dialler(&authority.files("alice")).expect("good files");
+    meet(&server, &dialer).await.expect_err("it has expired");
 
     authority.sign("server", 2999);
-    meet(&server, &dialler).await.expect("it is a new one");
+    meet(&server, &dialer).await.expect("it is a new one");
 
     fs::write(authority.path("server.pem"), "nonsense").expect("written");
-    meet(&server, &dialler).await.expect("the one before stays");
+    meet(&server, &dialer).await.expect("the one before stays");
 }
 
 #[test]
@@ -263,18 +263,18 @@ async fn a_certificate_can_be_its_own_authority() {
         }
     };
     let (all, other, late) = (make("all", 2999), make("other", 2999), make("late", 2001));
-    let dialler = |files: &TlsFiles| open_dialler(files).expect("good files");
+    let dialer = |files: &TlsFiles| open_dialler(files).expect("good files");
     let server = open(&all).expect("good files");
     assert_eq!(
-        meet(&server, &dialler(&all)).await,
+        meet(&server, &dialer(&all)).await,
         Ok(CertificateName(Some("all".into())))
     );
     let stranger = TlsFiles {
         trusted_ca_file: all.trusted_ca_file.clone(),
         ..other
     };
-    meet(&server, &dialler(&stranger)).await.expect_err("it is another one");
-    meet(&open(&late).expect("good files"), &dialler(&late))
+    meet(&server, &dialer(&stranger)).await.expect_err("it is another one");
+    meet(&open(&late).expect("good files"), &dialer(&late))
         .await
         .expect_err("it has expired");
 }
@@ -294,8 +294,8 @@ async fn versions_and_cipher_suites_can_be_chosen() {
     let suite = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
     for only_tls13 in [true, false] {
         let files = with(only_tls13, suite);
-        let dialler = open_dialler(&files).expect("good files");
-        meet(&open(&files).expect("good files"), &dialler)
+        let dialer = open_dialler(&files).expect("good files");
+        meet(&open(&files).expect("good files"), &dialer)
             .await
             .expect("they agree");
     }
@@ -315,8 +315,8 @@ async fn a_certificate_is_made_once() {
     let folder = folder.path().join("made");
     let server = Acceptor::open(Side::Client, &files, TlsPolicy::default(), &folder, &urls).expect("made");
     let first = fs::read(folder.join("cert.pem")).expect("kept");
-    let dialler = open_dialler(&files).expect("it trusts all");
-    assert_eq!(meet(&server, &dialler).await, Ok(CertificateName(None)));
+    let dialer = open_dialler(&files).expect("it trusts all");
+    assert_eq!(meet(&server, &dialer).await, Ok(CertificateName(None)));
     // A client that has the certificate can check it.
     let knows = TlsFiles {
         trusted_ca_file: Some(folder.join("cert.pem")),

@@ -18,7 +18,7 @@ use crate::service::consensus::Consensus;
 
 /// The watched keys of all streams of a member.
 #[derive(Clone, Default)]
-pub(super) struct Interests(Arc<Mutex<State>>);
+pub(super) struct WatchedRanges(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -39,9 +39,9 @@ struct Stream {
     waker: Option<Waker>,
 }
 
-/// The answer to a stream that asks for changes.
+/// The response to a stream that asks for changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct News {
+pub(super) struct PendingChanges {
     /// All changes up to this revision were examined.
     pub seen: i64,
     /// The revision of the first change that concerns the stream, if there is one.
@@ -50,13 +50,13 @@ pub(super) struct News {
 
 /// The subscription of one stream.
 pub(super) struct Subscription {
-    interests: Interests,
+    interests: WatchedRanges,
     number: u64,
     /// The first key of each watch, by its id.
     watched: BTreeMap<i64, Bytes>,
 }
 
-impl Interests {
+impl WatchedRanges {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -167,10 +167,10 @@ impl Subscription {
     }
 
     /// Returns the changes since the stream last asked.
-    pub fn news(&self) -> News {
+    pub fn news(&self) -> PendingChanges {
         let mut state = self.interests.state();
         let changed = state.streams.get_mut(&self.number);
-        News {
+        PendingChanges {
             changed: changed.and_then(|stream| stream.changed.take()),
             seen: state.seen,
         }

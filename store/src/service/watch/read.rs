@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tribunal_proto::mvccpb::Event;
 
-use super::{Users, Watch};
+use super::{AuthVersion, Watch};
 use crate::kv::{Kv, SLICE};
 use crate::service::consensus::Consensus;
 
@@ -29,18 +29,18 @@ pub(super) enum Read {
     Events(i64, BTreeMap<i64, Vec<Event>>),
 }
 
-/// Reads whole revisions from `first` on, at most up to `last`. `find` reports the watches of a key and returns the work
-/// that it did.
+/// Reads whole revisions from `first` on, at most up to `last`. `find` reports the watches of a key and returns the
+/// work that it did.
 pub(super) async fn read_events(
     consensus: &impl Consensus,
     watches: &BTreeMap<i64, Watch>,
-    users: Users,
+    users: AuthVersion,
     (first, last): (i64, i64),
     find: impl Fn(&[u8], &mut dyn FnMut(i64)) -> usize,
 ) -> Read {
     let begin = |kv: &Kv| match kv.revision().0 {
         newest if newest < first => Err(Read::Nothing),
-        _ if Users::of(kv) != users => Err(Read::UsersChanged),
+        _ if AuthVersion::of(kv) != users => Err(Read::UsersChanged),
         _ if first < kv.compacted() => Err(Read::Compacted(kv.compacted())),
         newest => Ok((kv.view(), last.min(newest))),
     };

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::kv::Kv;
 
 /// Number of marks kept: members further apart than this many entries are compared once they have caught up.
-const MARKS_MAX: usize = 1_024;
+const DIGESTS_MAX: usize = 1_024;
 
 /// The state after an entry. The digest covers every change ever made, so no other field needs to be stored elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(super) struct StateDigest {
     /// The entry's index.
     pub index: u64,
     pub revision: i64,
@@ -21,15 +21,15 @@ pub(super) struct Mark {
 
 /// The marks of the last entries, by index and without gaps.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Marks(VecDeque<Mark>);
+pub(super) struct RecentDigests(VecDeque<StateDigest>);
 
-impl Marks {
+impl RecentDigests {
     /// Adds the state after the next entry.
     pub fn push(&mut self, index: u64, kv: &Kv) {
-        if self.0.len() == MARKS_MAX {
+        if self.0.len() == DIGESTS_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Mark {
+        self.0.push_back(StateDigest {
             index,
             revision: kv.revision().0,
             compacted: kv.compacted(),
@@ -38,18 +38,18 @@ impl Marks {
     }
 
     /// Returns the mark of an entry, or `None` if the entry is too old or not applied.
-    pub fn at(&self, index: u64) -> Option<Mark> {
+    pub fn at(&self, index: u64) -> Option<StateDigest> {
         let first = self.0.front()?.index;
         self.0.get(usize::try_from(index.checked_sub(first)?).ok()?).copied()
     }
 
-    pub fn newest(&self) -> Option<Mark> {
+    pub fn newest(&self) -> Option<StateDigest> {
         self.0.back().copied()
     }
 
     /// Returns the mark here of the first entry where `theirs` differs, and whether the one before is known to be
     /// equal.
-    pub fn first_other(&self, theirs: &[Mark]) -> Option<(Mark, bool)> {
+    pub fn first_difference(&self, theirs: &[StateDigest]) -> Option<(StateDigest, bool)> {
         let mut agreed = false;
         for their in theirs {
             match self.at(their.index) {
@@ -60,7 +60,7 @@ impl Marks {
         None
     }
 
-    pub fn all(&self) -> Vec<Mark> {
+    pub fn all(&self) -> Vec<StateDigest> {
         self.0.iter().copied().collect()
     }
 }
@@ -72,8 +72,8 @@ mod tests {
 
     use super::*;
 
-    fn marks(values: &[&'static str]) -> Marks {
-        let (mut kv, mut marks) = (Kv::new(), Marks::default());
+    fn digests(values: &[&'static str]) -> RecentDigests {
+        let (mut kv, mut digests) = (Kv::new(), RecentDigests::default());
         for (index, value) in values.iter().enumerate() {
             kv.apply(&Command {
                 operation: 0,
@@ -84,18 +84,18 @@ mod tests {
                 })),
                 ..Command::default()
             });
-            marks.push(7 + index as u64, &kv);
+            digests.push(7 + index as u64, &kv);
         }
-        marks
+        digests
     }
 
     #[test]
     fn the_first_difference_is_found_and_stays() {
-        let (own, other) = (marks(&["a", "b", "c", "d"]), marks(&["a", "b", "x", "d"]));
-        assert_eq!(own.first_other(&own.all()), None);
-        let (first, agreed) = own.first_other(&other.all()).expect("they differ");
+        let (own, other) = (digests(&["a", "b", "c", "d"]), digests(&["a", "b", "x", "d"]));
+        assert_eq!(own.first_difference(&own.all()), None);
+        let (first, agreed) = own.first_difference(&other.all()).expect("they differ");
         assert_eq!((first.index, first.revision, agreed), (9, 4, true));
-        let (first, agreed) = own.first_other(&other.all()[3..]).expect("they still differ");
+        let (first, agreed) = own.first_difference(&other.all()[3..]).expect("they still differ");
         assert_eq!((first.index, agreed), (10, false));
         assert_eq!(own.at(6), None);
         assert_eq!(own.at(11), None);
@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn only_the_last_entries_are_kept() {
-        let many = marks(&vec!["v"; MARKS_MAX + 5]);
+        let many = digests(&vec!["v"; DIGESTS_MAX + 5]);
         assert_eq!((many.at(11), many.at(12).is_some()), (None, true));
-        assert_eq!(many.newest().map(|mark| mark.index), Some(11 + MARKS_MAX as u64));
+        assert_eq!(many.newest().map(|mark| mark.index), Some(11 + DIGESTS_MAX as u64));
     }
 }

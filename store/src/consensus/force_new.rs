@@ -1,8 +1,9 @@
-//! `--force-new-cluster`: a member goes on alone with the data in its folder, after a majority is lost for good.
+//! `--force-new-cluster`: a member goes on alone with the data in its directory, after a majority is permanently lost.
 //!
 //! The log gets one more entry, whose membership is this member alone, in a new term. The member then elects itself and
 //! commits its whole log, acknowledged or not: nobody is left who could tell. The others count as removed, so none of
-//! them can return with its old folder; they have to be added again. If they are still running, there are two clusters.
+//! them can return with its old directory; they have to be added again. If they are still running, there are two
+//! clusters.
 //!
 //! Source: etcd, `--force-new-cluster` ("Disaster recovery" in its documentation).
 
@@ -19,20 +20,20 @@ use super::machine::Machine;
 use super::types::{CommittedLeaderId, Entry, LeaderId, LogId, Member, Membership, Payload, Vote};
 
 /// Makes this member the only one; does nothing if it already is.
-pub(super) async fn go_on_alone<E: Env>(
+pub(super) async fn force_new_cluster<E: Env>(
     log: &mut LogStore<E>,
     machine: &Machine<E>,
     own: MemberId,
-    described: Member,
+    initial_member: Member,
 ) -> Result<(), io::Error> {
-    if let Some(end) = machine.kept_end()? {
+    if let Some(end) = machine.snapshot_end()? {
         let last = log.get_log_state().await?.last_log_id;
         if last.is_none_or(|last| last.index < end.index.0) {
             log.note_snapshot(end);
             log.purge(super::log::log_id(end.term, end.index)).await?;
         }
     }
-    let known = log.membership().or(machine.kept_membership()?);
+    let known = log.membership().or(machine.snapshot_membership()?);
     let alone = BTreeSet::from([own.0]);
     let is_alone = |known: &Membership| known.nodes().all(|(id, _)| *id == own.0);
     if known.as_ref().is_some_and(is_alone) {
@@ -40,10 +41,11 @@ pub(super) async fn go_on_alone<E: Env>(
     }
     let member = known
         .and_then(|known| known.get_node(&own.0).cloned())
-        .unwrap_or(described);
+        .unwrap_or(initial_member);
     let membership = Membership::new(vec![alone], BTreeMap::from([(own.0, member)])).map_err(io::Error::other)?;
     let state = log.get_log_state().await?;
     let voted = log.vote().map_or(0, |vote| vote.leader_id.term);
+    // A term that this member has never seen, so that no old entry has the new entry's log id.
     let term = 1 + state.last_log_id.map_or(0, |last| last.leader_id.term).max(voted);
     let vote = Vote {
         leader_id: LeaderId { term, voted_for: own.0 },
