@@ -25,6 +25,7 @@ tools=(actionlint=1.7.12 cargo-deny=0.19.0 mdbook=0.5.2 shellcheck=0.11.0)
 # Filters for the names of the Rust tests that need each prerequisite.
 declare -A tests_that_need=(
   [etcd]="against_etcd:: every_answer_to_every_user_is_etcds a_snapshot_of_an_etcd process_world::cluster:: an_unmodified_etcd"
+  [etcd-3.5.0]="etcdctl_3_5_0"
   [etcd-3.7.4]="rights::"
   [python3]="ssh:: trees:: images:: network::faults:: network::link_ network::a_ workloads:: models:: extensions::a_ extensions::log_lines extensions::doctor work_in_python own_store:: composed_faults::"
   [go]="models:: work_in_go a_toy_in_go"

@@ -399,7 +399,7 @@ fn every_flag_of_etcd_is_accepted() {
         "logger" => "zap",
         "metrics" => "extensive",
         "tls-max-version" | "tls-min-version" => "TLS1.2",
-        "watch-progress-notify-interval" => "1m0.5s",
+        "watch-progress-notify-interval" | "grpc-keepalive-interval" | "grpc-keepalive-timeout" => "1m0.5s",
         _ => "10",
     };
     for prefix in ["--", "--experimental-"] {

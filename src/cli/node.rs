@@ -1,5 +1,6 @@
 //! `tribunal node`: runs one node of the bundled store, with the names of etcd's flags.
 
+mod clients;
 mod monitoring;
 mod security;
 
@@ -102,6 +103,8 @@ pub struct NodeArgs {
     #[arg(long, default_value = "10m", value_parser = humantime::parse_duration, value_name = "TIME")]
     watch_progress_notify_interval: Duration,
     #[command(flatten)]
+    clients: clients::ClientFlags,
+    #[command(flatten)]
     security: security::Security,
     #[command(flatten)]
     monitoring: monitoring::Monitoring,
@@ -170,7 +173,7 @@ fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
         .listen_client_http_urls(args.listen_client_http_urls.clone())
         .enable_grpc_gateway(args.enable_grpc_gateway)
         .host_whitelist(args.host_whitelist.clone());
-    args.security.add_to(args.monitoring.apply(options))
+    args.security.add_to(args.monitoring.apply(args.clients.apply(options)))
 }
 
 fn server_settings(args: &NodeArgs) -> anyhow::Result<ServerSettings> {

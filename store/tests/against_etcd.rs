@@ -4,6 +4,8 @@
 //! `TRIBUNAL_REQUIRE_PEERS` is set.
 #![expect(clippy::disallowed_methods, reason = "waits for a real process to be ready")]
 
+mod flags;
+
 use crate::requests;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -415,6 +417,7 @@ impl Consensus for Single {
 /// An etcd of one member, killed when dropped.
 pub struct Etcd {
     child: Child,
+    command: Program,
     client_url: String,
     folder: tempfile::TempDir,
     /// The version: 3.5.1 is `[3, 5, 1]`.
@@ -424,21 +427,34 @@ pub struct Etcd {
 impl Etcd {
     /// Starts the etcd that `TRIBUNAL_ETCD` names, or the one in `PATH`.
     pub fn start() -> Option<Self> {
-        Self::start_program(std::env::var("TRIBUNAL_ETCD").unwrap_or_else(|_| "etcd".to_owned()))
+        Self::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Option<Self> {
+        Self::start_program(
+            std::env::var("TRIBUNAL_ETCD").unwrap_or_else(|_| "etcd".to_owned()),
+            flags,
+        )
+    }
+
+    fn restart(&mut self) {
+        self.child.kill().expect("our child");
+        self.child.wait().expect("our child");
+        self.child = self.command.spawn().expect("it started before");
     }
 
     /// Starts a release from the cache that `.ci/run` and `tribunal run --system etcd:VERSION` fill.
     pub fn start_release(version: &str) -> Option<Self> {
-        let home = || format!("{}/.cache", std::env::var("HOME").unwrap_or_default());
-        let cache = std::env::var("XDG_CACHE_HOME").unwrap_or_else(|_| home());
-        Self::start_program(format!("{cache}/tribunal-peers/{version}/etcd"))
+        Self::start_program(format!("{}/etcd", release_directory(version)), &[])
     }
 
-    fn start_program(program: String) -> Option<Self> {
+    fn start_program(program: String, flags: &[&str]) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a folder");
         let [client_url, peer_url] = [free_url(), free_url()];
         let log = File::create(folder.path().join("log")).expect("a log");
-        let child = Program::new(&program)
+        let mut command = Program::new(&program);
+        command
+            .args(flags)
             .arg("--data-dir")
             .arg(folder.path().join("data"))
             .args([
@@ -455,11 +471,11 @@ impl Etcd {
             ])
             .args(["--initial-cluster", &format!("default={peer_url}")])
             .stdout(Stdio::null())
-            .stderr(log)
-            .spawn();
-        match child {
+            .stderr(log);
+        match command.spawn() {
             Ok(child) => Some(Self {
                 child,
+                command,
                 client_url,
                 folder,
                 version: version(&program),
@@ -545,6 +561,12 @@ fn version(program: &str) -> Vec<u32> {
         .and_then(|line| line.strip_prefix("etcd Version: "));
     let numbers = version.unwrap_or_default().split(['.', '-']);
     numbers.map_while(|number| number.parse().ok()).collect()
+}
+
+fn release_directory(version: &str) -> String {
+    let home = || format!("{}/.cache", std::env::var("HOME").unwrap_or_default());
+    let cache = std::env::var("XDG_CACHE_HOME").unwrap_or_else(|_| home());
+    format!("{cache}/tribunal-peers/{version}")
 }
 
 fn log_of(folder: &Path) -> String {

@@ -1,5 +1,4 @@
-//! Goal: an alarm that a client raises restricts every member until it is ended, and never reaches a member that cannot
-//! apply it.
+//! Goal: an alarm restricts every member until it is ended, and its entry never reaches a member that cannot apply it.
 //! Method: three members, one of which reports an earlier version at first.
 
 use std::time::Duration;
@@ -7,11 +6,11 @@ use std::time::Duration;
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_proto::etcdserverpb::alarm_request::AlarmAction::{self, Activate, Deactivate, Get};
-use tribunal_proto::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest};
+use tribunal_proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, DeleteRangeRequest};
 use tribunal_store::kv::Kv;
 use tribunal_store::service::{ApiError, Consensus as _, KvService, MaintenanceService};
 
-use crate::group::{Group, Options};
+use crate::group::{Group, Options, in_virtual_time};
 
 const SHORT: Duration = Duration::from_secs(2);
 const LONG: Duration = Duration::from_secs(30);
@@ -81,5 +80,119 @@ fn a_raised_alarm_restricts_all_members_until_it_is_ended() {
             assert_eq!(alarm(&group, 2, Deactivate, kind, LONG).await, Ok(1));
             group.put(&group.nodes[1], LONG, "k", "v").await.expect("it has ended");
         }
+    });
+}
+
+fn small_quota() -> Options {
+    Options {
+        quota_bytes: 25_000,
+        ..Options::default()
+    }
+}
+
+/// Overwrites a key through n2 until the quota rejects that.
+async fn fill(group: &Group) {
+    let value = "x".repeat(10_000);
+    for _ in 0..3 {
+        if let Err(error) = group.put(&group.nodes[1], LONG, "k", &value).await {
+            return assert_eq!(error, ApiError::no_space());
+        }
+        group.get(&group.nodes[1], LONG, "k").await.expect("n2 applies the put");
+    }
+    panic!("the quota has no effect");
+}
+
+async fn compact(group: &Group) {
+    group.get(&group.nodes[2], LONG, "k").await.expect("n3 is up to date");
+    let request = CompactionRequest {
+        revision: group.nodes[2].with_state(Kv::revision).0,
+        physical: false,
+    };
+    let kv = KvService::new(group.nodes[2].clone());
+    kv.compact(group.within(LONG), request).await.expect("compacts");
+}
+
+/// Restarts every member, from a snapshot or from its log.
+async fn restart_all(group: &mut Group, from_snapshot: bool) {
+    for place in 0..3 {
+        group.get(&group.nodes[place], LONG, "k").await.expect("is up to date");
+        if from_snapshot {
+            let service = MaintenanceService::new(group.nodes[place].clone());
+            let saved = service.defragment(group.within(LONG), DefragmentRequest {}).await;
+            saved.expect("saves a snapshot");
+        }
+        group.restart(place).await;
+    }
+}
+
+async fn assert_full(group: &Group, is_full: bool) {
+    for (place, node) in group.nodes.iter().enumerate() {
+        group.get(node, LONG, "k").await.expect("reads go on");
+        let listed = alarm(group, place, Get, AlarmType::None, LONG).await;
+        assert_eq!(listed, Ok(is_full.into()), "n{}", place + 1);
+        let put = group.put(node, LONG, "small", "").await;
+        assert_eq!(put.err(), is_full.then(ApiError::no_space), "n{}", place + 1);
+    }
+}
+
+#[test]
+fn the_quota_alarm_survives_restarts_and_ends_with_a_compaction() {
+    for from_snapshot in [false, true] {
+        in_virtual_time(async {
+            let mut group = Group::with(3, small_quota()).await;
+            fill(&group).await;
+            restart_all(&mut group, from_snapshot).await;
+            assert_full(&group, true).await;
+            compact(&group).await;
+            assert_full(&group, false).await;
+        });
+    }
+}
+
+#[test]
+fn a_compaction_does_not_end_an_alarm_that_a_client_raised() {
+    in_virtual_time(async {
+        let mut group = Group::with(3, small_quota()).await;
+        for _ in 0..2 {
+            group.put(&group.nodes[0], LONG, "k", "v").await.expect("fits");
+        }
+        let request = AlarmRequest {
+            action: Activate.into(),
+            member_id: group.nodes[1].id().0,
+            alarm: AlarmType::Nospace.into(),
+        };
+        let service = MaintenanceService::new(group.nodes[1].clone());
+        service.alarm(group.within(LONG), request).await.expect("is raised");
+        restart_all(&mut group, true).await;
+        compact(&group).await;
+        assert_full(&group, true).await;
+    });
+}
+
+#[test]
+fn the_quota_alarm_enters_the_log_only_when_every_member_can_apply_it() {
+    in_virtual_time(async {
+        let mut group = Group::of(3, small_quota());
+        group.set_old(2, true);
+        for place in 0..3 {
+            group.start_next(place).await;
+        }
+        // The test's old member runs this version, so it must not hear of the alarm: it would replicate it.
+        group.withhold("member/no-space", group.nodes[2].id());
+        fill(&group).await;
+        assert!(group.nodes[0].lacks_space() && group.nodes[1].lacks_space());
+        assert_eq!(
+            alarm(&group, 2, Get, AlarmType::None, LONG).await,
+            Ok(0),
+            "there is no entry"
+        );
+
+        group.set_old(2, false);
+        group.restart(2).await;
+        TokioRuntime::sleep(SHORT).await;
+        let rejected = group.put(&group.nodes[0], LONG, "small", "").await;
+        assert_eq!(rejected, Err(ApiError::no_space()));
+        restart_all(&mut group, false).await;
+        assert_full(&group, true).await;
     });
 }

@@ -53,10 +53,11 @@ impl Drop for Member {
 }
 
 impl Member {
-    fn start(directory: &Path, number: usize) -> Self {
+    /// Starts the member with this number, from 1 to 3, of a test's cluster. Each test has its own `cluster` number.
+    fn start(directory: &Path, cluster: usize, number: usize) -> Self {
         // The addresses depend on the process, so that test runs on one machine do not collide.
         let pid = std::process::id();
-        let host = |number: usize| format!("127.{}.{}.{number}", 100 + pid / 250 % 20, pid % 250);
+        let host = |number: usize| format!("127.{}.{}.{}", 100 + pid / 250 % 20, pid % 250, 10 * cluster + number);
         let peers: Vec<_> = (1..=3).map(|n| format!("n{n}=http://{}:2380", host(n))).collect();
         let (own, peers) = (host(number), peers.join(","));
         let words = format!(
@@ -125,7 +126,7 @@ impl Member {
 #[test]
 fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
-    let [first, second, third] = [1, 2, 3].map(|number| Member::start(directory.path(), number));
+    let [first, second, third] = [1, 2, 3].map(|number| Member::start(directory.path(), 0, number));
     let put = |value: &str| first.request("POST", "/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#));
     first.until("a put succeeds", || put("YQ==").contains("revision"));
     first.logs(0, "info", "leads in term");
@@ -166,11 +167,23 @@ fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
         r#"{"name":"eve","password":"guessed"}"#,
     );
     first.logs(0, "warn", "authentication failed");
-    assert!(!fs::read_to_string(&first.log).expect("reads").contains("guessed"));
+    first.request("POST", "/v3/auth/user/add", r#"{"name":"root","password":"guessed"}"#);
+    first.request("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
+    third.logs(0, "info", r#"granted role "root" to user "root""#);
 
     assert!(put(&"AAAA".repeat(40_000)).contains("database space exceeded"));
     assert_eq!(handled(r#"grpc_code="ResourceExhausted""#), 1.0);
-    first.logs(0, "warn", "NOSPACE is raised");
+    third.logs(0, "warn", "NOSPACE is raised");
+
+    first.request("POST", "/v3/auth/enable", "{}");
+    first.logs(0, "info", "enabled authentication");
+    assert!(put("YQ==").contains("user name is empty"));
+    first.logs(0, "warn", "denied a request: PutRequest");
+    let log = fs::read_to_string(&first.log).expect("reads");
+    assert!(
+        !log.contains("guessed") && !log.contains("$2"),
+        "a password or its hash: {log}"
+    );
 
     let (seen, failures) = (
         first.events().len(),
@@ -181,12 +194,35 @@ fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
     assert!(first.metric("etcd_network_peer_sent_failures_total", &[]) > failures);
     drop(third);
     first.logs(seen, "error", "quorum is lost");
-    first.until("an event of openraft", || {
-        first.events().iter().any(|event| event["logger"] == "raft")
-    });
+    assert!(first.events().iter().all(|event| event["logger"] != "raft"));
 
     let seen = first.events().len();
-    let _second = Member::start(directory.path(), 2);
+    let _second = Member::start(directory.path(), 0, 2);
     first.logs(seen, "info", "peer is reachable");
     first.logs(seen, "info", "quorum is restored");
+}
+
+#[test]
+fn both_sides_log_a_snapshot_transfer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [first, second, third] = [1, 2, 3].map(|number| Member::start(directory.path(), 1, number));
+    third.logs(0, "info", "is ready");
+    drop(third);
+    // Defragmenting purges the log, so that only a snapshot has the put.
+    for member in [&first, &second] {
+        for (path, body) in [
+            ("/v3/kv/put", r#"{"key":"YQ=="}"#),
+            ("/v3/kv/range", r#"{"key":"YQ=="}"#),
+            ("/v3/maintenance/defragment", "{}"),
+        ] {
+            member.until(path, || member.request("POST", path, body).contains("header"));
+        }
+    }
+    let third = Member::start(directory.path(), 1, 3);
+    third.logs(0, "info", "receiving a snapshot");
+    third.logs(0, "info", "installed a snapshot");
+    for message in ["sending a snapshot", "sent a snapshot"] {
+        let events = || first.events().into_iter().chain(second.events());
+        first.until(message, || events().any(|event| event["msg"] == message));
+    }
 }

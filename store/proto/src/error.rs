@@ -113,7 +113,7 @@ errors! {
     no_space: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
     /// An answer that is too large for a message; the text is gRPC's, since etcd leaves this to it. A write has taken
     /// effect.
-    answer_too_large: ResourceExhausted, "grpc: trying to send message larger than max";
+    answer_too_large: ResourceExhausted, "grpc: trying to send message larger than max (256 MiB); read the range in pages, with a limit on the number of keys";
     /// A revision that is compacted.
     compacted: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     /// A revision that does not exist yet.

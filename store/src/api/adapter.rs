@@ -3,7 +3,6 @@
 use tonic::{Request, Response, Status};
 
 use super::gate::RequestGate;
-use super::status;
 use crate::service::{ApiError, Consensus, Context};
 
 /// The result of a gRPC method.
@@ -23,6 +22,11 @@ impl<C: Consensus, S> Adapter<C, S> {
         }
     }
 
+    /// Returns the conversion for the errors of a request of type `T`, which logs denials.
+    pub fn to_status<T>(&self, context: Context) -> impl FnOnce(ApiError) -> Status {
+        move |error| self.gate.error_status::<T>(context.caller, error)
+    }
+
     /// Passes a request through the gate, and answers it with a method of the service.
     pub async fn unary<'a, T, R, F>(&'a self, request: Request<T>, method: fn(&'a S, Context, T) -> F) -> Reply<R>
     where
@@ -30,6 +34,6 @@ impl<C: Consensus, S> Adapter<C, S> {
     {
         let (context, request) = self.gate.enter(request).await?;
         let response = method(&self.service, context, request).await;
-        response.map(Response::new).map_err(status)
+        response.map(Response::new).map_err(self.to_status::<T>(context))
     }
 }

@@ -13,8 +13,6 @@ use super::{jwt, status};
 use crate::auth::Caller;
 use crate::service::{ApiError, AuthService, Code, Consensus, Context};
 
-const LOGGED_NAME_CHARS: usize = 100;
-
 impl<C: Consensus> Adapter<C, AuthService<C>> {
     /// Makes a change; the response consists of a header only.
     async fn change<R>(
@@ -23,7 +21,10 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
         change: impl FnOnce(R) -> Change,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let (context, request) = self.gate.enter(request).await?;
-        self.service.change(context, change(request)).await.map_err(status)
+        self.service
+            .change(context, change(request))
+            .await
+            .map_err(self.to_status::<R>(context))
     }
 
     fn credentials(&self) -> Result<Arc<dyn Credentials>, ApiError> {
@@ -91,16 +92,16 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
         let (context, _) = self.gate.enter(request).await?;
         let key = self.credentials().map_err(status)?.draw_key();
         let enabled = self.service.enable(context, key).await;
-        enabled.map(Response::new).map_err(status)
+        enabled
+            .map(Response::new)
+            .map_err(self.to_status::<pb::AuthEnableRequest>(context))
     }
 
     async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> Reply<pb::AuthenticateResponse> {
         // A client that requests a new token may send an expired one.
         let (context, pb::AuthenticateRequest { name, password }) = self.gate.enter_unknown(request)?;
         let token = self.token(context, &name, password).await.map_err(|error| {
-            // The name comes from a client without credentials, so only its start is logged.
-            let user: String = name.chars().take(LOGGED_NAME_CHARS).collect();
-            tracing::warn!(user, error = error.text, "authentication failed");
+            self.gate.log_denial("authentication failed", &name, &error.text);
             status(error)
         })?;
         Ok(Response::new(pb::AuthenticateResponse {
@@ -116,14 +117,15 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
 
     async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Reply<pb::AuthUserAddResponse> {
         let (context, mut request) = self.gate.enter(request).await?;
+        let to_status = || self.to_status::<pb::AuthUserAddRequest>(context);
         let password = std::mem::take(&mut request.password);
         request.hashed_password = if request.options.is_some_and(|options| options.no_password) {
             String::new()
         } else {
-            self.hash(context, password).await.map_err(status)?
+            self.hash(context, password).await.map_err(to_status())?
         };
         let header = self.service.change(context, Change::UserAdd(request)).await;
-        let header = header.map_err(status)?;
+        let header = header.map_err(to_status())?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
@@ -132,10 +134,11 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Reply<pb::AuthUserChangePasswordResponse> {
         let (context, mut request) = self.gate.enter(request).await?;
+        let to_status = || self.to_status::<pb::AuthUserChangePasswordRequest>(context);
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = self.hash(context, password).await.map_err(status)?;
+        request.hashed_password = self.hash(context, password).await.map_err(to_status())?;
         let header = self.service.change(context, Change::UserChangePassword(request)).await;
-        let header = header.map_err(status)?;
+        let header = header.map_err(to_status())?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
@@ -144,8 +147,8 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
     }
 
     async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Reply<pb::AuthUserListResponse> {
-        let (context, _) = self.gate.enter(request).await?;
-        self.service.user_list(context).await.map(Response::new).map_err(status)
+        self.unary(request, |service, context, _| service.user_list(context))
+            .await
     }
 
     async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Reply<pb::AuthRoleGetResponse> {
@@ -153,8 +156,8 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
     }
 
     async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Reply<pb::AuthRoleListResponse> {
-        let (context, _) = self.gate.enter(request).await?;
-        self.service.role_list(context).await.map(Response::new).map_err(status)
+        self.unary(request, |service, context, _| service.role_list(context))
+            .await
     }
 
     async fn auth_disable(&self, request: Request<pb::AuthDisableRequest>) -> Reply<pb::AuthDisableResponse> {

@@ -12,7 +12,6 @@ use tribunal_proto::v3lockpb::lock_server::Lock;
 use tribunal_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use super::adapter::{Adapter, Reply};
-use super::status;
 use crate::service::{ClaimService, Consensus};
 
 /// etcd's server calls itself as a client here, which keeps the message of a refusal but not its code.
@@ -53,7 +52,9 @@ impl<C: Consensus> Election for Adapter<C, ClaimService<C>> {
     async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
         let (context, request) = self.gate.enter(request).await.map_err(without_code)?;
         let leaders = self.service.clone().observe(context.caller, &request);
-        Ok(Response::new(Box::pin(leaders.map_err(status).map_err(without_code))))
+        let gate = self.gate.clone();
+        let leaders = leaders.map_err(move |error| gate.error_status::<LeaderRequest>(context.caller, error));
+        Ok(Response::new(Box::pin(leaders.map_err(without_code))))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Reply<ResignResponse> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
+use super::denials::DenialLog;
 use super::status;
 use super::users::{Claims, Users};
 use crate::auth::Caller;
@@ -26,6 +27,7 @@ pub struct CertificateName(pub Option<Arc<str>>);
 pub(super) struct RequestGate<C> {
     pub consensus: C,
     pub users: Arc<Users>,
+    denials: Arc<DenialLog>,
     pub now: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
@@ -34,6 +36,7 @@ impl<C: Consensus> RequestGate<C> {
         Self {
             consensus,
             users: Arc::new(users),
+            denials: Arc::default(),
             now: Arc::new(now),
         }
     }
@@ -94,7 +97,25 @@ impl<C: Consensus> RequestGate<C> {
                 known().unwrap_or_else(|| Users::unknown(claims))
             }
         };
-        caller.inspect_err(|error| tracing::warn!(reason = error.text, "rejected a token"))
+        caller.inspect_err(|error| self.log_denial("rejected a token", "(unknown)", &error.text))
+    }
+
+    /// Converts the error of a request of type `T`, and logs it if the caller lacks a permission.
+    pub fn error_status<T>(&self, caller: Caller, error: ApiError) -> Status {
+        if error == ApiError::permission_denied() || error == ApiError::user_empty() {
+            self.log_denied_request::<T>(caller, &error);
+        }
+        status(error)
+    }
+
+    pub fn log_denied_request<T>(&self, caller: Caller, error: &ApiError) {
+        let request = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default();
+        let user = self.consensus.with_state(|kv| kv.auth().display_name(caller));
+        self.log_denial(&format!("denied a request: {request}"), &user, &error.text);
+    }
+
+    pub fn log_denial(&self, message: &str, user: &str, error: &str) {
+        self.denials.record((self.now)(), message, user, error);
     }
 
     /// Returns true if the client requires a leader for as long as a stream lasts.

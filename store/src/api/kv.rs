@@ -21,7 +21,9 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     async fn range_stream(&self, request: Request<RangeRequest>) -> Reply<Self::RangeStreamStream> {
         let (context, request) = self.gate.enter(request).await?;
         let parts = range_stream(self.service.clone(), context, request).map_err(status)?;
-        Ok(Response::new(Box::pin(parts.map_err(status))))
+        let gate = self.gate.clone();
+        let parts = parts.map_err(move |error| gate.error_status::<RangeRequest>(context.caller, error));
+        Ok(Response::new(Box::pin(parts)))
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {

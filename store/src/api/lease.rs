@@ -37,7 +37,8 @@ impl<C: Consensus> Lease for Adapter<C, LeaseService<C>> {
             };
             let caller = gate.caller_on_stream(&claims).await.map_err(status)?;
             // The stream has no deadline, but each response does.
-            let response = service.keep_alive(Context::of(caller), request).await.map_err(status)?;
+            let response = service.keep_alive(Context::of(caller), request).await;
+            let response = response.map_err(|error| gate.error_status::<LeaseKeepAliveRequest>(caller, error))?;
             Ok(Some((response, (service, gate, claims, requests))))
         });
         Ok(Response::new(Box::pin(responses)))

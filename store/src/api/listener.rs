@@ -9,13 +9,13 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::uri::Authority;
-use axum::http::{Request, Response, StatusCode, Version};
+use axum::http::{Method, Request, Response, StatusCode, Version};
 use axum::routing::future::RouteFuture;
 use axum::{BoxError, Router};
-use futures_util::future::{Either, Ready, ready};
+use futures_util::future::{BoxFuture, Either, ready};
 use tower::Service;
 
-use super::http;
+use super::{cors, http};
 
 /// Serves gRPC, HTTP pages, or both. A request of a kind that is not served gets a 404 page.
 #[derive(Clone)]
@@ -24,6 +24,8 @@ pub(crate) struct ListenerService {
     pub(super) pages: Option<Router>,
     /// The hosts that an HTTP request may name; all if `None`.
     pub(super) hosts: Option<Arc<[String]>>,
+    /// The origins of web pages that may send HTTP requests; none if `None`.
+    pub(super) cors: Option<Arc<[String]>>,
 }
 
 impl ListenerService {
@@ -43,6 +45,14 @@ impl ListenerService {
         let allows_all = hosts.is_empty() || hosts.iter().any(|host| host == "*");
         Self {
             hosts: (!allows_all).then(|| hosts.into()),
+            ..self
+        }
+    }
+
+    /// Allows cross-origin HTTP requests from these origins, or from all if one of them is `*`.
+    pub fn with_cors(self, origins: &[String]) -> Self {
+        Self {
+            cors: (!origins.is_empty()).then(|| origins.into()),
             ..self
         }
     }
@@ -79,24 +89,38 @@ where
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response<Body>, Infallible>>>;
+    type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let router = if is_grpc(&request) {
-            &mut self.grpc
+        let respond = |response| -> Self::Future { Either::Right(Box::pin(ready(Ok(response)))) };
+        let (router, origins) = if is_grpc(&request) {
+            (&mut self.grpc, None)
         } else if let Some(rejection) = self.check_host(&request) {
-            return Either::Right(ready(Ok(rejection)));
+            return respond(rejection);
         } else {
-            &mut self.pages
+            (&mut self.pages, self.cors.as_deref())
         };
-        match router {
-            Some(router) => Either::Left(router.call(request)),
-            None => Either::Right(ready(Ok(http::no_page()))),
-        }
+        let Some(router) = router else {
+            return respond(http::no_page());
+        };
+        let Some(origins) = origins else {
+            return Either::Left(router.call(request));
+        };
+        let headers = cors::response_headers(origins, request.headers());
+        // A browser's preflight request needs only the headers.
+        let page = (request.method() != Method::OPTIONS).then(|| router.call(request));
+        Either::Right(Box::pin(async move {
+            let mut response = match page {
+                Some(page) => page.await?,
+                None => Response::default(),
+            };
+            response.headers_mut().extend(headers);
+            Ok(response)
+        }))
     }
 }
 

@@ -40,7 +40,8 @@ impl<C: Consensus> Maintenance for Adapter<C, MaintenanceService<C>> {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         let (context, request) = self.gate.enter(request).await?;
-        let file = self.service.snapshot(context, request).await.map_err(status)?;
+        let file = self.service.snapshot(context, request).await;
+        let file = file.map_err(self.to_status::<SnapshotRequest>(context))?;
         Ok(Response::new(Box::pin(drop_in_background(
             self.gate.consensus.clone(),
             file.map(Ok),

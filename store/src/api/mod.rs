@@ -10,6 +10,8 @@ mod adapter;
 mod auth;
 mod claim;
 mod cluster;
+mod cors;
+mod denials;
 mod depth;
 mod gate;
 mod health;
@@ -66,7 +68,7 @@ use users::Users;
 #[doc(hidden)]
 pub use self::BoxedFuture as Later;
 
-/// Maximum size in bytes of a message from a client: etcd's limit of a request and its allowance for overhead, so that
+/// Default maximum size of a message from a client: etcd's limit of a request and its allowance for overhead, so that
 /// a request slightly above the limit gets etcd's own error.
 pub const MESSAGE_BYTES_MAX: usize = crate::service::validate::REQUEST_BYTES_MAX + (512 << 10);
 
@@ -108,6 +110,7 @@ pub(crate) fn client_service<C: Consensus>(
     settings: ApiSettings,
 ) -> ListenerService {
     let gate = RequestGate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
+    let bytes_max = consensus.request_limits().message_bytes();
     let kv = KvServer::new(Adapter::new(&gate, KvService::new));
     let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
     let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
@@ -116,40 +119,22 @@ pub(crate) fn client_service<C: Consensus>(
     let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
     let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
     let watch = WatchServer::new(watch::Adapter::new(gate.clone(), settings.watches));
-    let kv = OffloadingService(
-        consensus.clone(),
-        DepthLimited(kv.max_decoding_message_size(MESSAGE_BYTES_MAX)),
-    );
+    let kv = OffloadingService(consensus.clone(), DepthLimited(kv.max_decoding_message_size(bytes_max)));
     let routes = Routes::new(MeteredService::new(&gate, kv))
         .add_service(HealthServer::new(HealthService))
+        .add_service(MeteredService::new(&gate, auth.max_decoding_message_size(bytes_max)))
+        .add_service(MeteredService::new(&gate, cluster.max_decoding_message_size(bytes_max)))
+        .add_service(MeteredService::new(&gate, lock.max_decoding_message_size(bytes_max)))
         .add_service(MeteredService::new(
             &gate,
-            auth.max_decoding_message_size(MESSAGE_BYTES_MAX),
+            election.max_decoding_message_size(bytes_max),
         ))
+        .add_service(MeteredService::new(&gate, lease.max_decoding_message_size(bytes_max)))
         .add_service(MeteredService::new(
             &gate,
-            cluster.max_decoding_message_size(MESSAGE_BYTES_MAX),
+            maintenance.max_decoding_message_size(bytes_max),
         ))
-        .add_service(MeteredService::new(
-            &gate,
-            lock.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        ))
-        .add_service(MeteredService::new(
-            &gate,
-            election.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        ))
-        .add_service(MeteredService::new(
-            &gate,
-            lease.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        ))
-        .add_service(MeteredService::new(
-            &gate,
-            maintenance.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        ))
-        .add_service(MeteredService::new(
-            &gate,
-            watch.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        ));
+        .add_service(MeteredService::new(&gate, watch.max_decoding_message_size(bytes_max)));
     let grpc = routes.into_axum_router().fallback(unknown).with_state(());
     let mut pages = http::client_pages(consensus.clone());
     if settings.has_gateway {
@@ -161,6 +146,7 @@ pub(crate) fn client_service<C: Consensus>(
         grpc: Some(grpc),
         pages: Some(http::finish(pages)),
         hosts: None,
+        cors: None,
     }
 }
 
@@ -171,6 +157,7 @@ pub(crate) fn monitoring_service<C: Consensus>(consensus: C) -> ListenerService 
         grpc: None,
         pages: Some(http::finish(http::monitoring(consensus))),
         hosts: None,
+        cors: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! `etcdserverpb.Watch`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tonic::codegen::BoxStream;
@@ -11,6 +12,7 @@ use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
 use super::gate::RequestGate;
 use super::status;
+use crate::auth::Caller;
 use crate::service::{ApiError, Code, Consensus, WatchService, WatchSettings};
 
 pub(super) struct Adapter<C> {
@@ -37,8 +39,10 @@ impl<C: Consensus> Watch for Adapter<C> {
         let requires_leader = RequestGate::<C>::requires_leader(request.metadata());
         let (claims, requests) = self.gate.enter_stream(request)?;
         let session = Arc::new((self.gate.clone(), claims));
+        let last_caller = Arc::new(AtomicU64::new(Caller::Nobody.number()));
+        let (gate, watcher) = (self.gate.clone(), Arc::clone(&last_caller));
         let requests = requests.and_then(move |request| {
-            let session = Arc::clone(&session);
+            let (session, last_caller) = (Arc::clone(&session), Arc::clone(&last_caller));
             async move {
                 let (gate, claims) = &*session;
                 let caller = match request.request_union {
@@ -47,6 +51,9 @@ impl<C: Consensus> Watch for Adapter<C> {
                     }
                     _ => None,
                 };
+                if let Some(Ok(caller)) = &caller {
+                    last_caller.store(caller.number(), Ordering::Relaxed);
+                }
                 Ok((request, caller))
             }
         });
@@ -55,6 +62,20 @@ impl<C: Consensus> Watch for Adapter<C> {
             ..self.settings
         };
         let responses = self.service.watch_with_callers(Box::pin(requests), settings);
+        // A denied watch is canceled in a response, and the stream continues.
+        let responses = responses.inspect_ok(move |response| {
+            if !response.canceled {
+                return;
+            }
+            let denials = [ApiError::permission_denied(), ApiError::user_empty()];
+            if let Some(error) = denials
+                .iter()
+                .find(|error| response.cancel_reason.ends_with(&error.text))
+            {
+                let caller = Caller::from_number(watcher.load(Ordering::Relaxed));
+                gate.log_denied_request::<WatchRequest>(caller, error);
+            }
+        });
         Ok(Response::new(Box::pin(
             responses.map(|response| response.map_err(status)),
         )))

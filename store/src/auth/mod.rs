@@ -187,6 +187,18 @@ impl Auth {
         self.users.get(&number)
     }
 
+    /// Returns a caller's name for the log.
+    pub(crate) fn display_name(&self, caller: Caller) -> String {
+        match caller {
+            Caller::Nobody => "(anonymous)".to_owned(),
+            Caller::Member => "(member)".to_owned(),
+            Caller::User(number) => match self.user_of(number) {
+                Some(user) => String::from_utf8_lossy(&user.name).into_owned(),
+                None => "(unknown)".to_owned(),
+            },
+        }
+    }
+
     /// The names of the users, in ascending order.
     pub fn users(&self) -> impl Iterator<Item = &String> {
         self.numbers.keys()

@@ -10,13 +10,13 @@ use tribunal_env::Env;
 use super::node::Node;
 use crate::service::{ApiError, Code, Consensus as _, Context};
 
-/// The capability level of this version. Earlier versions report none, which counts as 0.
-pub(super) const CAPABILITY: u32 = ALARMS.level;
+/// Size of the largest command that fits into the 16 MiB messages of earlier versions, together with a full batch.
+pub(super) const SMALL_ENTRY_BYTES_MAX: usize = 14 << 20;
 
 /// A kind of log entry that earlier versions cannot apply.
 pub(super) struct Feature {
-    /// The level from which a member applies it.
-    level: u32,
+    /// The level from which a member applies it. The earliest versions report no level, which counts as 0.
+    pub level: u32,
     name: &'static str,
 }
 
@@ -26,13 +26,24 @@ pub(super) const USERS: Feature = Feature {
     name: "users",
 };
 
-/// Alarms that clients raise.
+/// Alarms in the log.
 pub(super) const ALARMS: Feature = Feature {
     level: 2,
     name: "raised alarms",
 };
 
+/// Commands larger than [`SMALL_ENTRY_BYTES_MAX`]. This depends on the transport, so only real processes report it.
+pub(super) const LARGE_ENTRIES: Feature = Feature {
+    level: 3,
+    name: "requests over 14 MiB",
+};
+
 impl<E: Env> Node<E> {
+    /// Returns true if every member is known to support a feature.
+    pub(super) fn all_support(&self, feature: &Feature) -> bool {
+        self.least_capable(feature.level).is_none()
+    }
+
     /// Waits until every member is known to support a feature. A member that does not answer may run any version, and
     /// one that was just upgraded may not have reported its level yet.
     pub(super) async fn await_feature(&self, context: Context, feature: Feature) -> Result<(), ApiError> {

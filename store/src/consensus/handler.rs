@@ -7,7 +7,6 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderReque
 use tribunal_env::{Clock as _, Env};
 use tribunal_history::{MemberId, Term};
 
-use super::capability::CAPABILITY;
 use super::lease;
 use super::machine::{as_snapshot, log_digest_of};
 use super::node::Node;
@@ -143,7 +142,7 @@ impl<E: Env> PeerHandler<E> {
                 let (details, level): (MemberDetails, u32) =
                     wire::decode_both(method, &body).map_err(HandlerError::Refused)?;
                 self.node.keep(details, level);
-                Ok(wire::encode(&(self.node.details(), CAPABILITY)))
+                Ok(wire::encode(&(self.node.details(), self.node.inner.capability)))
             }
             wire::CHANGE => {
                 let forwarded: ForwardedChange = read(method, &body)?;
@@ -158,7 +157,7 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&self.node.handle_compare(comparison).await))
             }
             wire::NO_SPACE => {
-                self.node.set_space_alarm(read(method, &body)?);
+                self.node.handle_space_alarm(read(method, &body)?).await;
                 Ok(Bytes::new())
             }
             wire::INTRODUCE => {
@@ -192,6 +191,7 @@ impl<E: Env> PeerHandler<E> {
                 if let Some((_, incoming)) = other {
                     snapshots.discard(incoming.name()).await?;
                 }
+                tracing::info!("receiving a snapshot from the leader");
                 snapshots.receive().await?
             }
         };

@@ -223,6 +223,11 @@ impl<E: Env> LogStore<E> {
         self.durably(|done| self.wal.covered(index, done)).await
     }
 
+    /// The index after the last entry that is known to be committed.
+    pub(super) fn next_uncommitted(&self) -> u64 {
+        self.lock().committed().map_or(0, |last| last.index + 1)
+    }
+
     pub(super) fn next_index(&self) -> u64 {
         self.lock().next_index()
     }

@@ -13,15 +13,20 @@ use serde::{Deserialize, Serialize};
 use tribunal_env::Env;
 use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision, Term};
-use tribunal_proto::peer::{Command, CommandReply, command_reply};
+use tribunal_proto::etcdserverpb::AlarmType;
+use tribunal_proto::etcdserverpb::alarm_request::AlarmAction;
+use tribunal_proto::peer::command::Request;
+use tribunal_proto::peer::command_reply::Response;
+use tribunal_proto::peer::{Command, CommandReply};
 
 use super::digests::RecentDigests;
 use super::log::{LogStore, entry_bytes, log_id};
 use super::log_digest::{LogCheckpoints, LogDigest};
-use super::planted;
 use super::progress::Progress;
 use super::space::LogLimits;
 use super::types::{LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, configuration};
+use super::{audit_log, planted};
+use crate::auth::Caller;
 use crate::defect::{Defect, Defects};
 use crate::kv::{self, Access, AccessMut, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress};
 use crate::points;
@@ -43,6 +48,8 @@ pub struct Machine<E: Env> {
     sizes: Arc<Sizes>,
     /// Increases whenever there is memory or disk to free; see [`super::space`].
     space_signal: Progress<E>,
+    /// Entries before this index were committed before the start. They are replayed without being logged again.
+    replayed_before: u64,
 }
 
 /// Sizes in bytes that requests read without the state's lock.
@@ -59,6 +66,8 @@ struct AppliedState {
     membership: StoredMembership,
     /// Ids of the members that were removed.
     removed: BTreeSet<u64>,
+    /// The members whose `NOSPACE` alarm was raised by their quota and not by a client. A compaction may end these.
+    quota_alarms: BTreeSet<u64>,
     digests: RecentDigests,
     /// Size of the state in the newest snapshot, plus that of the entries applied since.
     stored_bytes: u64,
@@ -74,16 +83,26 @@ struct SnapshotHeader {
     removed: BTreeSet<u64>,
 }
 
-/// Reads a snapshot's metadata and the checkpoints of the log that it covers; the checkpoints are empty if an earlier
-/// version wrote it.
-fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(SnapshotHeader, LogCheckpoints), io::Error> {
-    let read = postcard::take_from_bytes::<SnapshotHeader>(stored.meta());
-    let (about, rest) = read.map_err(|error| invalid("metadata", &error))?;
-    let checkpoints = match rest {
-        [] => LogCheckpoints::default(),
-        rest => postcard::from_bytes(rest).map_err(|error| invalid("metadata", &error))?,
-    };
-    Ok((about, checkpoints))
+/// The metadata that later versions append to [`SnapshotHeader`]. A field is empty if the snapshot lacks it.
+#[derive(Default)]
+pub(super) struct HeaderExtensions {
+    pub checkpoints: LogCheckpoints,
+    /// See [`AppliedState::quota_alarms`].
+    pub quota_alarms: BTreeSet<u64>,
+}
+
+/// Reads a snapshot's metadata.
+fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(SnapshotHeader, HeaderExtensions), io::Error> {
+    let malformed = |error| invalid("metadata", &error);
+    let (header, mut rest) = postcard::take_from_bytes(stored.meta()).map_err(malformed)?;
+    let mut extensions = HeaderExtensions::default();
+    if !rest.is_empty() {
+        (extensions.checkpoints, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
+    }
+    if !rest.is_empty() {
+        extensions.quota_alarms = postcard::from_bytes(rest).map_err(malformed)?;
+    }
+    Ok((header, extensions))
 }
 
 /// Encodes a snapshot's metadata.
@@ -91,14 +110,20 @@ pub(super) fn encode_header(
     meta: SnapshotMeta,
     chain: Chain,
     removed: BTreeSet<u64>,
-    checkpoints: &LogCheckpoints,
+    extensions: &HeaderExtensions,
 ) -> Result<Vec<u8>, io::Error> {
-    postcard::to_allocvec(&(SnapshotHeader { chain, meta, removed }, checkpoints)).map_err(io::Error::other)
+    let header = SnapshotHeader { chain, meta, removed };
+    let bytes = postcard::to_allocvec(&(header, &extensions.checkpoints)).map_err(io::Error::other)?;
+    // Omitted when empty, so that the snapshot is identical to the one that an earlier version writes.
+    if extensions.quota_alarms.is_empty() {
+        return Ok(bytes);
+    }
+    postcard::to_extend(&extensions.quota_alarms, bytes).map_err(io::Error::other)
 }
 
 /// Returns the committed log that a snapshot describes.
 pub(super) fn log_digest_of<E: Env>(stored: &StoredSnapshot<E>) -> Result<LogDigest, io::Error> {
-    let (SnapshotHeader { chain, meta, .. }, checkpoints) = read_header(stored)?;
+    let (SnapshotHeader { chain, meta, .. }, HeaderExtensions { checkpoints, .. }) = read_header(stored)?;
     let last = meta.last_log_id.map(|last| position(last, chain));
     Ok(LogDigest { checkpoints, last })
 }
@@ -115,6 +140,7 @@ impl<E: Env> Machine<E> {
             ..Sizes::default()
         };
         Self {
+            replayed_before: log.next_uncommitted(),
             env,
             log,
             snapshots,
@@ -170,6 +196,11 @@ impl<E: Env> Machine<E> {
     /// Returns the number of removed members, according to the entries applied here.
     pub(super) fn count_removed(&self) -> usize {
         self.lock().removed.len()
+    }
+
+    /// Returns the members whose quota has raised an alarm that is still active.
+    pub(super) fn quota_alarms(&self) -> BTreeSet<u64> {
+        self.lock().quota_alarms.clone()
     }
 
     /// Returns a copy of the applied state, and the index of the next entry.
@@ -236,6 +267,25 @@ impl<E: Env> Machine<E> {
         }
     }
 
+    /// Logs an applied change of users or alarms, and tracks which alarms come from the quota.
+    fn record_admin_command(&self, index: u64, command: &Command, reply: &CommandReply) {
+        match (&command.request, &reply.response) {
+            (Some(Request::Alarm(request)), Some(Response::Alarm(_))) if request.alarm() == AlarmType::Nospace => {
+                let quota_alarms = &mut self.lock_mut().quota_alarms;
+                if request.action() == AlarmAction::Activate && command.caller == Caller::Member.number() {
+                    quota_alarms.insert(request.member_id);
+                } else {
+                    quota_alarms.remove(&request.member_id);
+                }
+            }
+            (_, Some(Response::Alarm(_) | Response::Auth(_))) => {}
+            _ => return,
+        }
+        if index >= self.replayed_before {
+            audit_log::record(self.lock().kv.auth(), index, command);
+        }
+    }
+
     /// Takes the applied state for a snapshot or an export.
     pub(super) fn freeze(&self) -> FrozenState<E> {
         let mut state = self.lock_mut();
@@ -248,7 +298,10 @@ impl<E: Env> Machine<E> {
             machine: self.clone(),
             // Read here, since the log may be purged while the snapshot is written.
             chain: last.map(|last| last.chain).unwrap_or_default(),
-            checkpoints: last.map(|last| self.log.checkpoints(last.index)).unwrap_or_default(),
+            extensions: HeaderExtensions {
+                checkpoints: last.map(|last| self.log.checkpoints(last.index)).unwrap_or_default(),
+                quota_alarms: state.quota_alarms.clone(),
+            },
             meta: SnapshotMeta {
                 last_log_id,
                 last_membership: state.membership.clone(),
@@ -315,7 +368,11 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             let log_id = entry.log_id;
             let (reply, operation) = match &entry.payload {
                 Payload::Normal(proposal) => match proposal.command() {
-                    Ok(command) => (self.execute(&command, responder.is_some()).await, command.operation),
+                    Ok(command) => {
+                        let reply = self.execute(&command, responder.is_some()).await;
+                        self.record_admin_command(log_id.index, &command, &reply);
+                        (reply, command.operation)
+                    }
                     Err(error) => (refuse(log_id.index, &error), 0),
                 },
                 Payload::Blank | Payload::Membership(_) => (CommandReply::default(), 0),
@@ -365,7 +422,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<(), io::Error> {
-        let (SnapshotHeader { chain, removed, .. }, checkpoints) = read_header(&stored)?;
+        let (SnapshotHeader { chain, removed, .. }, extensions) = read_header(&stored)?;
         // Decode first: a damaged snapshot must not replace the one on disk.
         let kv = self.load(&stored).await?;
         let (content, length) = (stored.id(), stored.length());
@@ -381,7 +438,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         }
         if let Some(last) = meta.last_log_id {
             let last = position(last, chain);
-            self.log.inherit(last.index, checkpoints);
+            self.log.inherit(last.index, extensions.checkpoints);
             self.log.note_snapshot(last);
             let origin = if is_known {
                 SnapshotOrigin::Loaded
@@ -391,7 +448,11 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             self.record_snapshot(origin, last, (content, kv.revision()), meta);
         }
         self.sizes.snapshot.store(length, Ordering::Relaxed);
-        self.replace_state(meta, kv, removed).await;
+        self.replace_state(meta, kv, removed, extensions.quota_alarms).await;
+        if !is_known {
+            let index = meta.last_log_id.map(|last| last.index);
+            tracing::info!(index, bytes = length, "installed a snapshot from the leader");
+        }
         points::pass(&self.env, points::SNAPSHOT_INSTALL_BEFORE_PURGE);
         Ok(())
     }
@@ -430,7 +491,8 @@ impl<E: Env> Machine<E> {
     pub(super) async fn install_late(&self, snapshot: &Snapshot<E>) -> Result<(), io::Error> {
         if self.lock().applied > snapshot.meta.last_log_id {
             let kv = self.load(&snapshot.snapshot).await?;
-            self.replace_state(&snapshot.meta, kv, read_header(&snapshot.snapshot)?.0.removed)
+            let (header, extensions) = read_header(&snapshot.snapshot)?;
+            self.replace_state(&snapshot.meta, kv, header.removed, extensions.quota_alarms)
                 .await;
         }
         Ok(())
@@ -461,7 +523,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// Replaces the current state with that of a snapshot.
-    async fn replace_state(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>) {
+    async fn replace_state(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>, quota_alarms: BTreeSet<u64>) {
         let before = {
             let mut state = self.lock_mut();
             state.stored_bytes = kv.used_bytes();
@@ -469,6 +531,7 @@ impl<E: Env> Machine<E> {
             state.applied = meta.last_log_id;
             state.membership = meta.last_membership.clone();
             state.removed = removed;
+            state.quota_alarms = quota_alarms;
             state.digests = RecentDigests::default();
             if let Some(last) = meta.last_log_id {
                 state.digests.push(last.index, &kv);
@@ -520,9 +583,7 @@ impl<E: Env> Machine<E> {
 fn refuse(index: u64, error: &prost::DecodeError) -> CommandReply {
     let why = format!("entry {index} holds no command that can be applied: {error}");
     CommandReply {
-        response: Some(command_reply::Response::Error(
-            ApiError::new(Code::Internal, why).into(),
-        )),
+        response: Some(Response::Error(ApiError::new(Code::Internal, why).into())),
     }
 }
 
@@ -534,7 +595,7 @@ pub struct FrozenState<E: Env> {
     machine: Machine<E>,
     meta: SnapshotMeta,
     chain: Chain,
-    checkpoints: LogCheckpoints,
+    extensions: HeaderExtensions,
     removed: BTreeSet<u64>,
     revision: Revision,
     content: FrozenKv,
@@ -566,7 +627,7 @@ impl<E: Env> FrozenState<E> {
         if let Some(position) = applied.and_then(|last| self.machine.log.position(last.index)) {
             self.meta.last_log_id = applied;
             self.chain = position.chain;
-            self.checkpoints = self.machine.log.checkpoints(position.index);
+            self.extensions.checkpoints = self.machine.log.checkpoints(position.index);
         }
     }
 }
@@ -581,14 +642,9 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
         }
         let meta = self.meta.clone();
         let chain = self.chain;
-        let about = encode_header(
-            meta.clone(),
-            chain,
-            std::mem::take(&mut self.removed),
-            &self.checkpoints,
-        )?;
+        let header = encode_header(meta.clone(), chain, std::mem::take(&mut self.removed), &self.extensions)?;
         let snapshots = self.machine.snapshots.clone();
-        let mut outgoing = snapshots.begin(&about).await?;
+        let mut outgoing = snapshots.begin(&header).await?;
         let stored = loop {
             match self.next_chunk() {
                 Ok(Some(chunk)) => outgoing.add(&chunk).await?,
@@ -608,7 +664,7 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             // The entries that its checkpoints list may be purged from here on.
             self.machine
                 .log
-                .inherit(last.index, std::mem::take(&mut self.checkpoints));
+                .inherit(last.index, std::mem::take(&mut self.extensions.checkpoints));
             self.machine.log.note_snapshot(last);
             let content = (stored.id(), self.revision);
             self.machine
@@ -634,6 +690,7 @@ impl<E: Env> Clone for Machine<E> {
             limits: self.limits,
             sizes: Arc::clone(&self.sizes),
             space_signal: self.space_signal.clone(),
+            replayed_before: self.replayed_before,
         }
     }
 }

@@ -30,15 +30,11 @@ use openraft_rt::{AsyncRuntime, Instant as _, Select2, WatchReceiver as _};
 use tribunal_env::{CallError, Env, Transport as _};
 use tribunal_history::MemberId;
 
-use super::capability::CAPABILITY;
 use super::identity::joined_id;
 use super::node::Node;
 use super::types::{Member, Membership, Payload, StoredMembership, Types};
 use super::wire::{self, ChangeResponse, ForwardedChange, MemberDetails, MemberStatus};
 use crate::service::{ApiError, ChangedMembers, Code, Consensus as _, Context, MemberChange};
-
-/// Maximum number of learners that wait to be promoted on request: etcd's default.
-const LEARNERS_MAX: usize = 1;
 
 /// A learner gets its promised vote when it lacks at most this many entries, which are sent within a moment.
 const LAG_MAX: u64 = 64;
@@ -168,6 +164,7 @@ impl<E: Env> Node<E> {
         let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
         let mut nodes: BTreeMap<u64, Member> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
         let pending = |(id, node): (&u64, &Member)| !voters.contains(id) && !node.stays_learner;
+        let is_strict = self.inner.limits.strict_reconfig_check;
         let mut added = None;
         match change {
             MemberChange::Add { peer_urls, learner } => {
@@ -176,10 +173,10 @@ impl<E: Env> Node<E> {
                 }
                 if *learner {
                     let learners = membership.learner_ids().filter(|id| nodes[id].stays_learner);
-                    if learners.count() >= LEARNERS_MAX {
+                    if learners.count() >= self.inner.limits.learners {
                         return Err(ApiError::too_many_learners());
                     }
-                } else {
+                } else if is_strict {
                     // A learner that waits for its vote counts as a voter that has not started.
                     let started = voters.len();
                     let all = started + nodes.iter().filter(|node| pending(*node)).count() + 1;
@@ -188,7 +185,7 @@ impl<E: Env> Node<E> {
                         return Err(ApiError::not_enough_started());
                     }
                 }
-                if self.active(metrics, &voters) < voters.len() {
+                if is_strict && self.active(metrics, &voters) < voters.len() {
                     return Err(ApiError::unhealthy());
                 }
                 let id = self.new_id(peer_urls, stored);
@@ -209,7 +206,7 @@ impl<E: Env> Node<E> {
                     let left: BTreeSet<u64> = voters.iter().copied().filter(|id| id != member).collect();
                     // A member that cannot be reached is not part of the active quorum.
                     let is_active = self.active(metrics, &BTreeSet::from([*member])) > 0;
-                    if is_active && self.active(metrics, &left) < left.len() / 2 + 1 {
+                    if is_strict && is_active && self.active(metrics, &left) < left.len() / 2 + 1 {
                         return Err(ApiError::unhealthy());
                     }
                     voters = left;
@@ -326,7 +323,7 @@ impl<E: Env> Node<E> {
 
     /// Sends this member's info to members whose info is missing, and receives theirs.
     async fn meet(&self, members: impl Iterator<Item = &u64>) {
-        let own = wire::encode(&(self.details(), CAPABILITY));
+        let own = wire::encode(&(self.details(), self.inner.capability));
         for id in members.filter(|id| !self.has_met(std::iter::once(*id))) {
             let within = self.inner.settings.election;
             let transport = self.env().transport();

@@ -22,6 +22,7 @@
 
 mod admission;
 mod agreement;
+mod audit_log;
 mod capability;
 mod digests;
 mod events;
@@ -42,6 +43,7 @@ mod opening;
 mod planted;
 mod progress;
 mod quota;
+mod raft_config;
 mod read;
 mod restore;
 mod space;

@@ -114,6 +114,7 @@ impl<E: Env> PeerLink<E> {
         within: Duration,
     ) -> Result<Bytes, RPCError<Types<E>>> {
         let body = wire::encode(request);
+        let within = within + transfer_time(body.len());
         let answer = self.env.transport().call(self.target, method, body, within).await;
         answer.map_err(|error| match error {
             CallError::Refused(why) => unreachable(&why),
@@ -129,6 +130,14 @@ impl<E: Env> PeerLink<E> {
 
 fn unreachable<E: Env>(why: &str) -> RPCError<Types<E>> {
     RPCError::Unreachable(Unreachable::from_string(why))
+}
+
+/// Returns the extra time that a message needs if `--max-request-bytes` allows it to be unusually large. Without it, a
+/// slow link would time out on the same entry forever.
+fn transfer_time(message_bytes: usize) -> Duration {
+    const USUAL_BYTES_MAX: usize = 3 << 20;
+    const BYTES_PER_MILLISECOND: usize = 4 << 10;
+    Duration::from_millis((message_bytes.saturating_sub(USUAL_BYTES_MAX) / BYTES_PER_MILLISECOND) as u64)
 }
 
 /// The reason why a member's vote does not count.
@@ -157,6 +166,7 @@ impl<E: Env> PeerLink<E> {
         vote: Vote,
         snapshot: &StoredSnapshot<E>,
         within: Duration,
+        has_started: &mut bool,
     ) -> Result<SnapshotResponse<Types<E>>, StreamingError<Types<E>>> {
         let content = snapshot.id();
         let mut offset = 0;
@@ -174,6 +184,10 @@ impl<E: Env> PeerLink<E> {
             let received: u64 = self
                 .call(wire::PIECE, RPCTypes::InstallSnapshot, &piece, within)
                 .await?;
+            // Logged only once the member responds, because an unreachable one is tried again every heartbeat.
+            if !std::mem::replace(has_started, true) {
+                tracing::info!(to = %self.target, bytes = snapshot.length(), "sending a snapshot");
+            }
             if received <= offset {
                 lost += 1;
             }
@@ -255,8 +269,9 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types<E>>, StreamingError<Types<E>>> {
         let sent = self.env.clock().monotonic();
-        let send = self.send_snapshot(vote, &snapshot.snapshot, option.hard_ttl());
-        match E::Runtime::select2(send, cancel).await {
+        let mut has_started = false;
+        let send = self.send_snapshot(vote, &snapshot.snapshot, option.hard_ttl(), &mut has_started);
+        let result = match E::Runtime::select2(send, cancel).await {
             Select2::First(answer) => {
                 // As with a heartbeat, openraft takes the response to confirm the leader as of the start of the
                 // transfer.
@@ -266,7 +281,14 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
                 answer
             }
             Select2::Second(closed) => Err(StreamingError::Closed(closed)),
+        };
+        if result.is_ok() {
+            let took_ms = self.env.clock().monotonic().saturating_sub(sent).as_millis() as u64;
+            tracing::info!(to = %self.target, took_ms, "sent a snapshot");
+        } else if has_started {
+            tracing::warn!(to = %self.target, "a snapshot transfer was interrupted");
         }
+        result
     }
 
     async fn transfer_leader(

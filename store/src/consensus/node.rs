@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::{Config, ConfigError, Raft, SnapshotPolicy};
+use openraft::{ConfigError, Raft};
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use rand_chacha::rand_core::Rng as _;
 use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
@@ -26,7 +26,8 @@ use super::log_digest::DivergedPeers;
 use super::machine::Machine;
 use super::network::Network;
 use super::opening::OpenedStorage;
-use super::quota::SpaceAlarm;
+use super::quota::AlarmSlot;
+use super::raft_config::raft_config;
 use super::read::PendingReads;
 use super::space::LogLimits;
 use super::types::{Member, Types};
@@ -37,7 +38,7 @@ use crate::folder::{DirectoryFault, Folder, OpenError};
 use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
 use crate::service::{
-    ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus,
+    ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus, RequestLimits,
 };
 use crate::wal::snapshot::{ContentId, SnapshotReceiver};
 use crate::wal::{self, SnapshotStore, WalError};
@@ -139,6 +140,9 @@ pub(super) struct NodeState<E: Env> {
     pub(super) reads: Arc<PendingReads>,
     pub(super) waiting: PendingWrites,
     pub(super) settings: Arc<NodeSettings>,
+    pub(super) limits: RequestLimits,
+    /// The capability level that this member reports.
+    pub(super) capability: u32,
     /// The info that other members sent about themselves, and their capability levels.
     known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
@@ -153,7 +157,7 @@ pub(super) struct NodeState<E: Env> {
     /// Members whose state is known to differ from the others'.
     pub(super) corrupt: Mutex<BTreeSet<u64>>,
     pub(super) deadlines: LeaseDeadlines,
-    pub(super) space_alarm: SpaceAlarm,
+    pub(super) space_alarm: AlarmSlot,
     pub(super) metrics: Metrics,
     /// Evidence of the start, recorded once the member takes part.
     boot: Evidence,
@@ -165,6 +169,24 @@ impl<E: Env> Node<E> {
     /// All members of a new cluster found it with the same membership, which gives each the same first entry (openraft,
     /// `Raft::initialize`). A member whose disk holds a vote or an entry never founds a cluster again.
     pub async fn start(env: E, settings: NodeSettings) -> Result<Self, StartError> {
+        Self::start_at_level(env, settings, RequestLimits::default(), capability::ALARMS.level).await
+    }
+
+    /// Like [`Node::start`], for a member whose transport can carry the largest requests that `limits` may allow.
+    pub(crate) async fn start_with_limits(
+        env: E,
+        settings: NodeSettings,
+        limits: RequestLimits,
+    ) -> Result<Self, StartError> {
+        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level).await
+    }
+
+    async fn start_at_level(
+        env: E,
+        settings: NodeSettings,
+        limits: RequestLimits,
+        capability: u32,
+    ) -> Result<Self, StartError> {
         let index = settings.peers.iter().position(|peer| peer.name == settings.name);
         let Some(index) = index else {
             let names: Vec<_> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
@@ -288,6 +310,8 @@ impl<E: Env> Node<E> {
                 reads,
                 waiting: PendingWrites::default(),
                 settings,
+                limits,
+                capability,
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
                 incoming: Mutex::default(),
@@ -296,7 +320,7 @@ impl<E: Env> Node<E> {
                 diverged,
                 corrupt: Mutex::default(),
                 deadlines: LeaseDeadlines::default(),
-                space_alarm: SpaceAlarm::default(),
+                space_alarm: AlarmSlot::default(),
                 metrics: Metrics::default(),
                 boot,
             }),
@@ -624,6 +648,10 @@ impl<E: Env> Consensus for Node<E> {
         self.announce_space_alarm(None)
     }
 
+    fn request_limits(&self) -> RequestLimits {
+        self.inner.limits
+    }
+
     fn quota_bytes(&self) -> u64 {
         self.inner.settings.quota_bytes
     }
@@ -714,33 +742,6 @@ impl<E: Env> Clone for Node<E> {
             inner: Arc::clone(&self.inner),
         }
     }
-}
-
-fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError> {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    // In openraft a follower stands for election when it has had no heartbeat for the leader's lease (the maximum) and
-    // a random time from [minimum, maximum). That makes 1.5 to 2 election timeouts in all.
-    let election_timeout_max = millis(settings.election);
-    Config {
-        cluster_name: settings.token.clone(),
-        heartbeat_interval: millis(settings.heartbeat),
-        election_timeout_min: election_timeout_max / 2,
-        election_timeout_max,
-        // Time for a received snapshot to be checked, kept and loaded.
-        install_snapshot_timeout: 30_000,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_count),
-        max_in_snapshot_log_to_keep: settings.entries_kept,
-        purge_batch_size: settings.snapshot_count.clamp(1, 1_024),
-        // A member that returns from a partition must not depose a healthy leader.
-        enable_pre_vote: Some(true),
-        // By default openraft resumes leadership after a restart with a state machine that is behind, and then answers
-        // linearizable reads from it.
-        enable_leader_restore: Some(settings.defects.contains(&Defect::LeaderRestore)),
-        // A follower whose log has shrunk has lost acknowledged entries, and must not be repaired silently.
-        allow_log_reversion: Some(false),
-        ..Config::default()
-    }
-    .validate()
 }
 
 async fn initialize_cluster<E: Env>(

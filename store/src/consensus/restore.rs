@@ -14,7 +14,7 @@ use tribunal_history::{LogIndex, Term};
 use super::identity::{Identity, Peer, member_id};
 use super::log::{LogStore, log_id};
 use super::log_digest::LogCheckpoints;
-use super::machine::encode_header;
+use super::machine::{HeaderExtensions, encode_header};
 use super::node::initial_member;
 use super::types::{Membership, SnapshotMeta, StoredMembership};
 use crate::folder::{Folder, OpenError};
@@ -66,10 +66,14 @@ pub async fn restore<E: Env>(
         term_starts: vec![term_start],
         entries: vec![term_start],
     };
-    let about = encode_header(meta, chain, BTreeSet::new(), &checkpoints).map_err(io)?;
+    let extensions = HeaderExtensions {
+        checkpoints,
+        ..HeaderExtensions::default()
+    };
+    let header = encode_header(meta, chain, BTreeSet::new(), &extensions).map_err(io)?;
     let mut frozen = state.freeze();
     let chunks = std::iter::from_fn(|| frozen.next(&state).map(|part| frozen.seal(part)));
-    let stored = snapshots.write(&about, chunks).await?;
+    let stored = snapshots.write(&header, chunks).await?;
     let batch = log.wal().durable_batch();
     snapshots.keep_after(term, last, batch, stored).await?;
     log.covered(last).await.map_err(io)?;

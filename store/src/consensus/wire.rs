@@ -127,7 +127,7 @@ pub(super) enum InstallResponse<A> {
     Missing,
 }
 
-/// The info that members exchange when they meet. Their [`CAPABILITY`](super::capability::CAPABILITY) follows, except
+/// The info that members exchange when they meet. Their [capability level](super::capability) follows, except
 /// from versions without users.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MemberDetails {

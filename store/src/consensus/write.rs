@@ -11,6 +11,7 @@ use tribunal_history::{Evidence, LogIndex, MemberId, Revision, Term};
 use tribunal_proto::etcdserverpb::{ResponseHeader, TxnRequest};
 use tribunal_proto::peer::{self, command_reply};
 
+use super::capability;
 use super::node::Node;
 use super::types::{Payload, Proposal};
 use super::wire::{self, ForwardedCommand, ProposeResponse};
@@ -32,22 +33,42 @@ enum Attempt {
 impl<E: Env> Node<E> {
     pub(super) async fn write(&self, context: Context, command: peer::Command) -> Result<Applied, ApiError> {
         let proposal = self.prepare(&command)?;
-        self.check_quota(&command).await?;
-        let _waits = self.inner.waiting.enter(&proposal)?;
         let deadline = self.deadline(context);
+        self.check_quota(&command, deadline).await?;
+        if proposal.command_bytes() > capability::SMALL_ENTRY_BYTES_MAX {
+            Box::pin(self.await_feature(context, capability::LARGE_ENTRIES)).await?;
+        }
+        let _guard = self.inner.waiting.enter(&proposal)?;
+        let used_before = self.inner.machine.used_bytes();
         let pending = self.inner.metrics.proposal_started();
         let applied = self.replicate(context, &proposal, deadline).await?;
         pending.succeeded();
-        if is_physical_compaction(&command) {
-            let here = self.inner.machine.applied().reaches(applied.index.0 + 1);
+        let may_end_alarm = matches!(applied.reply.response, Some(command_reply::Response::Compact(_)))
+            && !self.inner.machine.quota_alarms().is_empty();
+        if may_end_alarm || is_physical_compaction(&command) {
             // The compaction has taken effect, even if this member has not applied it by the deadline.
-            let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), here).await;
+            self.wait_until_applied(applied.index, deadline).await;
             self.reclaim(deadline).await;
+        }
+        if may_end_alarm {
+            Box::pin(self.end_alarm_after_compaction(used_before, deadline)).await;
         }
         Ok(applied)
     }
 
-    async fn replicate(&self, context: Context, proposal: &Proposal, deadline: Duration) -> Result<Applied, ApiError> {
+    /// Waits until this member has applied an entry, has stopped, or has reached the deadline.
+    pub(super) async fn wait_until_applied(&self, index: LogIndex, deadline: Duration) {
+        let applied = self.inner.machine.applied().reaches(index.0 + 1);
+        let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), applied).await;
+    }
+
+    /// Commits a proposal through the leader, waiting for one if necessary.
+    pub(super) async fn replicate(
+        &self,
+        context: Context,
+        proposal: &Proposal,
+        deadline: Duration,
+    ) -> Result<Applied, ApiError> {
         loop {
             let attempt = match self.leader() {
                 Some(leader) if leader == self.id() => self.propose_here(proposal, deadline).await,

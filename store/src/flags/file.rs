@@ -27,6 +27,13 @@ const RENAMED: [(&str, &str); 4] = [
     ("peer-allowed-hostname", "peer-cert-allowed-hostname"),
 ];
 
+/// Implemented flags whose values are durations.
+const DURATIONS: [&str; 3] = [
+    "watch-progress-notify-interval",
+    "grpc-keepalive-interval",
+    "grpc-keepalive-timeout",
+];
+
 /// Returns the settings of a file as names of flags with their values.
 pub(super) fn read(path: &str) -> Result<Vec<(String, String)>, FlagError> {
     let failed = |reason: &dyn Display| FlagError(format!("--config-file {path}: {reason}"));
@@ -60,7 +67,7 @@ fn flag_value(name: &str, value: &Value) -> Option<String> {
         Value::Null => Some(String::new()),
         Value::String(text) => Some(text.clone()),
         // etcd reads a duration in the file as a number of nanoseconds.
-        Value::Number(number) if name.ends_with("watch-progress-notify-interval") => Some(format!("{number}ns")),
+        Value::Number(number) if DURATIONS.iter().any(|flag| name.ends_with(flag)) => Some(format!("{number}ns")),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Array(items) if !items.iter().any(Value::is_array) => {
             let items: Option<Vec<String>> = items.iter().map(|item| flag_value(name, item)).collect();

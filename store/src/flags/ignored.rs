@@ -21,9 +21,9 @@ const GROUPS: &[Group] = &[
         switches: "unsafe-no-fsync",
     },
     Group {
-        reason: "members always use pre-vote and protect their quorum",
+        reason: "members always use pre-vote",
         with_value: "",
-        switches: "pre-vote strict-reconfig-check initial-election-tick-advance",
+        switches: "pre-vote initial-election-tick-advance",
     },
     Group {
         reason: "there is no v2 API",
@@ -71,14 +71,13 @@ const GROUPS: &[Group] = &[
         switches: "enable-log-rotation debug",
     },
     Group {
-        reason: "limits are fixed (see the guide)",
-        with_value: "max-request-bytes max-txn-ops max-concurrent-streams max-learners",
+        reason: "clients may ping as often as they like",
+        with_value: "grpc-keepalive-min-time",
         switches: "",
     },
     Group {
         reason: "connection settings are fixed",
-        with_value: "grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout raft-read-timeout \
-                     raft-write-timeout",
+        with_value: "raft-read-timeout raft-write-timeout",
         switches: "socket-reuse-port socket-reuse-address",
     },
     Group {
@@ -89,9 +88,11 @@ const GROUPS: &[Group] = &[
         switches: "enable-pprof enable-distributed-tracing",
     },
     Group {
-        reason: "no cross-origin headers are sent",
-        with_value: "cors",
-        switches: "",
+        // `tribunal node` implements these. Other programs that use the translator may not.
+        reason: "this program does not implement it",
+        with_value: "cors max-request-bytes max-txn-ops max-concurrent-streams max-learners grpc-keepalive-interval \
+                     grpc-keepalive-timeout",
+        switches: "strict-reconfig-check",
     },
     Group {
         reason: "the JSON gateway opens no connection of its own",

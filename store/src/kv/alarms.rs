@@ -1,4 +1,4 @@
-//! Alarms that clients have raised. They are part of the replicated state, and last until a client ends them.
+//! Alarms that a client or a member's quota has raised. They are part of the replicated state.
 //!
 //! Source: etcd, `server/etcdserver/apply/{capped,corrupt}.go`.
 
@@ -17,7 +17,7 @@ use super::Kv;
 use crate::auth::Caller;
 
 impl Kv {
-    /// The alarms that clients have raised, oldest first.
+    /// The active alarms, oldest first.
     pub(crate) fn alarms(&self) -> &[AlarmMember] {
         &self.alarms
     }

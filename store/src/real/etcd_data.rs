@@ -65,7 +65,7 @@ fn migration_steps(config: &NodeConfig) -> String {
         .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")))
         .collect();
     format!(
-        "To migrate, start etcd again, stop its clients, and save one snapshot:\n  \
+        "To migrate, start etcd again, stop its clients, and save one snapshot (with authentication, add --user root):\n  \
          etcdctl snapshot save etcd.db\n\
          Stop etcd, and restore that file into a new directory on every member:\n  \
          tribunal snapshot restore etcd.db --data-dir NEW_DIR --name {} --initial-advertise-peer-urls {} \

@@ -22,7 +22,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use super::privacy;
 
-/// Minimum time between two of openraft's events from the same place. It reports every failed heartbeat.
+/// Minimum time between two events from the same place in a library, which may report every failed request.
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
 
 /// The least severe events that are logged.
@@ -31,7 +31,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(10);
 pub enum LogLevel {
     /// Everything, including each step of openraft.
     Trace,
-    /// Also openraft's informational events, and each of its warnings.
+    /// Also openraft's informational events, warnings and errors.
     Debug,
     /// Changes of the leader, the members and their connections.
     #[default]
@@ -155,22 +155,19 @@ impl Logging {
 
     /// The filter depends only on where an event comes from, so a disabled event costs one comparison.
     fn filter(&self) -> Targets {
+        // openraft reports every failed call as a nested debug structure. The store has its own messages for an
+        // unreachable peer and for the errors that stop consensus.
         let (own, raft) = match self.level {
-            LogLevel::Trace => (Level::TRACE, Level::DEBUG),
-            LogLevel::Debug => (Level::DEBUG, Level::INFO),
-            LogLevel::Info => (Level::INFO, Level::WARN),
-            LogLevel::Warn => (Level::WARN, Level::WARN),
-            LogLevel::Error => (Level::ERROR, Level::ERROR),
+            LogLevel::Trace => (Level::TRACE, LevelFilter::DEBUG),
+            LogLevel::Debug => (Level::DEBUG, LevelFilter::INFO),
+            LogLevel::Info => (Level::INFO, LevelFilter::OFF),
+            LogLevel::Warn => (Level::WARN, LevelFilter::OFF),
+            LogLevel::Error => (Level::ERROR, LevelFilter::OFF),
         };
-        let targets = Targets::new()
-            .with_default(raft.min(Level::WARN))
+        Targets::new()
+            .with_default(own.min(Level::WARN))
             .with_target("tribunal", own)
-            .with_target("openraft", raft);
-        if raft > Level::WARN {
-            return targets;
-        }
-        // These warn whenever a client has stopped waiting.
-        targets.with_target("openraft::raft::responder", LevelFilter::OFF)
+            .with_target("openraft", raft)
     }
 }
 
@@ -301,7 +298,7 @@ mod tests {
 
     #[test]
     fn the_level_selects_events_and_disabled_ones_are_not_evaluated() {
-        for (level, expected) in [("fatal", 1), ("warn", 3), ("INFO", 4), ("debug", 6), ("trace", 7)] {
+        for (level, expected) in [("fatal", 1), ("warn", 2), ("INFO", 3), ("debug", 6), ("trace", 7)] {
             let mut evaluated = 0;
             let mut count = || {
                 evaluated += 1;
@@ -343,9 +340,9 @@ mod tests {
     }
 
     #[test]
-    fn openraft_repeats_itself_only_at_debug_level() {
-        let emit = || (0..50).for_each(|_| tracing::warn!(target: "openraft::core", "failed to send a heartbeat"));
-        assert!(logged(Logging::default(), emit).len() < 5);
+    fn a_library_repeats_itself_only_at_debug_level() {
+        let emit = || (0..50).for_each(|_| tracing::warn!(target: "h2::proto", "a stream failed"));
+        assert!((1..5).contains(&logged(Logging::default(), emit).len()));
         assert_eq!(logged(Logging::default().level(LogLevel::Debug), emit).len(), 50);
     }
 }

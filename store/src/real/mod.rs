@@ -9,6 +9,7 @@
     reason = "this is the implementation of Env for real processes: clock, tasks and time come from the system here"
 )]
 
+mod authority;
 mod calls;
 mod clock;
 mod compactor;

@@ -1,10 +1,12 @@
 //! Optional settings of a member.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::config::ServerSettings;
 use super::tls::TlsPolicy;
 use super::token_kind::TokenKind;
+use crate::service::RequestLimits;
 
 /// The settings of a member that have defaults. [`ServerSettings`] holds some of them, and methods set the others. The
 /// methods are named after etcd's flags.
@@ -18,6 +20,11 @@ pub struct NodeOptions {
     pub(super) tokens: TokenKind,
     pub(super) peer_client_identity: Option<(PathBuf, PathBuf)>,
     pub(super) tls_policy: TlsPolicy,
+    pub(super) limits: RequestLimits,
+    pub(super) cors_origins: Vec<String>,
+    pub(super) concurrent_streams_max: Option<u32>,
+    /// The interval and the timeout of pings to clients.
+    pub(super) keepalive: Option<(Duration, Duration)>,
 }
 
 impl From<ServerSettings> for NodeOptions {
@@ -47,6 +54,34 @@ impl NodeOptions {
     #[must_use]
     pub fn host_whitelist(mut self, hosts: Vec<String>) -> Self {
         self.host_whitelist = hosts;
+        self
+    }
+
+    /// Sets the limits on clients' requests.
+    #[must_use]
+    pub fn request_limits(self, limits: RequestLimits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Allows cross-origin HTTP requests from these origins, or from all with `*`. By default none is allowed.
+    #[must_use]
+    pub fn cors(mut self, origins: Vec<String>) -> Self {
+        self.cors_origins = origins;
+        self
+    }
+
+    /// Limits the number of concurrent streams on each client connection. 0, the default, means no limit.
+    #[must_use]
+    pub fn max_concurrent_streams(mut self, count: u32) -> Self {
+        self.concurrent_streams_max = (count > 0).then_some(count);
+        self
+    }
+
+    /// Pings each client after `interval` of silence, and closes its connection if it does not respond within `timeout`.
+    /// As in etcd, a zero for either disables this.
+    #[must_use]
+    pub fn grpc_keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
+        self.keepalive = (!interval.is_zero() && !timeout.is_zero()).then_some((interval, timeout));
         self
     }
 

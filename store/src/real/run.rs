@@ -1,5 +1,6 @@
 //! Runs a member from start to end.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::{self, File, TryLockError};
 use std::future::Future;
@@ -9,11 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryStreamExt as _;
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
 
+use super::authority::AuthorityRepair;
 use super::compactor::compact;
 use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
@@ -32,7 +35,7 @@ use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
 use crate::consensus::wire::JoinResponse;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
 use crate::folder::manifest;
-use crate::service::{Consensus as _, Context, WatchSettings};
+use crate::service::{Consensus as _, Context, REQUEST_BYTES_CEILING, WatchSettings};
 use crate::wal::recovery::segment_number;
 use crate::wal::snapshot::{UNFINISHED, entry_of};
 use crate::wal::{self, WalError};
@@ -111,7 +114,12 @@ async fn serve_until(
     }
     let env = RealEnv::new(disk, transport, evidence, config.seed, config.incarnation);
 
-    let node = Node::start(env.clone(), settings)
+    let mut limits = options.limits;
+    if limits.request_bytes > REQUEST_BYTES_CEILING {
+        tracing::warn!("--max-request-bytes is reduced to {REQUEST_BYTES_CEILING}, the most that this store supports");
+        limits.request_bytes = REQUEST_BYTES_CEILING;
+    }
+    let node = Node::start_with_limits(env.clone(), settings, limits)
         .await
         .map_err(|source| NodeError::Start {
             path: config.data_dir.clone(),
@@ -149,7 +157,7 @@ async fn serve_until(
         jwt: options.tokens.jwt.clone(),
         has_gateway: !options.disables_gateway,
     };
-    let api = api::client_service(node.clone(), move || clock.monotonic(), settings);
+    let api = api::client_service(node.clone(), move || clock.monotonic(), settings).with_cors(&options.cors_origins);
     let on_client_urls = match http_listeners[..] {
         [] => api.clone(),
         _ => api.clone().without_pages(),
@@ -164,10 +172,13 @@ async fn serve_until(
             let service = service
                 .clone()
                 .with_host_whitelist(if acceptor.is_some() { &[] } else { hosts });
-            let connections = incoming(listener, Side::Client, acceptor);
+            let connections = incoming(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
             servers.spawn(
                 Server::builder()
                     .accept_http1(true)
+                    .max_concurrent_streams(options.concurrent_streams_max)
+                    .http2_keepalive_interval(options.keepalive.map(|(interval, _)| interval))
+                    .http2_keepalive_timeout(options.keepalive.map(|(_, timeout)| timeout))
                     .serve_with_incoming(service, connections),
             );
         }
@@ -291,7 +302,7 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
     if others().next().is_none() {
         return Err(NodeError::NobodyToJoin);
     }
-    let mut reported = None;
+    let mut reported = BTreeSet::new();
     loop {
         for url in others().flat_map(|(_, urls)| urls) {
             let why = match ask_to_join(url, &config.advertise_peer_urls, within, dialer.cloned()).await {
@@ -311,9 +322,8 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
                 ),
                 Err(why) => why,
             };
-            if reported.as_ref() != Some(&why) {
+            if reported.insert(why.clone()) {
                 tracing::warn!("{} waits to join: {why}", config.name);
-                reported = Some(why);
             }
         }
         tokio::time::sleep(JOIN_PAUSE).await;

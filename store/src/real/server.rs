@@ -21,11 +21,12 @@ use super::tls::{Acceptor, Side, incoming};
 use super::transport::{GREETING, STREAM_LENGTH, WINDOW_BYTES};
 use crate::consensus::wire::JOIN;
 use crate::consensus::{HandlerError, PeerHandler};
+use crate::service::REQUEST_BYTES_CEILING;
 
 /// Maximum length of a message from another member. Memory for a message is reserved as soon as its length is known, so
 /// this bounds the cost of a wrong length. Entries are sent in messages of a megabyte, or one by one if they are
-/// longer, and no client request creates an entry of more than two.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// longer, and no client request creates an entry of more than the ceiling.
+const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (2 << 20);
 
 /// Answers calls and streams of other members.
 pub trait CallHandler: Send + Sync + 'static {

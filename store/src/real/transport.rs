@@ -519,7 +519,7 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Conne
         if let Some(dialer) = dialer {
             dialer.tell(url, error);
         }
-        error_chain(error)
+        explain(error_chain(error))
     };
     let greet = async {
         let channel = match dialer {
@@ -559,6 +559,18 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Conne
         calls,
         answered: Mutex::new(Instant::now()),
     })
+}
+
+/// Replaces the errors that etcd's peer port causes with an explanation. Depending on its version, etcd
+/// responds in HTTP/1, whose first bytes look like an oversized HTTP/2 frame, or it does not know the service.
+fn explain(error: String) -> String {
+    let symptoms = ["FRAME_SIZE_ERROR", "frame with invalid size", "unknown service"];
+    if symptoms.iter().any(|symptom| error.contains(symptom)) {
+        return "this looks like an etcd member, and a cluster cannot mix etcd with this store; migrate with a snapshot \
+                instead (`tribunal snapshot restore`)"
+            .to_owned();
+    }
+    error
 }
 
 /// Returns true if tonic found the connection closed before it wrote the request, and could not open another.

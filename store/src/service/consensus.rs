@@ -13,6 +13,7 @@ use crate::bolt::Pages;
 use crate::defect::Defect;
 use crate::kv::{Access, Kv, Record};
 use crate::metrics::Metrics;
+use crate::service::RequestLimits;
 use crate::service::error::ApiError;
 
 /// The origin and the deadline of a request, which are forwarded with it.
@@ -285,6 +286,11 @@ pub trait Consensus: Clone + Send + Sync + 'static {
     /// Returns this member's metrics. None by default.
     fn metrics(&self) -> Option<&Metrics> {
         None
+    }
+
+    /// The limits on requests to this member. etcd's defaults by default.
+    fn request_limits(&self) -> RequestLimits {
+        RequestLimits::default()
     }
 
     /// The limit on the size of this member's database in bytes. 0, for unknown, by default.

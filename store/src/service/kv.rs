@@ -58,7 +58,7 @@ impl<C: Consensus> KvService<C> {
     /// [`Consensus::propose`].
     pub async fn put(&self, context: Context, request: PutRequest) -> Result<PutResponse, ApiError> {
         validate::put(&request)?;
-        validate::size(&request)?;
+        self.consensus.request_limits().check_size(&request)?;
         match self.propose(context, command::Request::Put(request)).await? {
             Response::Put(mut response) => {
                 header::fill(&self.consensus, &mut response.header);
@@ -78,7 +78,7 @@ impl<C: Consensus> KvService<C> {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, ApiError> {
         validate::delete_range(&request)?;
-        validate::size(&request)?;
+        self.consensus.request_limits().check_size(&request)?;
         match self.propose(context, command::Request::DeleteRange(request)).await? {
             Response::DeleteRange(mut response) => {
                 header::fill(&self.consensus, &mut response.header);
@@ -94,8 +94,8 @@ impl<C: Consensus> KvService<C> {
     /// An operation fails; there are too many, or a key is changed twice; the response would be too large.
     pub async fn txn(&self, context: Context, request: TxnRequest) -> Result<TxnResponse, ApiError> {
         // Checked first, since the size bounds the work of the other checks.
-        validate::size(&request)?;
-        validate::txn(&request)?;
+        self.consensus.request_limits().check_size(&request)?;
+        validate::txn_with_limit(&request, self.consensus.request_limits().txn_operations)?;
         let mut response = if kv::is_read_only(&request) {
             self.read_txn(context, &request).await?
         } else {

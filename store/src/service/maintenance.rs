@@ -144,8 +144,8 @@ impl<C: Consensus> MaintenanceService<C> {
     /// Lists alarms, raises one, or ends one.
     ///
     /// The store itself raises `CORRUPT` for a member whose state differs from the others', and `NOSPACE` for a
-    /// member that has reached its quota. These end with their cause, and are raised again as long as it lasts. An
-    /// alarm that a client raises restricts all members until a client ends it.
+    /// member that has reached its quota. These also end when their cause does. An alarm that a client raises restricts
+    /// all members until a client ends it.
     ///
     /// # Errors
     /// The user lacks the permission; a member's version cannot apply an alarm; see also [`Consensus::propose`].
@@ -177,7 +177,6 @@ impl<C: Consensus> MaintenanceService<C> {
                     self.consensus.can_raise_alarms(context).await?;
                 }
                 alarms = self.change_alarm(context, request).await?;
-                tracing::warn!(alarm = request.alarm().as_str_name(), "a client raised an alarm");
             }
             AlarmAction::Deactivate => {
                 for alarm in &alarms {
@@ -213,7 +212,6 @@ impl<C: Consensus> MaintenanceService<C> {
                 alarm: alarm.alarm,
             };
             self.change_alarm(context, request).await?;
-            tracing::info!(alarm = alarm.alarm().as_str_name(), "a client ended an alarm");
         }
         if alarm.alarm() == AlarmType::Corrupt {
             self.consensus.end_corrupt_alarm(MemberId(alarm.member_id)).await;

@@ -10,6 +10,7 @@ use tribunal_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
+use super::RequestLimits;
 use super::error::ApiError;
 use crate::kv;
 
@@ -76,8 +77,14 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ApiError> {
 /// There are too many compares or operations, or they are nested too deep; a compare has no key; an operation is
 /// invalid; a key is put twice, or put and deleted.
 pub fn txn(request: &TxnRequest) -> Result<(), ApiError> {
-    operations(request, TXN_OPERATIONS_MAX, TXN_DEPTH_MAX)?;
-    if kv::count_operations(request) > TXN_OPERATIONS_TOTAL_MAX {
+    txn_with_limit(request, TXN_OPERATIONS_MAX)
+}
+
+/// Like [`txn`], with a configured limit on operations. The limit on the total grows with it.
+pub(super) fn txn_with_limit(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> {
+    operations(request, operations_max, TXN_DEPTH_MAX)?;
+    let total_max = operations_max.saturating_mul(TXN_OPERATIONS_TOTAL_MAX / TXN_OPERATIONS_MAX);
+    if kv::count_operations(request) > total_max.max(TXN_OPERATIONS_TOTAL_MAX) {
         return Err(ApiError::too_many_operations());
     }
     Changes::of(&request.success)?;
@@ -85,16 +92,12 @@ pub fn txn(request: &TxnRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks the size of a request that changes something.
+/// Checks the size of a request that changes something against the default limit.
 ///
 /// # Errors
 /// The request is too large.
 pub fn size(request: &impl Message) -> Result<(), ApiError> {
-    if request.encoded_len() > REQUEST_BYTES_MAX {
-        Err(ApiError::too_large())
-    } else {
-        Ok(())
-    }
+    RequestLimits::default().check_size(request)
 }
 
 /// Checks operations. Nested transactions share the limit with the enclosing ones.

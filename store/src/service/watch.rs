@@ -34,7 +34,6 @@ use tribunal_proto::mvccpb::event::EventType;
 
 use super::consensus::Consensus;
 use super::error::ApiError;
-use super::validate::REQUEST_BYTES_MAX;
 use super::{header, planted};
 use crate::auth::{Access, Caller};
 use crate::defect::Defect;
@@ -572,7 +571,8 @@ impl<C: Consensus> Watches<C> {
                 ..WatchResponse::default()
             };
             if watch.in_fragments {
-                self.ready.extend(fragments(response));
+                let bytes_max = self.consensus.request_limits().request_bytes;
+                self.ready.extend(fragments(response, bytes_max));
             } else {
                 self.ready.push_back(response);
             }
@@ -623,9 +623,9 @@ impl<C: Consensus> Watches<C> {
     }
 }
 
-/// Splits a message that is larger than a request may be into parts with at least one event each.
-fn fragments(response: WatchResponse) -> Vec<WatchResponse> {
-    if response.encoded_len() < REQUEST_BYTES_MAX {
+/// Splits a message that is larger than `bytes_max` into parts with at least one event each.
+fn fragments(response: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
+    if response.encoded_len() < bytes_max {
         return vec![response];
     }
     let mut parts: Vec<WatchResponse> = Vec::new();
@@ -633,7 +633,7 @@ fn fragments(response: WatchResponse) -> Vec<WatchResponse> {
     for event in response.events {
         let size = event.encoded_len();
         match parts.last_mut() {
-            Some(part) if bytes + size < REQUEST_BYTES_MAX => part.events.push(event),
+            Some(part) if bytes + size < bytes_max => part.events.push(event),
             _ => {
                 bytes = 0;
                 parts.push(WatchResponse {

@@ -15,6 +15,8 @@ pub mod client;
 mod coverage;
 mod lifecycle;
 mod program;
+#[cfg(test)]
+mod quota_tests;
 pub mod restored;
 pub mod scripted;
 pub mod swarm;

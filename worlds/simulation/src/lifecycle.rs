@@ -119,6 +119,14 @@ impl Lifecycles {
         });
     }
 
+    /// Sets the quota of every node from its next start on.
+    #[cfg(test)]
+    pub(super) fn set_quota(&self, bytes: u64) {
+        for settings in self.lock().settings.values_mut() {
+            settings.quota_bytes = bytes;
+        }
+    }
+
     /// Starts the first incarnation of a new member. Returns false if the node still has a member.
     pub(super) fn join(self: &Arc<Self>, node: NodeId, settings: NodeSettings) -> bool {
         match self.lifecycle(node) {

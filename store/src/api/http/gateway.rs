@@ -25,11 +25,8 @@ use serde::Serialize;
 use tower::ServiceExt as _;
 
 use super::page;
-use crate::api::{CertificateName, MESSAGE_BYTES_MAX};
+use crate::api::CertificateName;
 use crate::service::{Code, Consensus};
-
-/// Maximum size of a request: base64 makes it a third larger.
-const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 3 * 4 + 1024;
 
 /// Size from which a message is converted to JSON on another thread. Reflection makes that far slower than encoding it.
 const OFFLOAD_BYTES: usize = 64 << 10;
@@ -246,7 +243,9 @@ async fn call(
     let found: MethodDescriptor = found.ok_or_else(|| GatewayError::new(Code::Unimplemented as u32, method))?;
 
     let (parts, body) = request.into_parts();
-    let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
+    // Base64 makes a request a third larger.
+    let bytes_max = consensus.request_limits().message_bytes() / 3 * 4 + 1024;
+    let body = Limited::new(body, bytes_max).collect().await;
     let body = body.map_err(|_| GatewayError::invalid("the request is too large or was broken off"))?;
     let frames = frames(&found.input(), &body.to_bytes())?;
     let mut request = Request::post(format!("/{service}/{method}"))

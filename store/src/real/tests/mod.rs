@@ -1,6 +1,7 @@
 //! Tests of a whole member through its listeners. Each test has a loopback address of its own.
 
 mod gateway;
+mod members;
 mod routes;
 mod tokens;
 
