@@ -340,6 +340,8 @@ fn uses_compat(line: &str) -> bool {
         .any(|start| line.starts_with(start));
     let mut words = line.split(|c: char| !c.is_alphanumeric());
     let imports_old_type = is_runners && words.any(|word| ["Plan", "Settings", "Defendant"].contains(&word));
+    // `crate::planted` is not `crate::plan`.
+    let line = line.replace("::planted", "");
     !line.starts_with("pub use ") && (imports_old_type || paths.split_whitespace().any(|path| line.contains(path)))
 }
 
