@@ -48,9 +48,8 @@ pub struct Addresses {
     client_port: u16,
     /// The client port of n1 on 127.0.0.1, if one was given.
     base_port: Option<u16>,
-    /// The client address of each node, if the nodes are containers.
-    containers: Vec<SocketAddr>,
-    is_private: bool,
+    /// The client address of each node on the private network; empty if there is no such network.
+    private: Vec<SocketAddr>,
     /// The address of the machine of each node, if the nodes use the network of other machines.
     machines: Vec<IpAddr>,
     _claim: TcpListener,
@@ -114,8 +113,7 @@ impl Addresses {
             block,
             client_port,
             base_port: None,
-            containers: Vec::new(),
-            is_private: false,
+            private: Vec::new(),
             machines: Vec::new(),
             _claim: claim,
         };
@@ -129,18 +127,10 @@ impl Addresses {
         Ok(addresses)
     }
 
-    /// Returns the addresses of the same nodes in containers that serve clients at these addresses.
-    pub(crate) fn in_containers(self, containers: Vec<SocketAddr>) -> Self {
-        Self {
-            containers,
-            ..self.on_private_network()
-        }
-    }
-
-    /// Returns the addresses of the same nodes on the private network, where they need no links.
-    pub(crate) fn on_private_network(self) -> Self {
-        let is_private = true;
-        Self { is_private, ..self }
+    /// Returns the addresses of the same nodes on the private network, where they serve clients at `private` and need no
+    /// links.
+    pub(crate) fn on_private_network(self, private: Vec<SocketAddr>) -> Self {
+        Self { private, ..self }
     }
 
     /// Returns the addresses of the same nodes on these machines, where they have no links. An empty list changes nothing.
@@ -158,14 +148,8 @@ impl Addresses {
 
     /// Returns the address at which a node serves clients.
     pub fn client(&self, node: NodeId) -> SocketAddr {
-        match self.is_private {
-            true => self
-                .containers
-                .get(usize::from(node.0) - 1)
-                .copied()
-                .unwrap_or_else(|| private_client(node)),
-            false => self.local(node),
-        }
+        let private = self.private.get(usize::from(node.0).wrapping_sub(1));
+        private.copied().unwrap_or_else(|| self.local(node))
     }
 
     /// Returns the address at which programs on this machine's own network reach a node's client port.
@@ -204,7 +188,7 @@ impl Addresses {
         if let Some(address) = self.on_machine(node, port_offset) {
             return address;
         }
-        match self.is_private {
+        match !self.private.is_empty() {
             true => (self.client(node).ip(), self.client(node).port() + port_offset).into(),
             false => self.address(node.0 + host_offset, self.client_port + port_offset),
         }

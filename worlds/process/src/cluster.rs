@@ -1,69 +1,89 @@
 //! A cluster of processes: start, monitoring, faults, heal and shutdown.
 //!
 //! [`Cluster`] owns the processes: dropping it kills every child. [`ClusterTarget`] is the handle for the nemesis and
-//! all others. Both use one state behind one lock, which is held only briefly. A monitor reaps children that exit by
-//! themselves, and reports nodes that become ready and leaders that change.
+//! all others. Behind them, each part owns its state:
+//!
+//! | Part | Responsibility |
+//! |---|---|
+//! | `Layout` | the configuration, the addresses and the paths |
+//! | `Launcher` | the hosts, and the command lines of the nodes |
+//! | `Supervisor` | the processes of the nodes, and whether an exit is a crash |
+//! | `ClusterNetwork` | the links and their faults |
+//! | `Monitor` | readiness and leaders, from etcd's API or from `Probes` |
+//! | `CommandRunner`, `ClientFactory` | the commands and the client processes of a system file |
+//! | `DiskFaults`, `ClockFaults` and so on | the faults of one kind that are in effect |
 //!
 //! In the directory of the run, `nodes/<node>/log` has the logs of all incarnations of a node, `nodes/<node>/data` its
 //! data, and `evidence/<node>-<incarnation>.bin` its evidence.
 
 pub mod observer;
 
+mod active;
 mod admin;
+mod clients;
 mod clocks;
 mod commanded;
-mod containers;
+mod commands;
 mod damage;
-mod described;
 mod disks;
 mod halts;
+mod launcher;
+mod layout;
 mod leaders;
-mod lifecycle;
 mod links;
 mod log_summary;
 mod members;
+mod monitor;
 mod named;
 mod node;
-mod places;
 mod probes;
-mod ready;
 mod restarts;
-mod shared;
+mod slow;
+mod startup;
 mod status;
+mod supervisor;
 mod target;
-mod wiring;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
-use tribunal_history::NodeId;
-
-use super::client::ClientCuts;
-use super::error::WorldError;
-use super::harness::Harness;
-use super::messages::{MessageClient, Troubles};
-use super::network::NetworkMode;
-use super::system::{DiskMode, Snapshots, System};
-use admin::ProcessAdmin;
-pub use disks::try_own_disks;
-pub use node::UnexpectedExit;
-pub use node::log_tail;
-use shared::Shared;
-pub use status::NodeStatus;
-pub use target::ClusterTarget;
-use tribunal_world::operator::{Membership, Operator};
+use tribunal_history::{MemberId, NodeId};
+use tribunal_nemesis::FaultError;
+use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
+
+use self::clients::ClientFactory;
+use self::commands::CommandRunner;
+pub use self::disks::try_own_disks;
+use self::launcher::Launcher;
+use self::layout::Layout;
+pub(crate) use self::layout::node_directory;
+use self::links::ClusterNetwork;
+use self::monitor::Monitor;
+pub use self::node::{UnexpectedExit, log_tail};
+use self::probes::Probes;
+pub use self::status::NodeStatus;
+use self::supervisor::Supervisor;
+pub use self::target::ClusterTarget;
+use crate::children::Spawner;
+use crate::client::ClientCuts;
+use crate::error::WorldError;
+use crate::harness::Harness;
+use crate::host;
+use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
+use crate::network::NetworkMode;
+use crate::system::{DiskMode, Snapshots, System};
 
 /// Start of the names of the files in a node's directory to which an Antithesis SDK writes assertions.
 pub const ASSERTIONS_PREFIX: &str = "assertions-";
 
-/// Interval at which the nodes are polled; a leader that lasts for one election timeout is seen several times.
-const MONITOR_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between checks for something that usually takes milliseconds, such as the exit of a killed node.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Time for nodes to exit on SIGTERM. etcd hands over its leadership within a second or two.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -96,13 +116,13 @@ pub struct ClusterConfig {
     /// True if nodes connect to each other directly, so that they cannot be isolated.
     pub bypass_links: bool,
     /// True if each node has a simulated disk, which can fail and which loses unsynced data when the node is killed: a
-    /// file system in user space over its data folder.
+    /// file system in user space over its data directory.
     pub own_disks: bool,
     /// True if nodes of the bundled store write no evidence, whose cost would distort a measurement.
     pub no_evidence: bool,
     /// True if data directories are kept after the shutdown.
     pub keep_data: bool,
-    /// Time limit for the start, until all nodes answer and agree on a leader.
+    /// Time limit for the start, until all nodes respond and agree on a leader.
     pub start_timeout: Duration,
 }
 
@@ -138,13 +158,13 @@ impl ClusterConfig {
 /// A running cluster. Dropping it kills its children; [`Cluster::shutdown`] stops it gracefully.
 #[derive(Debug)]
 pub struct Cluster {
-    shared: Arc<Shared>,
-    operator: Arc<Operator<ProcessAdmin>>,
-    monitor: JoinHandle<()>,
+    layout: Arc<Layout>,
+    target: ClusterTarget,
+    monitor_task: JoinHandle<()>,
 }
 
 impl Cluster {
-    /// Starts the nodes and waits until all of them answer and agree on a leader.
+    /// Starts the nodes and waits until all of them respond and agree on a leader.
     ///
     /// # Errors
     /// Returns an error if no addresses are free, a directory cannot be created, a child exits, or the start takes too
@@ -174,50 +194,82 @@ impl Cluster {
                 }
             }
         }
-        let timeout = config.start_timeout;
-        // Setting up a network or a container engine blocks.
         let harness = Harness::current();
-        let shared = harness.spawn_blocking("the cluster's start", move || Shared::new(config, mode, recorder));
-        let shared = shared.await;
-        let shared = Arc::new(shared.unwrap_or(Err(WorldError::Closed))?);
-        let monitor = harness.spawn("the cluster's monitor", monitor(Arc::clone(&shared)));
+        // Opening a network or a host blocks.
+        let opened = harness.spawn_blocking("the cluster's start", move || Self::open(config, mode, recorder));
+        let (monitor, after_build) = opened.await.unwrap_or(Err(WorldError::Closed))?;
         // From here on, dropping this kills what was started.
-        let operator = Operator::new(ProcessAdmin::new(Arc::clone(&shared)));
         let cluster = Self {
-            shared,
-            operator,
-            monitor,
+            layout: Arc::clone(&monitor.supervisor.layout),
+            target: ClusterTarget::new(Arc::clone(&monitor)),
+            monitor_task: harness.spawn("the cluster's monitor", Arc::clone(&monitor).run()),
         };
-        cluster.shared.build().await?;
-        cluster.shared.start_containers().await?;
-        cluster.shared.start_cluster(timeout).await?;
-        cluster.shared.project.iter().for_each(|project| project.mark_ready());
+        monitor.probes.commands.build().await?;
+        harness
+            .spawn_blocking("the start of the hosts", after_build)
+            .await
+            .unwrap_or(Err(WorldError::Closed))?;
+        startup::start_nodes(&monitor).await?;
+        monitor.supervisor.launcher.mark_ready();
         Ok(cluster)
+    }
+
+    /// Opens the hosts and the network, and assembles the parts of a cluster. No node is started yet.
+    fn open(
+        config: ClusterConfig,
+        mode: NetworkMode,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
+        let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
+        let deployment = host::open(&config, mode, &nodes)?;
+        let spawner = Arc::new(Spawner::of_trees(config.trampoline.clone())?);
+        let (founders, spares) = nodes.split_at(usize::from(config.nodes));
+        // The founders report their ids once they respond.
+        let founders = founders.iter().map(|&id| (id, MemberId::default())).collect();
+        let layout = Arc::new(Layout {
+            details: config.system.details_for(config.nodes)?,
+            addresses: deployment.wiring.addresses,
+            membership: Arc::new(Membership::new(founders, spares.iter().copied())),
+            nodes,
+            config,
+        });
+        let network = ClusterNetwork::new(Arc::clone(&layout), deployment.wiring.links);
+        let launcher = Arc::new(Launcher::new(layout, deployment.hosts));
+        let clients = ClientFactory {
+            launcher: Arc::clone(&launcher),
+            spawner: Arc::clone(&spawner),
+            dialer: network.dialer.clone(),
+            errors: ProtocolErrors::default(),
+            leader: KnownLeader::default(),
+        };
+        let probes = Probes::new(CommandRunner::new(Arc::clone(&launcher), spawner), clients);
+        let supervisor = Arc::new(Supervisor::new(launcher, network, recorder));
+        Ok((Arc::new(Monitor::new(supervisor, probes)), deployment.after_build))
     }
 
     /// Returns a handle, for the nemesis and all others.
     pub fn target(&self) -> ClusterTarget {
-        ClusterTarget::new(Arc::clone(&self.shared), Arc::clone(&self.operator))
+        self.target.clone()
     }
 
     /// Returns the nodes that are members at present, in order.
     pub fn nodes(&self) -> Vec<NodeId> {
-        self.shared.membership.members().into_keys().collect()
+        self.layout.members()
     }
 
     /// Returns all nodes, in order: members and those that can become members.
     pub fn hosts(&self) -> Vec<NodeId> {
-        self.shared.hosts()
+        self.layout.nodes.clone()
     }
 
     /// Returns true if clients connect to a node; nodes of some roles only support the others.
     pub fn serves_clients(&self, node: NodeId) -> bool {
-        self.shared.details.roles.serves_clients(node)
+        self.layout.details.roles.serves_clients(node)
     }
 
     /// Returns the membership state.
     pub fn membership(&self) -> Arc<Membership> {
-        Arc::clone(&self.shared.membership)
+        Arc::clone(&self.layout.membership)
     }
 
     /// Deprecated alias of [`Cluster::hosts`].
@@ -233,63 +285,69 @@ impl Cluster {
     }
 
     /// Returns the protocol errors of client processes so far.
-    pub fn troubles(&self) -> Troubles {
-        self.shared.troubles.clone()
+    pub fn troubles(&self) -> ProtocolErrors {
+        self.target.monitor.probes.clients.errors.clone()
     }
 
     /// Returns the cuts between clients and nodes.
     pub(crate) fn client_cuts(&self) -> ClientCuts {
-        self.shared.client_cuts.clone()
+        self.target.supervisor.network.client_cuts.clone()
     }
 
     /// Returns client `number` of a node, if the system's clients are processes.
     pub fn message_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
-        self.shared.message_client(node, number)
+        self.target.monitor.probes.clients.workload_client(node, number)
     }
 
     /// Returns the URL at which a node serves etcd's API, if the system is described by a file.
     pub(crate) fn described_url(&self, node: NodeId) -> Option<String> {
-        self.shared.config.system.file()?;
+        self.layout.file()?;
         Some(format!("http://{}", self.client_address(node)))
     }
 
     /// Returns the `HOST:PORT` at which a node serves clients.
     pub fn client_address(&self, node: NodeId) -> String {
-        let endpoint = self.shared.config.system.file().and_then(|file| file.endpoint(node));
-        endpoint.map_or_else(|| self.shared.addresses.local(node).to_string(), str::to_owned)
+        let endpoint = self.layout.file().and_then(|file| file.endpoint(node));
+        endpoint.map_or_else(|| self.layout.addresses.local(node).to_string(), str::to_owned)
     }
 
     /// Returns the data directory of a node.
     pub fn data_dir(&self, node: NodeId) -> PathBuf {
-        self.shared.data(node)
+        self.layout.data(node)
     }
 
     /// Returns the client address of each member, in order.
     pub fn endpoints(&self) -> Vec<(NodeId, SocketAddr)> {
         self.nodes()
             .into_iter()
-            .map(|node| (node, self.shared.addresses.local(node)))
+            .map(|node| (node, self.layout.addresses.local(node)))
             .collect()
     }
 
     /// Returns the data that each node holds, line by line, if the system is described by a file with a command for it.
     /// The errors are human-readable.
     pub async fn holdings(&self) -> Option<BTreeMap<NodeId, Result<Vec<String>, String>>> {
-        self.shared.holdings().await
+        let dumps = self.target.monitor.probes.dumps().await?.into_iter();
+        let lines = |text: String| text.lines().map(str::to_owned).collect();
+        Some(
+            dumps
+                .map(|(node, dump)| (node, dump.map(lines).map_err(|error| error.to_string())))
+                .collect(),
+        )
     }
 
-    /// Returns the processor time that the running nodes have used since their start.
+    /// Returns the CPU time that the running nodes have used since their start.
     ///
     /// # Errors
     /// Returns an error if the system does not provide it.
     pub fn processor_time(&self) -> io::Result<Duration> {
-        self.shared.processor_time()
+        self.target.supervisor.cpu_time()
     }
 
     /// Returns the nodes that exited by themselves, in order of time. Each is a finding about the system or its
     /// machine.
     pub fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
-        self.shared.unexpected_exits()
+        self.target.unexpected_exits()
     }
 
     /// Returns the first failure of Tribunal's own parts, such as a broken SSH connection or a disk server that has
@@ -299,15 +357,15 @@ impl Cluster {
     }
 
     pub(crate) fn harness(&self) -> &Harness {
-        &self.shared.harness
+        &self.target.supervisor.harness
     }
 
-    /// Waits until all nodes answer and agree on a leader, for example after a heal.
+    /// Waits until all nodes respond and agree on a leader, for example after a heal.
     ///
     /// # Errors
-    /// Returns an error if that takes too long; a node that is down does not answer.
+    /// Returns an error if that takes too long; a node that is down does not respond.
     pub async fn wait_until_ready(&self, within: Duration) -> Result<(), WorldError> {
-        self.shared.wait_until_ready(within, false).await
+        self.target.wait_until_ready(within).await
     }
 
     /// Undoes all faults, stops every node, waits for them, and removes their data unless it is to be kept.
@@ -315,35 +373,40 @@ impl Cluster {
     /// # Errors
     /// Returns an error if data cannot be removed; the children have ended all the same.
     pub async fn shutdown(self) -> Result<(), WorldError> {
-        self.monitor.abort();
-        self.shared.close();
-        self.shared.terminate_all();
-        let deadline = Instant::now() + TERMINATE_TIMEOUT;
-        while self.shared.any_up() && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        self.shared.kill_and_reap_all();
-        self.shared.remove_data()
+        self.monitor_task.abort();
+        self.target.supervisor.terminate_all(TERMINATE_TIMEOUT).await;
+        self.target.supervisor.close();
+        self.layout.remove_data()
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.monitor.abort();
-        self.shared.close();
-        self.shared.kill_and_reap_all();
-        // There is nobody to report an error to.
-        let _ = self.shared.remove_data();
+        self.monitor_task.abort();
+        self.target.supervisor.close();
+        if let Err(error) = self.layout.remove_data() {
+            self.harness().log(|| tracing::warn!("{error}"));
+        }
     }
 }
 
-/// Monitors the nodes until the task is aborted.
-async fn monitor(shared: Arc<Shared>) {
-    let nodes = async {
-        loop {
-            shared.observe().await;
-            tokio::time::sleep(MONITOR_INTERVAL).await;
+/// Locks a mutex, even if a thread panicked while it held it. The harness has that panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Polls a condition until it holds or the timeout has passed, and returns whether it holds.
+async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !condition() {
+        if Instant::now() > deadline {
+            return false;
         }
-    };
-    let ((), ()) = tokio::join!(nodes, shared.watch_described_leader());
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    true
+}
+
+fn fault_error(cause: impl ToString) -> FaultError {
+    FaultError(cause.to_string())
 }

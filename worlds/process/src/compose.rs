@@ -8,6 +8,7 @@ mod container;
 mod engine;
 mod error;
 mod janitor;
+mod kind;
 mod mounts;
 mod rewrite;
 
@@ -25,7 +26,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tribunal_history::{FaultKind, NodeId};
 
-pub(crate) use self::container::Container;
+use self::container::Container;
 use self::engine::Engine;
 pub use self::engine::EngineKind;
 use self::error::{ComposeError, EngineError};

@@ -1,11 +1,14 @@
-//! The interface to the place where a node runs: this machine, a container, or a machine reached by SSH.
+//! The interface to the places where nodes run.
 //!
-//! The cluster and the nemesis use only [`Host`] and [`Running`], and do not know which kind they have.
+//! The cluster uses only [`HostKind`], [`Host`] and [`Running`]. To add a kind of host, implement them in a module of
+//! its own, and let the system file's check (`system/file/document.rs`) put its settings into `Details::hosts`.
 
 mod connection;
 mod local;
 
 use std::fmt;
+use std::io;
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +16,52 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use nix::sys::signal::Signal;
 pub(crate) use tribunal_agent::{Job, ProcessState};
-use tribunal_history::{ClockEffect, FaultKind};
+use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, reason};
-pub(crate) use self::local::Local;
-use crate::children::{Ending, Process};
+use crate::children::{ExitStatus, Process};
+use crate::cluster::ClusterConfig;
 use crate::error::WorldError;
+use crate::network::{NetworkMode, Wiring};
+
+/// A kind of host, with the settings that a system file has for it.
+pub(crate) trait HostKind: fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Returns the network to use if the user names none.
+    fn default_network(&self) -> Option<NetworkMode> {
+        None
+    }
+
+    /// Connects the nodes, and opens a host for each of them. It may block.
+    fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError>;
+}
+
+/// A step of the start that may block.
+pub(crate) type StartHook = Box<dyn FnOnce() -> Result<(), WorldError> + Send>;
+
+/// The hosts of a cluster, and the network between them.
+pub(crate) struct Deployment {
+    /// One host for each node, in order.
+    pub(crate) hosts: Vec<Box<dyn Host>>,
+    pub(crate) wiring: Wiring,
+    /// Runs after the system's build command, and before the first node starts.
+    pub(crate) after_build: StartHook,
+}
+
+impl Deployment {
+    pub(crate) fn new(wiring: Wiring, hosts: Vec<Box<dyn Host>>) -> Self {
+        Self {
+            hosts,
+            wiring,
+            after_build: Box::new(|| Ok(())),
+        }
+    }
+}
+
+/// Opens the hosts that the system file chooses. By default, the nodes run on this machine.
+pub(crate) fn open(config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
+    let kind = config.system.details()?.hosts;
+    kind.as_deref().unwrap_or(&local::ThisMachine).open(config, mode, nodes)
+}
 
 /// The place where one node runs. It outlasts the node's restarts. Dropping it stops everything that runs there.
 ///
@@ -43,6 +86,9 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
         path.to_owned()
     }
 
+    /// Tells the host that the whole cluster has started.
+    fn mark_ready(&self) {}
+
     /// Stops everything that runs here, and waits for that. Nothing can be started afterwards.
     fn close(&self);
 }
@@ -56,16 +102,16 @@ pub(crate) trait Running: fmt::Debug + Send + Sync {
     fn root(&self) -> Option<Process>;
 
     /// Returns the exit status, once no process is left. It does not wait.
-    fn poll(&self) -> Option<Ending>;
+    fn poll(&self) -> Option<ExitStatus>;
 
     /// Sends a signal to every process. It does not wait, and signals arrive in order.
     fn signal(&self, signal: Signal) -> Result<(), WorldError>;
 
-    /// Returns the living processes. The errors of this function and the following ones are human-readable.
-    fn processes(&self) -> BoxFuture<'_, Result<Vec<ProcessState>, String>>;
+    /// Returns the living processes.
+    fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>>;
 
     /// Changes the clocks of every process, and returns the pids of those whose clocks are skewed afterwards.
-    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, Result<Vec<u32>, String>>;
+    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, io::Result<Vec<u32>>>;
 }
 
 /// A change to the clocks of a node.
@@ -89,6 +135,6 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Output {
     /// The exit status; none if the command timed out.
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<ExitStatus>,
     pub(crate) stdout: Vec<u8>,
 }

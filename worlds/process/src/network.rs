@@ -2,6 +2,7 @@
 
 mod dialer;
 mod private;
+mod wiring;
 
 use std::fmt;
 use std::path::Path;
@@ -12,9 +13,10 @@ use serde::Deserialize;
 use tribunal_history::FaultKind;
 pub use tribunal_switch::{SetupError, Step};
 
-pub(crate) use self::dialer::{Dialer, accept, forward};
+pub(crate) use self::dialer::{Dialer, accept};
 pub use self::private::try_private_network;
 pub(crate) use self::private::{PrivateNetwork, Rule, Site};
+pub(crate) use self::wiring::{LinkLayer, Wiring};
 use crate::system::System;
 
 /// The faults that the private network adds for every system.
@@ -38,7 +40,7 @@ impl NetworkMode {
     /// Returns the mode that a system asks for in its file, if any.
     pub fn of(system: &System) -> Option<Self> {
         let details = system.file()?.details().ok()?;
-        details.network.or(details.ssh.map(|_| Self::Auto))
+        details.network.or_else(|| details.hosts?.default_network())
     }
 
     /// Returns the name in flags and system files.

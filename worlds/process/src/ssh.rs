@@ -5,6 +5,7 @@
 
 mod error;
 mod install;
+mod kind;
 mod session;
 mod upload;
 
@@ -16,8 +17,7 @@ use tribunal_history::{FaultKind, NodeId};
 
 use self::error::HostError;
 use self::install::Login;
-pub(crate) use self::session::Remote;
-use self::session::{HostCapabilities, probe_capabilities};
+use self::session::{HostCapabilities, Remote, probe_capabilities};
 use crate::harness::Harness;
 use crate::network::{NetworkMode, PRIVATE_FAULTS};
 use crate::system::System;

@@ -1,14 +1,11 @@
 //! The admin API of a cluster of processes: requests go over gRPC, nodes are child processes.
 //!
 //! A removal waits until a majority of the remaining members is reachable. Nodes return when their faults end, so no
-//! quorum is lost for good either way, but a change that waits for absent nodes stays indeterminate until then.
+//! quorum is lost permanently either way, but a change that waits for absent nodes stays indeterminate until then.
 
-use std::fs;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use prost::Message;
 use rand_chacha::ChaCha8Rng;
 use tonic::Request;
@@ -17,15 +14,18 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env as _, Purpose, Stream};
-use tribunal_history::{MemberId, NodeId};
+use tribunal_history::{Fault, MemberId, NodeId};
+use tribunal_nemesis::Effect;
 use tribunal_workload::Failure;
 
-use super::node::Lifecycle;
-use super::shared::{Shared, State};
+use super::active::ActiveFaults;
+use super::monitor::Monitor;
+use super::supervisor::Supervisor;
 use crate::client::{failure, unpanicked};
 use crate::env::{ToolEnv, ToolRuntime};
-use crate::error::WorldError;
-use tribunal_world::operator::{ANSWER_WITHIN, AdminApi, Departure, Membership, Refusal};
+use tribunal_world::operator::{
+    ANSWER_WITHIN, AdminApi, Answer, Change, Departure, Membership, Operator, Order, Refusal,
+};
 
 /// Minimum number of members after a shrink, unless there were fewer at the start: with three, one may still fail.
 pub(super) const MEMBERS_MIN: u16 = 3;
@@ -33,33 +33,88 @@ pub(super) const MEMBERS_MIN: u16 = 3;
 /// Separates the operator's random numbers from the schedule's.
 const MEMBERS_STREAM: u64 = 1 << 32;
 
+/// The faults that are an administrator's requests to the store.
+#[derive(Debug)]
+pub(super) struct AdminRequests {
+    pub(super) operator: Arc<Operator<ProcessAdmin>>,
+    /// The result of each request, and its order if it changes the members.
+    active: ActiveFaults<(Answer, Option<Order>)>,
+}
+
+impl AdminRequests {
+    pub(super) fn new(monitor: Arc<Monitor>) -> Self {
+        let admin = ProcessAdmin {
+            env: ToolEnv::new(monitor.supervisor.layout.config.seed),
+            supervisor: Arc::clone(&monitor.supervisor),
+            monitor,
+        };
+        Self {
+            operator: Operator::new(admin),
+            active: ActiveFaults::default(),
+        }
+    }
+
+    pub(super) fn start(&self, fault: &Fault, nodes: &[NodeId]) {
+        let change = match fault {
+            Fault::MemberReplace { .. } => Some(Change::Replace),
+            Fault::MemberGrow { .. } => Some(Change::Grow),
+            Fault::MemberShrink { .. } => Some(Change::Shrink),
+            _ => None,
+        };
+        let order = change
+            .zip(nodes.first())
+            .map(|(change, node)| self.operator.order(change, *node));
+        let answer = order
+            .as_ref()
+            .map_or_else(|| self.operator.look_after(fault, nodes), |order| order.answer.clone());
+        self.active.add(fault, nodes, (answer, order));
+    }
+
+    pub(super) fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let latest = self
+            .active
+            .lock()
+            .iter()
+            .rfind(|active| active.is(fault, nodes))
+            .map(|active| active.state.0.get());
+        latest.unwrap_or_else(|| Effect::NotYet("it is not in force".to_owned()))
+    }
+
+    pub(super) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
+        let mut active = self.active.lock();
+        if let Some(latest) = active.iter().rposition(|active| active.is(fault, nodes)) {
+            active.remove(latest).state.1.iter().for_each(Order::end);
+        }
+    }
+
+    pub(super) fn stop_all(&self) {
+        self.active
+            .remove_all(None)
+            .iter()
+            .flat_map(|active| &active.state.1)
+            .for_each(Order::end);
+    }
+}
+
 /// The operator's access to a cluster of processes.
 #[derive(Debug)]
 pub(super) struct ProcessAdmin {
-    shared: Arc<Shared>,
+    supervisor: Arc<Supervisor>,
+    monitor: Arc<Monitor>,
     env: ToolEnv,
-}
-
-impl ProcessAdmin {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self {
-            env: ToolEnv::new(shared.config.seed),
-            shared,
-        }
-    }
 }
 
 impl AdminApi for ProcessAdmin {
     fn membership(&self) -> &Membership {
-        &self.shared.membership
+        &self.supervisor.layout.membership
     }
 
     fn election_timeout(&self) -> Duration {
-        self.shared.config.election
+        self.supervisor.layout.config.election
     }
 
     async fn leader(&self) -> Option<NodeId> {
-        self.shared.leader().await
+        self.monitor.leader().await
     }
 
     async fn ask<M, R>(&self, (node, _): (NodeId, MemberId), method: &'static str, request: R) -> Result<M, Refusal>
@@ -67,7 +122,7 @@ impl AdminApi for ProcessAdmin {
         M: Message + Default + 'static,
         R: Message + 'static,
     {
-        let Some(channel) = self.shared.channel(node) else {
+        let Some(channel) = self.monitor.channels.get(&node).cloned() else {
             return Err(Refusal::not_sent(format!("there is no {node}")));
         };
         let answer = unpanicked(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
@@ -89,11 +144,11 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.shared.harness.spawn("the operator", task);
+        self.supervisor.harness.spawn("the operator", task);
     }
 
     fn is_closed(&self) -> bool {
-        self.shared.is_closed()
+        self.supervisor.lock().is_closed
     }
 
     fn draws(&self, number: u64) -> ChaCha8Rng {
@@ -105,15 +160,15 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn peer_urls(&self, node: NodeId) -> Vec<String> {
-        vec![format!("http://{}", self.shared.advertised(node))]
+        vec![format!("http://{}", self.supervisor.layout.advertised(node))]
     }
 
     fn members_min(&self) -> usize {
-        usize::from(self.shared.config.nodes.min(MEMBERS_MIN))
+        usize::from(self.supervisor.layout.config.nodes.min(MEMBERS_MIN))
     }
 
     fn may_leave(&self, node: NodeId) -> Departure {
-        self.shared.may_leave(node)
+        may_leave(&self.supervisor, node)
     }
 
     fn is_lost(&self, _: NodeId) -> bool {
@@ -121,26 +176,31 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn set_leaving(&self, node: NodeId, is_leaving: bool) {
-        self.shared.lock().node(node).leaving = is_leaving;
+        self.supervisor.lock().node(node).is_leaving = is_leaving;
     }
 
     async fn wipe(&self, node: NodeId, _: MemberId) -> Result<(), String> {
-        self.shared.wipe(node).await.map_err(|error| error.to_string())
+        self.supervisor.wipe(node).await.map_err(|error| error.to_string())
     }
 
     async fn join(&self, node: NodeId, _: MemberId) -> Result<(), String> {
-        self.shared.join(node).map_err(|error| error.to_string())
+        self.supervisor.join(node).map_err(|error| error.to_string())
     }
 
     /// The recorded faults already contain every change.
     fn count(&self, _: &'static str) {}
 }
 
-/// Returns whether a node is reachable, as far as our own faults decide that.
-pub(super) fn is_present(state: &mut State, node: NodeId) -> bool {
-    let is_cut_off = state.is_cut_off(node);
-    let up = state.node(node).up();
-    up.is_some_and(|up| up.ready && !up.paused && !up.killed) && !is_cut_off
+/// Returns whether the members other than `node` have a reachable majority.
+pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> Departure {
+    let mut others = supervisor.layout.members();
+    others.retain(|member| *member != node);
+    drop(supervisor.reap());
+    departure(
+        node,
+        others.len(),
+        others.iter().filter(|member| supervisor.is_reachable(**member)).count(),
+    )
 }
 
 /// Returns whether a member may be removed if `present` of the `others` are reachable.
@@ -178,50 +238,6 @@ where
             Failure::Broken(why) => Refusal::from(why),
             Failure::Status { message, .. } | Failure::Indefinite { text: message, .. } => Refusal::from(message),
         }),
-    }
-}
-
-impl Shared {
-    /// Returns whether the members other than `node` have a reachable majority.
-    pub(super) fn may_leave(&self, node: NodeId) -> Departure {
-        let mut members = self.membership.members();
-        members.remove(&node);
-        let mut state = self.lock();
-        self.reap(&mut state);
-        let present = members.keys().filter(|member| is_present(&mut state, **member)).count();
-        departure(node, members.len(), present)
-    }
-
-    /// Stops a node whose member was removed, and deletes its data. Only [`Shared::join`] starts it again.
-    pub(super) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
-        {
-            let mut state = self.lock();
-            self.reap(&mut state);
-            self.signal(&mut state, &[id], Signal::SIGKILL, |up| up.killed = true)?;
-        }
-        self.wait_until_reaped(&[id]).await?;
-        let mut state = self.lock();
-        state.damaged.remove(&id);
-        let node = state.node(id);
-        node.lifecycle = Lifecycle::Gone;
-        node.leaving = false;
-        let data = self.data(id);
-        match fs::remove_dir_all(&data) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(WorldError::file("remove", data)(error)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Starts a new member on a node without data.
-    pub(super) fn join(&self, id: NodeId) -> Result<(), WorldError> {
-        let mut state = self.lock();
-        let node = state.node(id);
-        if let Lifecycle::Up(_) = node.lifecycle {
-            return Ok(());
-        }
-        node.joined = true;
-        self.make_directories(id)?;
-        self.start_node(&mut state, id)
     }
 }
 

@@ -1,40 +1,53 @@
 //! Clock faults. The node's host changes the clocks of all of its processes.
 
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Mutex;
+
 use tribunal_history::{ClockEffect, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::shared::Shared;
+use super::slow::SlowFaults;
+use super::supervisor::Supervisor;
+use super::{fault_error, lock};
 use crate::host::ClockChange;
 
-impl Shared {
-    pub(super) async fn begin_clock_fault(&self, effect: ClockEffect, nodes: &[NodeId]) -> Result<(), FaultError> {
+/// The nodes whose clocks are skewed.
+#[derive(Debug, Default)]
+pub(super) struct ClockFaults(Mutex<BTreeMap<NodeId, ClockEffect>>);
+
+impl ClockFaults {
+    pub(super) async fn start(
+        &self,
+        supervisor: &Supervisor,
+        slow: &SlowFaults,
+        effect: ClockEffect,
+        nodes: &[NodeId],
+    ) -> Result<(), FaultError> {
         for &node in nodes {
-            // A slowed node is stopped too often for its threads to get out of the way.
-            if self.is_slowed(node) || self.lock().skewed.contains_key(&node) {
+            // The clocks are patched only while no thread is reading them, which the stops of a slowed node may prevent.
+            if slow.affects(node) || lock(&self.0).contains_key(&node) {
                 return Err(FaultError(format!("another fault slows {node} or skews its clocks")));
             }
             // A node that writes evidence compares its clocks while it starts.
-            let needs_ready = self.config.system.writes_evidence();
+            let needs_ready = supervisor.layout.config.system.writes_evidence();
             if needs_ready {
-                self.wait_until_serving(node).await;
+                supervisor.wait_until_serving(node).await;
             }
             let program = {
-                let mut state = self.lock();
-                self.reap(&mut state);
-                let up = state.node(node).up();
-                if needs_ready && up.is_none_or(|up| !up.ready) {
-                    return Err(FaultError(format!("{node} is not serving")));
+                let mut table = supervisor.reap();
+                match table.node(node).process() {
+                    process if needs_ready && process.is_none_or(|process| !process.is_ready) => {
+                        return Err(FaultError(format!("{node} is not serving")));
+                    }
+                    Some(process) if process.is_running() => process.program.clone(),
+                    _ => continue,
                 }
-                let Some(up) = up.filter(|up| !up.paused && !up.killed) else {
-                    continue;
-                };
-                let program = up.child.clone();
-                // Recorded before it starts, so that it is undone even if only a part of it succeeded.
-                state.skewed.insert(node, effect);
-                program
             };
+            // Recorded before it starts, so that it is undone even if only a part of it succeeded.
+            lock(&self.0).insert(node, effect);
             if let Err(error) = program.clocks(ClockChange::Skew(effect)).await {
-                self.end_clock_faults(nodes).await?;
+                self.stop(supervisor, nodes).await?;
                 return Err(FaultError(format!("cannot set the clock of {node}: {error}")));
             }
         }
@@ -42,13 +55,13 @@ impl Shared {
     }
 
     /// Returns whether every affected node has clocks of its own.
-    pub(super) async fn clock_effect(&self, nodes: &[NodeId]) -> Effect {
+    pub(super) async fn effect(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
         let mut pids = Vec::new();
         for &node in nodes {
-            if !self.lock().skewed.contains_key(&node) {
+            if !lock(&self.0).contains_key(&node) {
                 continue;
             }
-            match self.change_clocks(node, ClockChange::Nothing).await {
+            match change_clocks(supervisor, node, ClockChange::Nothing).await {
                 Ok(skewed) if skewed.is_empty() => return Effect::NotYet(format!("{node} has the system's clocks")),
                 Ok(skewed) => pids.extend(skewed.iter().map(u32::to_string)),
                 Err(error) => return Effect::NotYet(format!("{node}: {error}")),
@@ -63,10 +76,10 @@ impl Shared {
 
     /// Restores the clocks of these nodes. A monotonic clock must never go back, so a node whose monotonic clock is
     /// ahead is restarted.
-    pub(super) async fn end_clock_faults(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
+    pub(super) async fn stop(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut result = Ok(());
         for &node in nodes {
-            let Some(effect) = self.lock().skewed.get(&node).copied() else {
+            let Some(effect) = lock(&self.0).get(&node).copied() else {
                 continue;
             };
             let change = match effect {
@@ -74,20 +87,23 @@ impl Shared {
                 _ => ClockChange::Restore,
             };
             // If this fails, the restart restores the clocks.
-            if !self.change_clocks(node, change).await.is_ok_and(|left| left.is_empty()) {
-                let restarted = self.renew_one(node).await;
-                result = result.and(restarted.map(drop).map_err(|error| FaultError(error.to_string())));
+            if !change_clocks(supervisor, node, change)
+                .await
+                .is_ok_and(|left| left.is_empty())
+            {
+                let restarted = supervisor.restart_gracefully(node).await;
+                result = result.and(restarted.map(drop).map_err(fault_error));
             }
-            self.lock().skewed.remove(&node);
+            lock(&self.0).remove(&node);
         }
         result
     }
+}
 
-    /// Returns the pids of the node's processes that have skewed clocks after the change.
-    async fn change_clocks(&self, node: NodeId, change: ClockChange) -> Result<Vec<u32>, String> {
-        match self.running(node) {
-            Some(program) => program.clocks(change).await,
-            None => Ok(Vec::new()),
-        }
+/// Returns the pids of the node's processes that have skewed clocks after the change.
+async fn change_clocks(supervisor: &Supervisor, node: NodeId, change: ClockChange) -> io::Result<Vec<u32>> {
+    match supervisor.program(node) {
+        Some(program) => program.clocks(change).await,
+        None => Ok(Vec::new()),
     }
 }

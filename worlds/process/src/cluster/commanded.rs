@@ -1,36 +1,41 @@
 //! Faults that the commands of a system file inject: replacements of built-in kinds, and faults with their own names.
 
+use std::time::Duration;
+
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::shared::Shared;
+use super::active::ActiveFaults;
+use super::commands::CommandRunner;
+use super::halts::first_responding;
+use super::layout::Layout;
+use super::supervisor::Supervisor;
 use crate::system::file::SystemFile;
 use crate::system::template::Template;
 
+/// Timeout of a command that starts or ends a fault. Container engines need seconds, and the nemesis waits for 20.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(18);
+
 /// The commands of a fault.
-struct Commands<'a> {
+pub(super) struct FaultCommands<'a> {
     file: &'a SystemFile,
     start: &'a Template,
     stop: Option<&'a Template>,
     check: Option<&'a Template>,
 }
 
-impl Shared {
-    /// Returns true if the system's file has commands for this fault.
-    pub(super) fn is_commanded(&self, fault: &Fault) -> bool {
-        self.commands(fault).is_some()
-    }
-
-    fn commands(&self, fault: &Fault) -> Option<Commands<'_>> {
-        let file = self.config.system.file()?;
+impl<'a> FaultCommands<'a> {
+    /// Returns the commands that the system file has for a fault, if any.
+    pub(super) fn of(layout: &'a Layout, fault: &Fault) -> Option<Self> {
+        let file = layout.file()?;
         let (start, stop, check) = if let Fault::Recorded { name } = fault {
-            let named = self.details.named_faults.get(name)?;
+            let named = layout.details.named_faults.get(name)?;
             (&named.start, named.stop.as_ref(), named.check.as_ref())
         } else {
             let replaced = file.faults.get(&fault.kind())?;
             (&replaced.start, Some(&replaced.stop), replaced.check.as_ref())
         };
-        Some(Commands {
+        Some(Self {
             file,
             start,
             stop,
@@ -38,75 +43,92 @@ impl Shared {
         })
     }
 
-    /// Starts a fault on all of its nodes concurrently.
-    pub(super) async fn start_commanded(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let Some(Commands { file, start, .. }) = self.commands(fault) else {
-            return Ok(());
-        };
-        // Recorded before it starts, so that it is undone even if only a part of it succeeded.
-        self.lock().commanded.push((fault.clone(), nodes.to_vec()));
-        self.run_on_each(file, start, nodes).await
-    }
-
-    /// Ends a fault on all of its nodes concurrently, if it was started.
-    pub(super) async fn stop_commanded(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let is_this = |(other, at): &(Fault, Vec<NodeId>)| other == fault && at == nodes;
-        let is_active = self.lock().commanded.iter().any(is_this);
-        let result = match self.commands(fault) {
-            Some(Commands {
-                file, stop: Some(stop), ..
-            }) if is_active => self.run_on_each(file, stop, nodes).await,
-            _ => Ok(()),
-        };
-        let mut state = self.lock();
-        if let Some(index) = state.commanded.iter().position(is_this) {
-            state.commanded.remove(index);
-        }
-        result
-    }
-
-    async fn run_on_each(&self, file: &SystemFile, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let runs = nodes.iter().map(|node| async move {
-            let result = self.run_fault_command(file, command, *node).await;
-            result.map_err(|reason| FaultError(format!("{node}: {reason}")))
-        });
-        let results = futures_util::future::join_all(runs).await;
-        results.into_iter().try_for_each(|result| result.map(drop))
-    }
-
-    /// Returns the effect of a fault, according to its `check` command.
-    pub(super) async fn commanded_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let Some(Commands { file, start, check, .. }) = self.commands(fault) else {
-            return Effect::NotYet("it has no commands".to_owned());
-        };
-        let Some(check) = check else {
+    /// Returns the effect of the fault, according to its `check` command.
+    pub(super) async fn effect(
+        &self,
+        runner: &CommandRunner,
+        supervisor: &Supervisor,
+        fault: &Fault,
+        nodes: &[NodeId],
+    ) -> Effect {
+        let Some(check) = self.check else {
             if matches!(fault, Fault::Kill { .. } | Fault::Pause { .. })
-                && let Some(node) = self.first_responding(nodes).await
+                && let Some(node) = first_responding(supervisor, nodes).await
             {
                 return Effect::NotYet(format!("{node} still responds on its client port"));
             }
-            return Effect::Proved(format!("{:?} exited 0", start.program()));
+            return Effect::Proved(format!("{:?} exited 0", self.start.program()));
         };
         let mut proofs = Vec::new();
         for &node in nodes {
-            match self
-                .run_probe(file, check, node, self.details.timeouts.probe, false)
+            match runner
+                .run(runner.on_node(self.file, check, node, runner.layout().details.timeouts.probe))
                 .await
             {
                 Ok(output) if output.is_empty() => proofs.push(format!("{node}: `check` exited 0")),
                 Ok(output) => proofs.push(format!("{node}: {}", tribunal_maelstrom::excerpt(output.as_bytes()))),
-                Err(reason) => return Effect::NotYet(format!("{node}: {reason}")),
+                Err(error) => return Effect::NotYet(format!("{node}: {error}")),
             }
         }
         Effect::Proved(proofs.join(", "))
     }
 
-    /// Undoes every active fault, the latest first.
-    pub(super) async fn undo_commanded(&self) -> Result<(), FaultError> {
-        let active = self.lock().commanded.clone();
+    /// Runs a command on all nodes concurrently. What it leaves running stays.
+    async fn run(&self, runner: &CommandRunner, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let runs = nodes.iter().map(|node| async move {
+            let mut call = runner.on_node(self.file, command, *node, COMMAND_TIMEOUT);
+            call.leaves_others = true;
+            runner
+                .run(call)
+                .await
+                .map(drop)
+                .map_err(|error| FaultError(format!("{node}: {error}")))
+        });
+        futures_util::future::join_all(runs).await.into_iter().collect()
+    }
+}
+
+/// The faults in effect that commands have started.
+#[derive(Debug, Default)]
+pub(super) struct CommandFaults(ActiveFaults<()>);
+
+impl CommandFaults {
+    pub(super) async fn start(
+        &self,
+        runner: &CommandRunner,
+        commands: FaultCommands<'_>,
+        fault: &Fault,
+        nodes: &[NodeId],
+    ) -> Result<(), FaultError> {
+        self.0.add(fault, nodes, ());
+        commands.run(runner, commands.start, nodes).await
+    }
+
+    /// Ends a fault, if it was started. It stays listed during its command, so that the heal repeats an interrupted one.
+    pub(super) async fn stop(&self, runner: &CommandRunner, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let commands = self
+            .0
+            .with(fault, nodes, |_| ())
+            .and(FaultCommands::of(runner.layout(), fault));
+        let result = match &commands {
+            Some(commands @ FaultCommands { stop: Some(stop), .. }) => commands.run(runner, stop, nodes).await,
+            _ => Ok(()),
+        };
+        self.0.remove(fault, nodes);
+        result
+    }
+
+    /// Ends every fault, the latest first.
+    pub(super) async fn stop_all(&self, runner: &CommandRunner) -> Result<(), FaultError> {
+        let active: Vec<_> = self
+            .0
+            .lock()
+            .iter()
+            .map(|active| (active.fault.clone(), active.nodes.clone()))
+            .collect();
         let mut result = Ok(());
         for (fault, nodes) in active.into_iter().rev() {
-            result = self.stop_commanded(&fault, &nodes).await.and(result);
+            result = self.stop(runner, &fault, &nodes).await.and(result);
         }
         result
     }

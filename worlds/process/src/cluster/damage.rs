@@ -1,7 +1,7 @@
 //! Damages files of a node that is down, and repairs them if the node refuses them.
 //!
 //! Only files that the system checksums, or that its description names, are damaged: bits are flipped in one of them,
-//! its end is cut off, or an older copy takes its place.
+//! it is truncated, or an older copy takes its place.
 //!
 //! Then the node is started. A careful store notices and refuses to start, or exits later when
 //! it reads the damaged part. At the end of the fault such a node gets back the original data and is started again.
@@ -13,7 +13,6 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use sha2::{Digest as _, Sha256};
@@ -22,7 +21,7 @@ use tribunal_history::{DiskEffect, Fault, FaultKind, FolderEffect, NodeId};
 use tribunal_nemesis::Effect;
 
 use super::node::Lifecycle;
-use super::shared::Shared;
+use super::supervisor::Supervisor;
 use crate::error::WorldError;
 
 /// Separates these random numbers from the schedule's.
@@ -31,20 +30,33 @@ const DAMAGE_STREAM: u64 = 2 << 32;
 /// Disks fail by sectors, not by bytes.
 const SECTOR_BYTES: u64 = 512;
 
-/// Time for which a node goes on after its files were copied.
+/// Time for which a node keeps running after its files were copied.
 const COPY_AGE: Duration = Duration::from_millis(300);
 
 /// The damage to the files of one node that has not been undone.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
-    changes: Vec<Change>,
-    /// The last damage, or the reason why there was none, as text.
-    last: Option<Result<String, String>>,
+    changes: Vec<FileChange>,
+    /// The effect of the last attempt to damage a file.
+    last_effect: Option<Effect>,
+}
+
+/// The reason why a fault damaged no file.
+#[derive(Debug, thiserror::Error)]
+enum DamageError {
+    #[error("no file of {0} matches `damage`: {1}")]
+    NoMatch(NodeId, String),
+    #[error("no file of {0} has changed since it was copied")]
+    Unchanged(NodeId),
+    #[error("{0} damages no file")]
+    OtherFault(FaultKind),
+    #[error("{}: {}", .0.display(), .1)]
+    Io(PathBuf, io::Error),
 }
 
 /// A change to a file, with the data needed to undo it.
 #[derive(Debug, PartialEq, Eq)]
-enum Change {
+enum FileChange {
     /// A byte with another value.
     Flipped {
         path: PathBuf,
@@ -52,8 +64,8 @@ enum Change {
         before: u8,
         after: u8,
     },
-    /// A file that was cut to `length`; the rest is kept in another file.
-    Cut { path: PathBuf, length: u64, rest: PathBuf },
+    /// A file that was truncated to `length`; the rest is kept in another file.
+    Truncated { path: PathBuf, length: u64, rest: PathBuf },
     /// A file that was replaced by a copy with this digest; the original is kept as `newer`.
     Replaced {
         path: PathBuf,
@@ -62,7 +74,7 @@ enum Change {
     },
 }
 
-impl Change {
+impl FileChange {
     /// Undoes the change, unless the node has modified that part of the file since.
     fn undo(&self) -> io::Result<()> {
         match self {
@@ -79,7 +91,7 @@ impl Change {
                 }
                 Ok(())
             }
-            Self::Cut { path, length, rest } => {
+            Self::Truncated { path, length, rest } => {
                 let mut file = OpenOptions::new().append(true).open(path)?;
                 if file.metadata()?.len() == *length {
                     io::copy(&mut File::open(rest)?, &mut file)?;
@@ -93,9 +105,9 @@ impl Change {
 }
 
 /// Flips `sectors` random bits in a file, but no more than it has sectors.
-fn flip_bits(path: &Path, sectors: u32, rng: &mut ChaCha8Rng) -> io::Result<Vec<Change>> {
+fn flip_bits(path: &Path, sectors: u32, rng: &mut ChaCha8Rng) -> io::Result<Vec<FileChange>> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let written = written(&file)?;
+    let written = written_length(&file)?;
     let mut flipped = Vec::new();
     for _ in 0..u64::from(sectors).min(written.div_ceil(SECTOR_BYTES)) {
         let offset = rng.random_range(0..written);
@@ -104,7 +116,7 @@ fn flip_bits(path: &Path, sectors: u32, rng: &mut ChaCha8Rng) -> io::Result<Vec<
         let [before] = byte;
         let after = before ^ 1 << rng.random_range(0..8);
         file.write_all_at(&[after], offset)?;
-        flipped.push(Change::Flipped {
+        flipped.push(FileChange::Flipped {
             path: path.to_owned(),
             offset,
             before,
@@ -114,15 +126,15 @@ fn flip_bits(path: &Path, sectors: u32, rng: &mut ChaCha8Rng) -> io::Result<Vec<
     Ok(flipped)
 }
 
-/// Cuts a file to `percent` of its written length, and keeps the rest elsewhere.
-fn cut(path: &Path, percent: u32, rest: PathBuf) -> io::Result<Change> {
+/// Truncates a file to `percent` of its written length, and keeps the rest elsewhere.
+fn truncate(path: &Path, percent: u32, rest: PathBuf) -> io::Result<FileChange> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
-    let length = written(&file)? * u64::from(percent.min(100)) / 100;
+    let length = written_length(&file)? * u64::from(percent.min(100)) / 100;
     file.seek(SeekFrom::Start(length))?;
     rest.parent().map(std::fs::create_dir_all).transpose()?;
     io::copy(&mut file, &mut File::create(&rest)?)?;
     file.set_len(length)?;
-    Ok(Change::Cut {
+    Ok(FileChange::Truncated {
         path: path.to_owned(),
         length,
         rest,
@@ -136,22 +148,22 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let mut to = File::create(to)?;
     to.set_permissions(from.metadata()?.permissions())?;
     to.set_len(from.metadata()?.len())?;
-    io::copy(&mut (&from).take(written(&from)?), &mut to).map(drop)
+    io::copy(&mut (&from).take(written_length(&from)?), &mut to).map(drop)
 }
 
 /// Replaces a file by its `older` copy, and keeps it as `newer`.
-fn replace(path: &Path, older: &Path, newer: PathBuf) -> io::Result<Change> {
+fn replace(path: &Path, older: &Path, newer: PathBuf) -> io::Result<FileChange> {
     let digest = digest_of(older)?;
     copy(path, &newer)?;
     std::fs::rename(older, path)?;
     let path = path.to_owned();
-    Ok(Change::Replaced { path, digest, newer })
+    Ok(FileChange::Replaced { path, digest, newer })
 }
 
 /// Returns the digest of a file without its trailing zeros.
 fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
     let file = File::open(path)?;
-    let (mut rest, mut block, mut digest) = ((&file).take(written(&file)?), vec![0; 1 << 16], Sha256::new());
+    let (mut rest, mut block, mut digest) = ((&file).take(written_length(&file)?), vec![0; 1 << 16], Sha256::new());
     while let length @ 1.. = rest.read(&mut block)? {
         digest.update(&block[..length]);
     }
@@ -159,7 +171,7 @@ fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
 }
 
 /// Returns the length of a file without trailing zeros: many stores reserve space before they write.
-fn written(file: &File) -> io::Result<u64> {
+fn written_length(file: &File) -> io::Result<u64> {
     let mut end = file.metadata()?.len();
     let mut block = vec![0; 1 << 16];
     let zeros = block.clone();
@@ -191,7 +203,7 @@ fn matching(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
         is_file
             && path.canonicalize().is_ok_and(|path| path.starts_with(&inside))
             && File::open(path)
-                .and_then(|file| written(&file))
+                .and_then(|file| written_length(&file))
                 .is_ok_and(|written| written > 0)
     };
     let mut files: Vec<PathBuf> = found.flatten().flatten().filter(holds_something).collect();
@@ -205,142 +217,149 @@ pub(super) fn is_damage(fault: &Fault) -> bool {
     [FaultKind::BitRot, FaultKind::CutFile, FaultKind::OldFiles].contains(&fault.kind())
 }
 
-impl Shared {
-    /// Copies the files of running nodes, and lets the copies get old.
-    pub(super) async fn copy_files(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
-        for &node in nodes {
-            for path in matching(&self.data(node), &self.config.system.files_to_damage()) {
-                match copy(&path, &self.older_copy(node, &path)) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    copied => copied.map_err(WorldError::file("copy", path))?,
-                }
+/// Copies the files of running nodes, and waits for the nodes to write more.
+pub(super) async fn copy_files(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
+    for &node in nodes {
+        for path in matching(
+            &supervisor.layout.data(node),
+            &supervisor.layout.config.system.files_to_damage(),
+        ) {
+            match copy(&path, &older_copy(supervisor, node, &path)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                copied => copied.map_err(WorldError::file("copy", path))?,
             }
-            tokio::time::sleep(COPY_AGE).await;
         }
-        Ok(())
+        tokio::time::sleep(COPY_AGE).await;
     }
+    Ok(())
+}
 
-    /// Returns the folder for copies and cut-off parts of a node's files.
-    pub(super) fn set_aside(&self, node: NodeId) -> PathBuf {
-        self.directory(node).join("set-aside")
-    }
+fn older_copy(supervisor: &Supervisor, node: NodeId, path: &Path) -> PathBuf {
+    let name = Sha256::digest(path.as_os_str().as_encoded_bytes());
+    supervisor.layout.backups(node).join(hex::encode(name))
+}
 
-    fn older_copy(&self, node: NodeId, path: &Path) -> PathBuf {
-        let name = Sha256::digest(path.as_os_str().as_encoded_bytes());
-        self.set_aside(node).join(hex::encode(name))
-    }
-
-    /// Damages files of a node that is down.
-    pub(super) fn damage(&self, node: NodeId, fault: &Fault) {
-        let done = self.damage_file(node, fault);
-        let mut state = self.lock();
-        let damage = state.damaged.entry(node).or_default();
-        damage.last = Some(done.map(|(changes, what)| {
+/// Damages files of a node that is down.
+pub(super) fn damage(supervisor: &Supervisor, node: NodeId, fault: &Fault) {
+    let result = damage_file(supervisor, node, fault);
+    let mut table = supervisor.lock();
+    let damage = table.node(node).damage.get_or_insert_default();
+    damage.last_effect = Some(match result {
+        Ok((changes, description)) => {
             damage.changes.extend(changes);
-            what
-        }));
-    }
+            Effect::Proved(description)
+        }
+        Err(error) => Effect::NotYet(error.to_string()),
+    });
+}
 
-    /// Damages a file; returns the changes, and a human-readable description.
-    fn damage_file(&self, node: NodeId, fault: &Fault) -> Result<(Vec<Change>, String), String> {
-        let patterns = self.config.system.files_to_damage();
-        let data = self.data(node);
-        let mut files = matching(&data, &patterns);
-        let number = self.lock().node(node).incarnation.0;
-        let stream = Stream {
-            purpose: Purpose::Nemesis,
-            a: node.0.into(),
-            b: DAMAGE_STREAM,
-        };
-        let rng = &mut seeded(self.config.seed, number, stream);
+/// Damages one file, and returns the changes with their description.
+fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(Vec<FileChange>, String), DamageError> {
+    let patterns = supervisor.layout.config.system.files_to_damage();
+    let data = supervisor.layout.data(node);
+    let mut files = matching(&data, &patterns);
+    let number = supervisor.lock().node(node).incarnation.0;
+    let stream = Stream {
+        purpose: Purpose::Nemesis,
+        a: node.0.into(),
+        b: DAMAGE_STREAM,
+    };
+    let rng = &mut seeded(supervisor.layout.config.seed, number, stream);
+    if files.is_empty() {
+        return Err(DamageError::NoMatch(node, patterns.join(", ")));
+    }
+    if fault.kind() == FaultKind::OldFiles {
+        let has_changed =
+            |path: &Path| io::Result::Ok(digest_of(&older_copy(supervisor, node, path))? != digest_of(path)?);
+        files.retain(|path| has_changed(path).unwrap_or(false));
         if files.is_empty() {
-            return Err(format!("no file of {node} matches `damage`: {}", patterns.join(", ")));
+            return Err(DamageError::Unchanged(node));
         }
-        if fault.kind() == FaultKind::OldFiles {
-            let has_changed =
-                |path: &Path| io::Result::Ok(digest_of(&self.older_copy(node, path))? != digest_of(path)?);
-            files.retain(|path| has_changed(path).unwrap_or(false));
-            if files.is_empty() {
-                return Err(format!("no file of {node} has changed since it was copied"));
-            }
-        }
-        let original = self.set_aside(node).join(format!("original-{number}"));
-        let path = &files[rng.random_range(0..files.len())];
-        let name = path.strip_prefix(&data).unwrap_or(path).display();
-        let done = match fault {
-            Fault::Folder {
-                effect: FolderEffect::Cut { percent, .. },
-                ..
-            } => cut(path, *percent, original)
-                .map(|change| (vec![change], format!("{node}: {name} was cut to {percent} %"))),
-            Fault::Folder { .. } => replace(path, &self.older_copy(node, path), original)
-                .map(|change| (vec![change], format!("{node}: {name} was replaced by an older copy"))),
-            Fault::Disk {
-                effect: DiskEffect::BitRot { sectors },
-                ..
-            } => flip_bits(path, *sectors, rng).map(|flipped| {
-                let what = format!("{node}: bits flipped in {name}: {}", flipped.len());
-                (flipped, what)
-            }),
-            _ => return Err(format!("{} damages no file", fault.kind())),
-        };
-        done.map_err(|error| format!("{}: {error}", path.display()))
     }
+    let original = supervisor.layout.backups(node).join(format!("original-{number}"));
+    let path = &files[rng.random_range(0..files.len())];
+    let name = path.strip_prefix(&data).unwrap_or(path).display();
+    let done = match fault {
+        Fault::Folder {
+            effect: FolderEffect::Cut { percent, .. },
+            ..
+        } => truncate(path, *percent, original)
+            .map(|change| (vec![change], format!("{node}: {name} was cut to {percent} %"))),
+        Fault::Folder { .. } => replace(path, &older_copy(supervisor, node, path), original)
+            .map(|change| (vec![change], format!("{node}: {name} was replaced by an older copy"))),
+        Fault::Disk {
+            effect: DiskEffect::BitRot { sectors },
+            ..
+        } => flip_bits(path, *sectors, rng).map(|flipped| {
+            let what = format!("{node}: bits flipped in {name}: {}", flipped.len());
+            (flipped, what)
+        }),
+        _ => return Err(DamageError::OtherFault(fault.kind())),
+    };
+    done.map_err(|error| DamageError::Io(path.clone(), error))
+}
 
-    /// Returns whether files of these nodes were damaged.
-    pub(super) fn damage_effect(&self, nodes: &[NodeId]) -> Effect {
-        let state = self.lock();
-        let mut proofs = Vec::new();
-        for node in nodes {
-            match state.damaged.get(node).and_then(|damage| damage.last.as_ref()) {
-                Some(Ok(what)) => proofs.push(what.clone()),
-                Some(Err(why)) => return Effect::NotYet(why.clone()),
-                None => return Effect::NotYet(format!("no file of {node} was damaged")),
-            }
+/// Returns whether files of these nodes were damaged.
+pub(super) fn effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+    let (mut table, mut proofs) = (supervisor.lock(), Vec::new());
+    for &node in nodes {
+        match table
+            .node(node)
+            .damage
+            .as_ref()
+            .and_then(|damage| damage.last_effect.clone())
+        {
+            Some(Effect::Proved(proof)) => proofs.push(proof),
+            Some(not_yet) => return not_yet,
+            None => return Effect::NotYet(format!("no file of {node} was damaged")),
         }
-        Effect::Proved(proofs.join("; "))
     }
+    Effect::Proved(proofs.join("; "))
+}
 
-    /// Restores the files of those `nodes` that refuse their damaged ones, and starts them again.
-    pub(super) async fn repair(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
-        let is_damaged = |node: &NodeId| self.lock().damaged.contains_key(node);
-        let damaged: Vec<NodeId> = nodes.iter().copied().filter(is_damaged).collect();
-        self.wait_for_described(&damaged).await;
-        for &node in &damaged {
-            self.wait_until_serving(node).await;
-            {
-                let mut state = self.lock();
-                self.reap(&mut state);
-                if state.node(node).up().is_some_and(|up| up.ready) {
-                    // Etcd and the bundled store read their logs at the start. If they accept a shorter one, they go on
-                    // from there, and its old end would be new damage.
-                    if let (None, Some(damage)) = (self.config.system.file(), state.damaged.get_mut(&node)) {
-                        damage.changes.retain(|change| matches!(change, Change::Flipped { .. }));
-                    }
-                    continue;
-                }
-                self.signal(&mut state, &[node], Signal::SIGKILL, |up| up.killed = true)?;
+/// Restores the files of those `nodes` that refuse their damaged ones, and starts them again.
+pub(super) async fn repair(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
+    let mut damaged = nodes.to_vec();
+    damaged.retain(|node| supervisor.lock().node(*node).damage.is_some());
+    supervisor.wait_for_slow_starts(&damaged).await;
+    for &node in &damaged {
+        supervisor.wait_until_serving(node).await;
+        if supervisor
+            .reap()
+            .node(node)
+            .process()
+            .is_some_and(|process| process.is_ready)
+        {
+            // Etcd and the bundled store read their logs at the start. If they accept a shorter one, they go on
+            // from there, and its old end would be new damage.
+            if let (None, Some(damage)) = (supervisor.layout.file(), &mut supervisor.lock().node(node).damage) {
+                damage
+                    .changes
+                    .retain(|change| matches!(change, FileChange::Flipped { .. }));
             }
-            self.wait_until_reaped(&[node]).await?;
-            let mut state = self.lock();
-            let damage = state.damaged.remove(&node).unwrap_or_default();
-            for change in damage.changes.iter().rev() {
-                match change.undo() {
-                    // The node has deleted the file.
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Err(WorldError::file("mend", self.data(node))(error));
-                    }
-                    _ => {}
+            continue;
+        }
+        supervisor.kill(&[node]).await?;
+        let mut table = supervisor.lock();
+        let damage = table.node(node).damage.take().unwrap_or_default();
+        for change in damage.changes.iter().rev() {
+            match change.undo() {
+                // The node has deleted the file.
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(WorldError::file("repair", supervisor.layout.data(node))(error));
                 }
-            }
-            // A node whose member was removed meanwhile stays down.
-            if self.membership.member(node).is_some() && matches!(state.node(node).lifecycle, Lifecycle::Down { .. }) {
-                self.start_node(&mut state, node)?;
+                _ => {}
             }
         }
-        self.wait_for_described(&damaged).await;
-        Ok(())
+        // A node whose member was removed meanwhile stays down.
+        if supervisor.layout.membership.member(node).is_some()
+            && matches!(table.node(node).lifecycle, Lifecycle::Down { .. })
+        {
+            supervisor.start(&mut table, node)?;
+        }
     }
+    supervisor.wait_for_slow_starts(&damaged).await;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -356,7 +375,7 @@ mod tests {
         seeded(1, 0, stream)
     }
 
-    fn undo_all(changes: &[Change]) {
+    fn undo_all(changes: &[FileChange]) {
         for change in changes.iter().rev() {
             change.undo().expect("undone");
         }
@@ -378,7 +397,7 @@ mod tests {
         undo_all(&flipped);
         assert!(std::fs::read(&path).expect("read") == text);
 
-        let change = cut(&path, 50, folder.path().join("rest")).expect("cut");
+        let change = truncate(&path, 50, folder.path().join("rest")).expect("cut");
         assert!(std::fs::read(&path).expect("read") == text[..2_500]);
         undo_all(&[change]);
         assert!(std::fs::read(&path).expect("read") == text);
@@ -397,7 +416,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
         std::fs::write(&path, "old").expect("written");
-        let mut changes = vec![cut(&path, 0, folder.path().join("rest")).expect("cut")];
+        let mut changes = vec![truncate(&path, 0, folder.path().join("rest")).expect("cut")];
         std::fs::write(&path, "new").expect("written");
         undo_all(&changes);
         changes = flip_bits(&path, 1, &mut rng()).expect("damaged");

@@ -12,91 +12,89 @@ use tribunal_history::NodeId;
 use tribunal_nemesis::Effect;
 
 use super::node::Lifecycle;
-use super::shared::Shared;
+use super::supervisor::Supervisor;
 
 /// Time for a server that still runs to close a connection on which nothing was sent. It delays the proof of a pause.
-const RESPONSE_WITHIN: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-impl Shared {
-    pub(super) async fn kill_effect(&self, nodes: &[NodeId]) -> Effect {
-        let mut proofs = Vec::new();
-        for &id in nodes {
-            match &self.lock().node(id).lifecycle {
-                Lifecycle::Down {
-                    pid,
-                    ending,
-                    by_us: true,
-                } => proofs.push(format!("{id} (process {pid}) {ending}")),
-                Lifecycle::Down { ending, .. } => {
-                    return Effect::NotYet(format!("{id} had already exited: {ending}"));
-                }
-                Lifecycle::Gone => return Effect::NotYet(format!("the member of {id} was removed")),
-                Lifecycle::Up(_) | Lifecycle::Unborn => return Effect::NotYet(format!("{id} is running")),
+pub(super) async fn kill_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+    let mut proofs = Vec::new();
+    for &id in nodes {
+        match &supervisor.lock().node(id).lifecycle {
+            Lifecycle::Down {
+                pid,
+                status,
+                is_expected: true,
+            } => proofs.push(format!("{id} (process {pid}) {status}")),
+            Lifecycle::Down { status, .. } => {
+                return Effect::NotYet(format!("{id} had already exited: {status}"));
             }
-        }
-        for &id in nodes {
-            if self.probe(id).await.is_some() {
-                return escaped(id, "accepts connections");
-            }
-        }
-        Effect::Proved(proofs.join(", "))
-    }
-
-    pub(super) async fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
-        let mut proofs = Vec::new();
-        for &id in nodes {
-            let Some(program) = self.running(id) else {
-                return Effect::NotYet(format!("{id} is down"));
-            };
-            let processes = match program.processes().await {
-                Ok(processes) => processes,
-                Err(error) => return Effect::NotYet(format!("{id} cannot be inspected: {error}")),
-            };
-            let all: usize = processes.iter().map(|process| process.threads).sum();
-            let stopped: usize = processes.iter().map(|process| process.stopped_threads).sum();
-            if all == 0 || stopped < all {
-                return Effect::NotYet(format!("{id} has {stopped} of {all} threads stopped"));
-            }
-            let which = match &processes[..] {
-                [only] => format!("process {}", only.pid),
-                many => format!("{} processes", many.len()),
-            };
-            proofs.push(format!("{id} ({which}) is paused: {all} of {all} threads stopped"));
-        }
-        match self.first_responding(nodes).await {
-            Some(id) => escaped(id, "responds"),
-            None => Effect::Proved(proofs.join(", ")),
+            Lifecycle::Removed => return Effect::NotYet(format!("the member of {id} was removed")),
+            Lifecycle::Up(_) | Lifecycle::NotStarted => return Effect::NotYet(format!("{id} is running")),
         }
     }
-
-    /// Returns the first of these nodes whose client port is served.
-    pub(super) async fn first_responding(&self, nodes: &[NodeId]) -> Option<NodeId> {
-        let responses = futures_util::future::join_all(nodes.iter().map(|id| self.responds(*id))).await;
-        nodes
-            .iter()
-            .zip(responses)
-            .find_map(|(id, responds)| responds.then_some(*id))
+    for &id in nodes {
+        if connect(supervisor, id).await.is_some() {
+            return escaped(id, "accepts connections");
+        }
     }
+    Effect::Proved(proofs.join(", "))
+}
 
-    /// Returns whether a program serves the node's client port. The kernel accepts connections for a stopped program,
-    /// but does not close them.
-    async fn responds(&self, node: NodeId) -> bool {
-        let Some(mut stream) = self.probe(node).await else {
-            return false;
+pub(super) async fn pause_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+    let mut proofs = Vec::new();
+    for &id in nodes {
+        let Some(program) = supervisor.program(id) else {
+            return Effect::NotYet(format!("{id} is down"));
         };
-        let _ = stream.shutdown().await;
-        tokio::time::timeout(RESPONSE_WITHIN, stream.read(&mut [0]))
-            .await
-            .is_ok()
+        let processes = match program.processes().await {
+            Ok(processes) => processes,
+            Err(error) => return Effect::NotYet(format!("{id} cannot be inspected: {error}")),
+        };
+        let all: usize = processes.iter().map(|process| process.threads).sum();
+        let stopped: usize = processes.iter().map(|process| process.stopped_threads).sum();
+        if all == 0 || stopped < all {
+            return Effect::NotYet(format!("{id} has {stopped} of {all} threads stopped"));
+        }
+        let which = match &processes[..] {
+            [only] => format!("process {}", only.pid),
+            many => format!("{} processes", many.len()),
+        };
+        proofs.push(format!("{id} ({which}) is paused: {all} of {all} threads stopped"));
     }
+    match first_responding(supervisor, nodes).await {
+        Some(id) => escaped(id, "responds"),
+        None => Effect::Proved(proofs.join(", ")),
+    }
+}
 
-    /// Connects to the node's client port.
-    async fn probe(&self, node: NodeId) -> Option<TcpStream> {
-        let endpoint = self.config.system.file().and_then(|file| file.endpoint(node));
-        let address = endpoint.map_or_else(|| self.addresses.client(node).to_string(), str::to_owned);
-        let connect = self.dialer.connect(node, &address);
-        tokio::time::timeout(RESPONSE_WITHIN, connect).await.ok()?.ok()
-    }
+/// Returns the first of these nodes whose client port is served.
+pub(super) async fn first_responding(supervisor: &Supervisor, nodes: &[NodeId]) -> Option<NodeId> {
+    let responses = futures_util::future::join_all(nodes.iter().map(|id| responds(supervisor, *id))).await;
+    nodes
+        .iter()
+        .zip(responses)
+        .find_map(|(id, responds)| responds.then_some(*id))
+}
+
+/// Returns whether a program serves the node's client port. The kernel accepts connections for a stopped program,
+/// but does not close them.
+async fn responds(supervisor: &Supervisor, node: NodeId) -> bool {
+    let Some(mut stream) = connect(supervisor, node).await else {
+        return false;
+    };
+    // If the server has already closed the connection, the read shows that.
+    let _ = stream.shutdown().await;
+    tokio::time::timeout(RESPONSE_TIMEOUT, stream.read(&mut [0]))
+        .await
+        .is_ok()
+}
+
+/// Connects to the node's client port.
+async fn connect(supervisor: &Supervisor, node: NodeId) -> Option<TcpStream> {
+    let address = supervisor.layout.client_address(node);
+    let connect = supervisor.network.dialer.connect(node, &address);
+    tokio::time::timeout(RESPONSE_TIMEOUT, connect).await.ok()?.ok()
 }
 
 fn escaped(node: NodeId, sign: &str) -> Effect {

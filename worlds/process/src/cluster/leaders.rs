@@ -14,7 +14,7 @@ use tribunal_history::{NodeId, Term};
 
 /// Time that a claim must last: far longer than a healthy leader needs to apply its first entry, and shorter than two
 /// intervals of the monitor.
-const STANDS: Duration = Duration::from_millis(60);
+const CLAIM_DURATION_MIN: Duration = Duration::from_millis(60);
 
 /// The leaders known so far.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Leaders {
     }
 
     /// Processes the present claims, and returns a claim that is to be recorded.
-    pub(super) fn note(&mut self, claims: impl IntoIterator<Item = Claim>, now: Instant) -> Option<Claim> {
+    pub(super) fn observe(&mut self, claims: impl IntoIterator<Item = Claim>, now: Instant) -> Option<Claim> {
         let Some(current) = self.current(claims) else {
             self.claim = None;
             return None;
@@ -52,15 +52,15 @@ impl Leaders {
         };
         self.claim = Some((current, since));
         let is_later = self.terms.last_key_value().is_none_or(|(last, _)| current.term > *last);
-        let news = is_later && now.duration_since(since) >= STANDS;
-        if news {
+        let is_confirmed = is_later && now.duration_since(since) >= CLAIM_DURATION_MIN;
+        if is_confirmed {
             self.terms.insert(current.term, current.node);
         }
-        news.then_some(current)
+        is_confirmed.then_some(current)
     }
 
     /// Returns whether the last claim has been recorded.
-    pub(super) fn is_noted(&self) -> bool {
+    pub(super) fn is_recorded(&self) -> bool {
         self.claim
             .is_some_and(|(claim, _)| self.terms.get(&claim.term) == Some(&claim.node))
     }
@@ -82,19 +82,19 @@ mod tests {
     }
 
     /// Processes each set of claims for long enough, and returns the recorded ones.
-    fn played(looks: &[&[Claim]]) -> Vec<Claim> {
+    fn played(polls: &[&[Claim]]) -> Vec<Claim> {
         let mut leaders = Leaders::default();
         let began = Instant::now();
-        let times = (0..).map(|look| began + STANDS * look);
-        let twice = looks.iter().flat_map(|claims| [claims, claims]);
+        let times = (0..).map(|poll| began + CLAIM_DURATION_MIN * poll);
+        let twice = polls.iter().flat_map(|claims| [claims, claims]);
         times
             .zip(twice)
-            .filter_map(|(now, claims)| leaders.note(claims.iter().copied(), now))
+            .filter_map(|(now, claims)| leaders.observe(claims.iter().copied(), now))
             .collect()
     }
 
     #[test]
-    fn each_term_is_noted_once_and_never_an_earlier_one() {
+    fn each_term_is_recorded_once_and_never_an_earlier_one() {
         let noted = played(&[
             &[claim(1, 2)],
             &[claim(1, 2)],
@@ -117,13 +117,13 @@ mod tests {
             (119, claim(1, 2), Some(claim(1, 2))),
         ] {
             let now = began + Duration::from_millis(after_ms);
-            assert_eq!(leaders.note([claims], now), noted, "after {after_ms} ms");
-            assert_eq!(leaders.is_noted(), noted.is_some());
+            assert_eq!(leaders.observe([claims], now), noted, "after {after_ms} ms");
+            assert_eq!(leaders.is_recorded(), noted.is_some());
         }
     }
 
     #[test]
-    fn a_new_leader_with_the_term_of_its_predecessor_is_the_leader_and_is_noted_with_its_own_term() {
+    fn a_new_leader_with_the_term_of_its_predecessor_is_the_leader_and_is_recorded_with_its_own_term() {
         let noted = played(&[&[claim(3, 2)], &[claim(3, 2), claim(1, 2)], &[claim(3, 2), claim(1, 3)]]);
         assert_eq!(noted, [claim(3, 2), claim(1, 3)]);
 

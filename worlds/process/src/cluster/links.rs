@@ -1,7 +1,8 @@
-//! Faults of the links between the nodes, and proof of their effects.
+//! The links between the nodes, their faults, and the proof of their effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tribunal_history::{Direction, Fault, LinkEffect, NodeId};
@@ -9,15 +10,31 @@ use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
-use super::shared::{Shared, State};
+use super::active::{ActiveFault, ActiveFaults};
+use super::layout::Layout;
+use super::{fault_error, lock};
+use crate::children::Process;
+use crate::client::ClientCuts;
+use crate::harness::Harness;
 use crate::link::{Blocked, Links, Terms, bypass};
-use crate::network::{Rule, Site};
+use crate::network::{Dialer, LinkLayer, Rule, Site};
 
-/// A link fault in force.
+/// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]
-pub(super) struct LinkFault {
-    fault: Fault,
-    nodes: Vec<NodeId>,
+pub(super) struct ClusterNetwork {
+    layout: Arc<Layout>,
+    pub(super) dialer: Dialer,
+    pub(super) client_cuts: ClientCuts,
+    /// Locked before `faults`, whenever both are needed.
+    links: Mutex<LinkLayer>,
+    faults: ActiveFaults<ImpairedLinks>,
+}
+
+type LinkFault = ActiveFault<ImpairedLinks>;
+
+/// The links that one fault affects.
+#[derive(Debug)]
+pub(super) struct ImpairedLinks {
     pairs: BTreeSet<Pair>,
     /// Its rule in the switch, on the private network. Dropping the fault ends the rule.
     rule: Option<Rule>,
@@ -32,28 +49,17 @@ enum Bypass {
     Found(String),
 }
 
-impl LinkFault {
-    fn is(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        self.fault == *fault && self.nodes == nodes
-    }
-
-    /// Returns whether the fault cuts this link.
-    pub(super) fn cuts(&self, pair: Pair) -> bool {
-        self.effect().is_none() && self.pairs.contains(&pair)
-    }
-
-    /// Returns how the links are degraded, if they are not cut.
-    fn effect(&self) -> Option<LinkEffect> {
-        match self.fault {
-            Fault::DirectedLink { effect: CUT, .. } => None,
-            Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => Some(effect),
-            _ => None,
-        }
+/// Returns how a fault degrades its links, or `None` if it cuts them.
+fn degradation(fault: &Fault) -> Option<LinkEffect> {
+    match fault {
+        Fault::DirectedLink { effect: CUT, .. } => None,
+        Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. } => Some(*effect),
+        _ => None,
     }
 }
 
 /// Returns whether a fault is a link fault.
-pub(super) fn is_of_links(fault: &Fault) -> bool {
+pub(super) fn is_link_fault(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Isolate { .. }
@@ -65,31 +71,169 @@ pub(super) fn is_of_links(fault: &Fault) -> bool {
     )
 }
 
-pub(super) fn begin(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-    let mut fault = LinkFault {
-        fault: fault.clone(),
-        nodes: nodes.to_vec(),
-        pairs: pairs(fault, nodes, &shared.membership.concerned(fault)),
-        rule: None,
-        bypass: Bypass::Unchecked,
-    };
-    let mut state = shared.lock();
-    if let Some(network) = &state.network {
-        let routes = fault.pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
-        fault.rule = Some(network.impair(routes, impairment(fault.effect())));
-    } else if fault.effect().is_some_and(|effect| !Terms::default().add(effect)) {
-        let kind = fault.fault.kind();
-        return Err(FaultError(format!(
-            "{kind} is not possible with proxies, which forward byte streams; use --network private"
-        )));
-    } else if state.links.is_none() {
-        return Err(FaultError(
-            "the links between the nodes are bypassed or gone, so they cannot be impaired".to_owned(),
-        ));
+impl ClusterNetwork {
+    pub(super) fn new(layout: Arc<Layout>, links: LinkLayer) -> Self {
+        Self {
+            layout,
+            dialer: links.dialer(),
+            client_cuts: ClientCuts::new(links.dialer()),
+            links: Mutex::new(links),
+            faults: ActiveFaults::default(),
+        }
     }
-    state.link_faults.push(fault);
-    enforce(&state);
-    Ok(())
+
+    /// Returns true if the links between the nodes can be impaired.
+    pub(super) fn has_links(&self) -> bool {
+        self.layout.nodes.len() > 1 && !matches!(*lock(&self.links), LinkLayer::Direct)
+    }
+
+    pub(super) fn has_faults(&self) -> bool {
+        !self.faults.lock().is_empty()
+    }
+
+    /// Returns whether faults cut all links from a node, or all links to it.
+    pub(super) fn is_isolated(&self, node: NodeId) -> bool {
+        let others = || self.layout.nodes.iter().copied().filter(|other| *other != node);
+        others().next().is_some()
+            && (others().all(|other| self.is_cut((other, node))) || others().all(|other| self.is_cut((node, other))))
+    }
+
+    fn is_cut(&self, pair: Pair) -> bool {
+        let cuts = |active: &LinkFault| degradation(&active.fault).is_none() && active.state.pairs.contains(&pair);
+        self.faults.lock().iter().any(cuts)
+    }
+
+    /// Tells the proxies which process belongs to a node, so that they can identify its connections.
+    pub(super) fn set_process(&self, node: NodeId, process: Option<Process>) {
+        if let Some(proxies) = lock(&self.links).proxies() {
+            proxies.set_process(node, process);
+        }
+    }
+
+    /// Returns the number of bytes that a node has received from other nodes so far.
+    pub(super) fn received_bytes(&self, node: NodeId) -> u64 {
+        match &*lock(&self.links) {
+            LinkLayer::Direct => 0,
+            LinkLayer::Proxies(proxies) => proxies.received_bytes(node),
+            LinkLayer::Switch { network, .. } => {
+                let routes = self
+                    .layout
+                    .nodes
+                    .iter()
+                    .map(|from| (Site::Node(*from), Site::Node(node)));
+                routes.map(|route| network.delivered_bytes(route)).sum()
+            }
+        }
+    }
+
+    pub(super) fn start(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let pairs = pairs(fault, nodes, &self.layout.membership.concerned(fault));
+        let links = lock(&self.links);
+        let rule = match &*links {
+            LinkLayer::Switch { network, .. } => {
+                let routes = pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
+                Some(network.impair(routes, impairment(degradation(fault))))
+            }
+            _ if degradation(fault).is_some_and(|effect| !Terms::default().add(effect)) => {
+                let kind = fault.kind();
+                return Err(FaultError(format!(
+                    "{kind} is not possible with proxies, which forward byte streams; use --network private"
+                )));
+            }
+            LinkLayer::Proxies(_) => None,
+            LinkLayer::Direct => {
+                return Err(fault_error(
+                    "the links between the nodes are bypassed or gone, so they cannot be impaired",
+                ));
+            }
+        };
+        let bypass = Bypass::Unchecked;
+        self.faults.add(fault, nodes, ImpairedLinks { pairs, rule, bypass });
+        if let Some(proxies) = links.proxies() {
+            self.enforce(proxies);
+        }
+        Ok(())
+    }
+
+    /// Ends a fault, and undoes the effects that no other fault needs.
+    pub(super) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
+        let links = lock(&self.links);
+        if let Some((ended, proxies)) = self.faults.remove(fault, nodes).zip(links.proxies()) {
+            proxies.heal(
+                &ended
+                    .pairs
+                    .into_iter()
+                    .filter(|pair| !self.is_cut(*pair))
+                    .collect::<Vec<_>>(),
+            );
+            self.enforce(proxies);
+        }
+    }
+
+    pub(super) fn heal_all(&self) {
+        let links = lock(&self.links);
+        self.faults.remove_all(None);
+        if let Some(proxies) = links.proxies() {
+            proxies.heal_all();
+        }
+    }
+
+    /// Stops the proxies or the switch.
+    pub(super) fn close(&self) {
+        let links = std::mem::take(&mut *lock(&self.links));
+        // This waits for a thread, so the lock is released first.
+        drop(links);
+    }
+
+    /// Applies the faults in effect to the proxies, but does not heal links whose cuts have ended.
+    fn enforce(&self, proxies: &Links) {
+        let mut terms: BTreeMap<Pair, Terms> = BTreeMap::new();
+        for active in self.faults.lock().iter() {
+            match degradation(&active.fault) {
+                None => proxies.cut(&active.state.pairs.iter().copied().collect::<Vec<_>>()),
+                Some(effect) => {
+                    for pair in &active.state.pairs {
+                        terms.entry(*pair).or_default().add(effect);
+                    }
+                }
+            }
+        }
+        proxies.set_terms(terms);
+    }
+
+    /// Returns whether a fault has affected traffic. A cut with a path around its proxies is never proved.
+    pub(super) async fn effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let (effect, processes, pairs) = {
+            let (links, faults) = (lock(&self.links), self.faults.lock());
+            let Some(active) = faults.iter().find(|active| active.is(fault, nodes)) else {
+                return Effect::NotYet("it is not in effect".to_owned());
+            };
+            let effect = active.proof(&self.layout, links.proxies());
+            // The sockets are read when the cut begins, and again before it counts as proved.
+            let needs_check = match &active.state.bypass {
+                Bypass::Found(path) => return unverified(path),
+                Bypass::Unchecked => true,
+                Bypass::NotFound => matches!(effect, Effect::Proved(_)),
+            };
+            match links.proxies().filter(|_| needs_check && degradation(fault).is_none()) {
+                Some(proxies) => (effect, proxies.processes(), active.state.pairs.clone()),
+                None => return effect,
+            }
+        };
+        let Ok(sockets) = harness
+            .spawn_blocking("the scan of sockets", move || bypass::sockets(&processes))
+            .await
+        else {
+            return unverified("cannot read the sockets of the nodes");
+        };
+        let at = &self.layout.addresses;
+        let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
+        let path = bypass::find(&sockets, &pairs, ports);
+        self.faults.with(fault, nodes, |active| {
+            active.state.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found)
+        });
+        path.map_or(effect, |path| unverified(&path))
+    }
 }
 
 /// Returns the rule of the switch for an effect; no effect means a cut.
@@ -107,87 +251,21 @@ fn impairment(effect: Option<LinkEffect>) -> Impairment {
     }
 }
 
-/// Ends a fault, and undoes the effects that no other fault needs.
-pub(super) fn end(shared: &Shared, fault: &Fault, nodes: &[NodeId]) {
-    let mut state = shared.lock();
-    if let Some(index) = state.link_faults.iter().position(|active| active.is(fault, nodes)) {
-        let ended = state.link_faults.remove(index);
-        let is_healed = |pair: &&Pair| !state.link_faults.iter().any(|fault| fault.cuts(**pair));
-        if let Some(links) = &state.links {
-            links.heal(&ended.pairs.iter().filter(is_healed).copied().collect::<Vec<_>>());
-        }
-        enforce(&state);
-    }
-}
-
-/// Applies the faults in force to the proxies, but does not heal links whose cuts have ended.
-fn enforce(state: &State) {
-    let Some(links) = &state.links else { return };
-    let mut terms: BTreeMap<Pair, Terms> = BTreeMap::new();
-    for fault in &state.link_faults {
-        match fault.effect() {
-            None => links.cut(&fault.pairs.iter().copied().collect::<Vec<_>>()),
-            Some(effect) => {
-                for pair in &fault.pairs {
-                    terms.entry(*pair).or_default().add(effect);
-                }
-            }
-        }
-    }
-    links.set_terms(terms);
-}
-
-/// Returns whether a fault has affected traffic. A cut with a path around its proxies is never proved.
-pub(super) async fn effect(shared: &Shared, fault: &Fault, nodes: &[NodeId]) -> Effect {
-    let is_this = |active: &&mut LinkFault| active.is(fault, nodes);
-    let (effect, processes, pairs) = {
-        let mut state = shared.lock();
-        let State { link_faults, links, .. } = &mut *state;
-        let Some(active) = link_faults.iter_mut().find(is_this) else {
-            return Effect::NotYet("it is not in effect".to_owned());
-        };
-        let effect = active.proof(shared, links.as_ref());
-        // The sockets are read when the cut begins, and again before it counts as proved.
-        let needs_check = match &active.bypass {
-            Bypass::Found(path) => return unverified(path),
-            Bypass::Unchecked => true,
-            Bypass::NotFound => matches!(effect, Effect::Proved(_)),
-        };
-        match links.as_ref().filter(|_| needs_check && active.effect().is_none()) {
-            Some(links) => (effect, links.processes(), active.pairs.clone()),
-            None => return effect,
-        }
-    };
-    let Ok(sockets) = shared
-        .harness
-        .spawn_blocking("the scan of sockets", move || bypass::sockets(&processes))
-        .await
-    else {
-        return unverified("cannot read the sockets of the nodes");
-    };
-    let at = &shared.addresses;
-    let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
-    let path = bypass::find(&sockets, &pairs, ports);
-    if let Some(active) = shared.lock().link_faults.iter_mut().find(is_this) {
-        active.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found);
-    }
-    path.map_or(effect, |path| unverified(&path))
-}
-
 fn unverified(path: &str) -> Effect {
     Effect::NotYet(format!("unverified: {path}; use --network private to cut all traffic"))
 }
 
 impl LinkFault {
     /// Returns the proof from the counters of the switch or of the proxies.
-    fn proof(&self, shared: &Shared, links: Option<&Links>) -> Effect {
-        let affected = |&(from, to): &Pair| match (&self.rule, links) {
+    fn proof(&self, layout: &Layout, links: Option<&Links>) -> Effect {
+        let (ImpairedLinks { pairs, rule, .. }, effect) = (&self.state, degradation(&self.fault));
+        let affected = |&(from, to): &Pair| match (rule, links) {
             (Some(rule), _) => rule.affected((Site::Node(from), Site::Node(to))),
-            (None, Some(links)) if self.effect().is_some() => links.touched(from, to),
+            (None, Some(links)) if effect.is_some() => links.touched(from, to),
             (None, Some(links)) => links.blocked(from, to),
             (None, None) => Blocked::default(),
         };
-        let what = match (self.effect(), self.rule.is_some()) {
+        let what = match (effect, rule.is_some()) {
             (None | Some(LinkEffect::Loss { .. }), true) => "dropped",
             (None | Some(LinkEffect::Hold), _) => "held",
             (Some(LinkEffect::Refuse), _) => "refused or reset",
@@ -195,32 +273,29 @@ impl LinkFault {
             (Some(_), _) => "delayed",
         };
         let Fault::Isolate { direction, .. } = self.fault else {
-            return match sum(self.pairs.iter().map(affected)) {
+            return match sum(pairs.iter().map(affected)) {
                 total if total.is_nothing() => Effect::NotYet(format!("no traffic on its links was {what}")),
-                total => Effect::Proved(format!("{what} {}", BlockedTraffic(total))),
+                total => Effect::Proved(format!("{what} {}", TrafficText(total))),
             };
         };
         // Each isolated node needs proof in each direction. Single pairs need none, since Raft followers send each other
         // nothing. For a system file one direction is enough: a node that only responds is silent without requests.
         let mut proofs = Vec::new();
         for &node in &self.nodes {
-            let inbound = ("to", sum(self.pairs.iter().filter(|pair| pair.1 == node).map(affected)));
-            let outbound = (
-                "from",
-                sum(self.pairs.iter().filter(|pair| pair.0 == node).map(affected)),
-            );
+            let inbound = ("to", sum(pairs.iter().filter(|pair| pair.1 == node).map(affected)));
+            let outbound = ("from", sum(pairs.iter().filter(|pair| pair.0 == node).map(affected)));
             let ways = match direction {
                 Direction::Both => vec![inbound, outbound],
                 Direction::Inbound => vec![inbound],
                 Direction::Outbound => vec![outbound],
             };
-            let is_described = shared.config.system.file().is_some();
+            let is_described = layout.file().is_some();
             let is_enough = is_described && ways.iter().any(|(_, blocked)| !blocked.is_nothing());
             for (way, blocked) in ways {
                 if blocked.is_nothing() && !is_enough {
                     return Effect::NotYet(format!("nothing was sent {way} {node} that could be {what}"));
                 }
-                proofs.push(format!("{} {way} {node}", BlockedTraffic(blocked)));
+                proofs.push(format!("{} {way} {node}", TrafficText(blocked)));
             }
         }
         Effect::Proved(format!("{what} {}", proofs.join(", ")))
@@ -234,10 +309,10 @@ fn sum(blocked: impl Iterator<Item = Blocked>) -> Blocked {
     })
 }
 
-/// Formatted for people: `512 bytes and 3 connection attempts`.
-struct BlockedTraffic(Blocked);
+/// Displays blocked traffic: `512 bytes and 3 connection attempts`.
+struct TrafficText(Blocked);
 
-impl fmt::Display for BlockedTraffic {
+impl fmt::Display for TrafficText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Blocked { bytes, dials } = self.0;
         match dials {

@@ -5,23 +5,25 @@
 //! repeated until it is certain, and the heal waits for it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tribunal_history::{FaultKind, MemberId, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_world::operator::Departure;
 
-use super::admin::{MEMBERS_MIN, is_present};
-use super::shared::Shared;
+use super::admin::{MEMBERS_MIN, may_leave};
+use super::monitor::Monitor;
+use super::supervisor::Supervisor;
+use super::{fault_error, lock};
 use crate::system::file::{MembershipCommands, SystemFile};
 use crate::system::template::Template;
 
 /// Time within which a change that has begun must complete after all other faults have ended.
-pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of one command.
-const COMMAND_WITHIN: Duration = Duration::from_secs(15);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Interval between attempts, and between checks for a condition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct MemberChanges {
     all: Mutex<Vec<Arc<Change>>>,
     /// Held by the change whose turn it is.
-    turn: tokio::sync::Mutex<()>,
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
@@ -43,13 +45,9 @@ struct Change {
     effect: Mutex<Effect>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl MemberChanges {
     /// Starts a change in the background.
-    pub(super) fn start(shared: &Arc<Shared>, kind: FaultKind, node: NodeId) {
+    pub(super) fn start(&self, monitor: &Arc<Monitor>, kind: FaultKind, node: NodeId) {
         let change = Arc::new(Change {
             kind,
             node,
@@ -58,24 +56,29 @@ impl MemberChanges {
             effect: Mutex::new(Effect::NotYet("an earlier change is still in progress".to_owned())),
         });
         {
-            let mut all = lock(&shared.member_changes.all);
+            let mut all = lock(&self.all);
             all.retain(|change| !change.is_over.load(Ordering::SeqCst));
             all.push(Arc::clone(&change));
         }
-        shared.membership.set_changing(node, true);
-        let shared = Arc::clone(shared);
-        shared.harness.clone().spawn("a membership change", async move {
-            let _turn = shared.member_changes.turn.lock().await;
-            if let (Some(file), Some(commands)) = (shared.config.system.file(), &shared.details.membership) {
-                let task = Task {
-                    shared: &shared,
+        monitor.supervisor.layout.membership.set_changing(node, true);
+        let (harness, monitor, turn) = (&monitor.supervisor.harness, Arc::clone(monitor), Arc::clone(&self.turn));
+        harness.spawn("a membership change", async move {
+            let (_turn, layout) = (turn.lock().await, &monitor.supervisor.layout);
+            if let (Some(file), Some(commands)) = (layout.file(), &layout.details.membership) {
+                let task = ChangeTask {
+                    monitor: &monitor,
+                    supervisor: &monitor.supervisor,
                     file,
                     commands,
                     change: &change,
                 };
-                *lock(&change.effect) = task.run().await.map_or_else(Effect::NotYet, Effect::Proved);
+                let effect = task
+                    .run()
+                    .await
+                    .map_or_else(|error| Effect::NotYet(error.0), Effect::Proved);
+                *lock(&change.effect) = effect;
             }
-            shared.membership.set_changing(node, false);
+            layout.membership.set_changing(node, false);
             change.is_over.store(true, Ordering::SeqCst);
         });
     }
@@ -96,7 +99,7 @@ impl MemberChanges {
     /// Waits for the changes that have begun.
     pub(super) async fn settle(&self) -> Result<(), FaultError> {
         self.abandon();
-        let deadline = Instant::now() + SETTLE_WITHIN;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         let is_open = |change: &&Arc<Change>| !change.is_over.load(Ordering::SeqCst);
         loop {
             let Some(change) = lock(&self.all).iter().find(is_open).cloned() else {
@@ -106,7 +109,7 @@ impl MemberChanges {
                 let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
                 let Change { kind, node, .. } = *change;
                 return Err(FaultError(format!(
-                    "{kind} of {node} did not complete within {SETTLE_WITHIN:?}: {reason}"
+                    "{kind} of {node} did not complete within {SETTLE_TIMEOUT:?}: {reason}"
                 )));
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -115,32 +118,37 @@ impl MemberChanges {
 }
 
 /// A change whose turn it is. Its errors are the reasons why it had no effect.
-struct Task<'a> {
-    shared: &'a Shared,
+struct ChangeTask<'a> {
+    monitor: &'a Monitor,
+    supervisor: &'a Supervisor,
     file: &'a SystemFile,
     commands: &'a MembershipCommands,
     change: &'a Change,
 }
 
-impl Task<'_> {
-    async fn run(&self) -> Result<String, String> {
+impl ChangeTask<'_> {
+    async fn run(&self) -> Result<String, FaultError> {
         let Change { kind, node, .. } = *self.change;
-        let members = self.shared.membership.members();
+        let members = self.supervisor.layout.membership.members();
         if members.contains_key(&node) == (kind == FaultKind::MemberGrow) {
-            return Err(format!("an earlier change has already added or removed {node}"));
+            return Err(FaultError(format!(
+                "an earlier change has already added or removed {node}"
+            )));
         }
-        let fewest = usize::from(self.shared.config.nodes.min(MEMBERS_MIN));
+        let fewest = usize::from(self.supervisor.layout.config.nodes.min(MEMBERS_MIN));
         if kind == FaultKind::MemberShrink && members.len() <= fewest {
-            return Err(format!("the cluster has only {} members", members.len()));
+            return Err(FaultError(format!("the cluster has only {} members", members.len())));
         }
         // An addition needs a quorum of the same nodes as a removal does: the members other than this one.
         loop {
-            match self.shared.may_leave(node) {
-                Departure::Never(reason) => return Err(reason),
-                Departure::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => return Err(reason),
+            match may_leave(self.supervisor, node) {
+                Departure::Never(reason) => return Err(FaultError(reason)),
+                Departure::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => {
+                    return Err(FaultError(reason));
+                }
                 Departure::Later(reason) => self.wait(reason).await?,
                 Departure::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
-                    return Err("its time was over before it could begin".to_owned());
+                    return Err(fault_error("its time was over before it could begin"));
                 }
                 Departure::Now => break,
             }
@@ -152,19 +160,19 @@ impl Task<'_> {
         })
     }
 
-    async fn remove(&self) -> Result<String, String> {
-        let (shared, node) = (self.shared, self.change.node);
-        shared.lock().node(node).leaving = true;
+    async fn remove(&self) -> Result<String, FaultError> {
+        let (supervisor, node) = (self.supervisor, self.change.node);
+        supervisor.lock().node(node).is_leaving = true;
         let proof = self.apply("remove", &self.commands.remove, false).await?;
-        shared.membership.remove(node);
-        while let Err(error) = shared.wipe(node).await {
+        supervisor.layout.membership.remove(node);
+        while let Err(error) = supervisor.wipe(node).await {
             self.wait(error.to_string()).await?;
         }
         Ok(proof)
     }
 
-    async fn add(&self) -> Result<String, String> {
-        let (shared, node) = (self.shared, self.change.node);
+    async fn add(&self) -> Result<String, FaultError> {
+        let (supervisor, node) = (self.supervisor, self.change.node);
         if self.commands.start_first {
             self.start_node().await?;
         }
@@ -172,29 +180,40 @@ impl Task<'_> {
         if !self.commands.start_first {
             self.start_node().await?;
         }
-        shared.membership.add(node, MemberId::default());
-        shared.membership.promote(node);
+        supervisor.layout.membership.add(node, MemberId::default());
+        supervisor.layout.membership.promote(node);
         Ok(proof)
     }
 
     /// Starts the node with an empty data directory, and waits until it is ready or has exited. Faults do not hit it
     /// meanwhile, because few stores promise that a first start can be interrupted.
-    async fn start_node(&self) -> Result<(), String> {
-        let (shared, node) = (self.shared, self.change.node);
+    async fn start_node(&self) -> Result<(), FaultError> {
+        let (supervisor, node) = (self.supervisor, self.change.node);
         loop {
-            let started = shared.prepare_node(node).await.and_then(|()| shared.join(node));
+            let started = self
+                .monitor
+                .probes
+                .commands
+                .prepare_node(self.file, node)
+                .await
+                .and_then(|()| supervisor.join(node));
             let Err(error) = started else { break };
             self.wait(error.to_string()).await?;
-            shared.wipe(node).await.map_err(|error| error.to_string())?;
+            supervisor.wipe(node).await.map_err(fault_error)?;
         }
-        while shared.lock().node(node).up().is_some_and(|up| !up.ready) {
+        while supervisor
+            .lock()
+            .node(node)
+            .process()
+            .is_some_and(|process| !process.is_ready)
+        {
             self.wait(format!("{node} was started and is not ready yet")).await?;
         }
         Ok(())
     }
 
     /// Runs a command until it is certain whether the node `is_member`, and returns the proof.
-    async fn apply(&self, key: &str, command: &Template, is_member: bool) -> Result<String, String> {
+    async fn apply(&self, key: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
         let node = self.change.node;
         let mut has_succeeded = false;
         loop {
@@ -224,29 +243,28 @@ impl Task<'_> {
 
     /// Returns true if the output of `list` has the name or a peer address of the node.
     fn lists(&self, output: &str) -> bool {
-        let values = self.shared.values(self.file, self.change.node);
+        let values = self.supervisor.launcher.values(self.file, self.change.node);
         let mut names = ["{name}", "{link}", "{peer}"].into_iter();
         names.any(|name| has_word(output, &values.fill(name)))
     }
 
     /// Runs a command on another member that is reachable, preferably the leader.
-    async fn command(&self, command: &Template) -> Result<String, String> {
-        let (shared, node) = (self.shared, self.change.node);
-        let members = shared.serving_nodes();
-        let leader = shared.probes.leader.get().filter(|leader| members.contains(leader));
+    async fn command(&self, command: &Template) -> Result<String, FaultError> {
+        let (layout, probes, node) = (&self.supervisor.layout, &self.monitor.probes, self.change.node);
+        let members = layout.serving(layout.members());
+        let leader = probes.clients.leader.get().filter(|leader| members.contains(leader));
         let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
-        let via = others.find(|other| is_present(&mut shared.lock(), *other));
-        let via = via.ok_or("no other member is reachable")?;
-        let (values, log) = (shared.values(self.file, node), shared.hook_log(via));
-        shared
-            .command(self.file, command, Some(via), &values, &log, COMMAND_WITHIN)
-            .await
+        let via = others.find(|other| self.supervisor.is_reachable(*other));
+        let via = via.ok_or_else(|| fault_error("no other member is reachable"))?;
+        let mut call = probes.commands.on_node(self.file, command, via, COMMAND_TIMEOUT);
+        call.values = self.supervisor.launcher.values(self.file, node);
+        probes.commands.run(call).await.map_err(fault_error)
     }
 
     /// Records why the change is not complete, and waits before the next attempt.
-    async fn wait(&self, reason: String) -> Result<(), String> {
-        if self.shared.is_closed() {
-            return Err(reason);
+    async fn wait(&self, reason: String) -> Result<(), FaultError> {
+        if self.supervisor.lock().is_closed {
+            return Err(FaultError(reason));
         }
         *lock(&self.change.effect) = Effect::NotYet(reason);
         tokio::time::sleep(RETRY_INTERVAL).await;

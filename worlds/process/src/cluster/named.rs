@@ -11,11 +11,11 @@ use tribunal_history::{Incarnation, NodeId, Term};
 #[derive(Debug, Default)]
 pub(super) struct NamedLeaders {
     /// Number of polls so far.
-    looks: u64,
+    polls: u64,
     /// For each node that is named at present, the poll since which it has been named.
     since: BTreeMap<NodeId, u64>,
     /// The last recorded leader.
-    noted: Option<(NodeId, Incarnation)>,
+    recorded: Option<(NodeId, Incarnation)>,
     /// Number of recorded leaders, used in place of a term.
     terms: u64,
 }
@@ -23,10 +23,10 @@ pub(super) struct NamedLeaders {
 impl NamedLeaders {
     /// Processes how many nodes name each leader at present, and returns the leader.
     pub(super) fn current(&mut self, votes: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
-        self.looks += 1;
+        self.polls += 1;
         self.since.retain(|node, _| votes.contains_key(node));
         for node in votes.keys() {
-            self.since.entry(*node).or_insert(self.looks);
+            self.since.entry(*node).or_insert(self.polls);
         }
         let leader = votes.iter().max_by_key(|(node, votes)| (**votes, self.since.get(node)));
         leader.map(|(node, _)| *node)
@@ -34,9 +34,9 @@ impl NamedLeaders {
 
     /// Records the leader with its incarnation. Returns a new term if the leader has changed. A poll in which no
     /// node names a leader, as when all are paused, changes nothing.
-    pub(super) fn note(&mut self, leader: Option<(NodeId, Incarnation)>) -> Option<Term> {
-        let is_new = leader.is_some() && leader != self.noted;
-        self.noted = leader.or(self.noted);
+    pub(super) fn observe(&mut self, leader: Option<(NodeId, Incarnation)>) -> Option<Term> {
+        let is_new = leader.is_some() && leader != self.recorded;
+        self.recorded = leader.or(self.recorded);
         self.terms += u64::from(is_new);
         is_new.then_some(Term(self.terms))
     }
@@ -78,7 +78,7 @@ mod tests {
             (at(1, 1), None),
             (at(2, 0), Some(3)),
         ] {
-            assert_eq!(leaders.note(leader), term.map(Term), "{leader:?}");
+            assert_eq!(leaders.observe(leader), term.map(Term), "{leader:?}");
         }
     }
 }

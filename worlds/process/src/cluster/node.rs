@@ -7,71 +7,98 @@ use std::sync::Arc;
 
 use tribunal_history::{Incarnation, NodeId};
 
-use crate::children::Ending;
+use super::damage::Damage;
+use crate::children::ExitStatus;
 use crate::host::Running;
 
 /// A node of the cluster and its state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Node {
     pub(super) id: NodeId,
     /// The current incarnation, or the last one.
     pub(super) incarnation: Incarnation,
     pub(super) lifecycle: Lifecycle,
-    /// True if its member was added to a running cluster rather than a founder.
-    pub(super) joined: bool,
+    /// True if its member was added to a running cluster, and is not a founder.
+    pub(super) has_joined: bool,
     /// True if its member is being removed, so that the node may exit by itself.
-    pub(super) leaving: bool,
+    pub(super) is_leaving: bool,
+    /// True if it runs the other version of the system from its next start on.
+    pub(super) is_upgraded: bool,
+    /// Number of disk faults in effect because of which a correct node may exit.
+    pub(super) failing_disk_faults: u32,
+    /// The damage to its files that has not been undone. A correct node may exit because of it.
+    pub(super) damage: Option<Damage>,
 }
 
 /// The state of a node's process.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum Lifecycle {
-    /// Not started yet.
-    Unborn,
+    #[default]
+    NotStarted,
     /// Its member was removed. The node may be started again as another member, without the old data.
-    Gone,
-    /// It has a child process that has not been reaped.
-    Up(Up),
-    /// Its child process has been reaped.
+    Removed,
+    /// It has a process that has not been reaped.
+    Up(NodeProcess),
+    /// Its process has been reaped.
     Down {
         pid: u32,
-        ending: Ending,
-        /// True if we ended it, or damaged its files.
-        by_us: bool,
+        status: ExitStatus,
+        /// True if a fault or the shutdown explains the exit.
+        is_expected: bool,
     },
 }
 
-/// A child process that has not been reaped.
+/// The process of a node that is up.
 #[derive(Debug)]
-pub(super) struct Up {
-    pub(super) child: Arc<dyn Running>,
-    /// True if it has answered once.
-    pub(super) ready: bool,
+pub(super) struct NodeProcess {
+    pub(super) program: Arc<dyn Running>,
+    /// True once it has responded.
+    pub(super) is_ready: bool,
     /// True if we sent SIGSTOP.
-    pub(super) paused: bool,
-    /// True if we sent SIGKILL; it ends at any moment.
-    pub(super) killed: bool,
+    pub(super) is_paused: bool,
+    /// True if we sent SIGKILL, so that it exits at any moment.
+    pub(super) is_killed: bool,
     /// True if we sent SIGTERM and start the node again once it has exited.
-    pub(super) asked_to_end: bool,
+    pub(super) is_terminated: bool,
+}
+
+impl NodeProcess {
+    pub(super) fn new(program: Arc<dyn Running>) -> Self {
+        Self {
+            program,
+            is_ready: false,
+            is_paused: false,
+            is_killed: false,
+            is_terminated: false,
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !self.is_paused && !self.is_killed
+    }
 }
 
 impl Node {
-    pub(super) fn up(&self) -> Option<&Up> {
+    pub(super) fn new(id: NodeId) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    pub(super) fn process(&self) -> Option<&NodeProcess> {
         match &self.lifecycle {
-            Lifecycle::Up(up) => Some(up),
+            Lifecycle::Up(process) => Some(process),
             _ => None,
         }
     }
 
-    pub(super) fn up_mut(&mut self) -> Option<&mut Up> {
+    pub(super) fn process_mut(&mut self) -> Option<&mut NodeProcess> {
         match &mut self.lifecycle {
-            Lifecycle::Up(up) => Some(up),
+            Lifecycle::Up(process) => Some(process),
             _ => None,
         }
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.up().is_some()
+        self.process().is_some()
     }
 }
 
@@ -83,7 +110,7 @@ pub struct UnexpectedExit {
     /// The incarnation that ended.
     pub incarnation: Incarnation,
     /// The exit status.
-    pub ending: Ending,
+    pub ending: ExitStatus,
     /// The last line of its log, which often has the reason.
     pub last_line: String,
     /// The path of its log.
@@ -123,7 +150,7 @@ pub(super) fn read_tail(log: &Path, size: u64) -> String {
     String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
 }
 
-/// Returns the last line of a log, or the message before the stack trace with which a program in Go ends.
+/// Returns the last line of a log. If the log ends in a Go stack trace, it returns the message before that.
 pub(super) fn last_message(log: &Path) -> String {
     let tail = log_tail(log, 200);
     let last = tail.lines().last().unwrap_or_default();

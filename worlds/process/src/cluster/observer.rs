@@ -1,4 +1,4 @@
-//! What triggers can observe of a running cluster.
+//! The view of a running cluster that triggers use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ pub use tribunal_disk::{Control, Held, Matcher, Trap};
 use tribunal_history::{Incarnation, NodeId};
 
 use super::Cluster;
-use super::shared::Shared;
+use super::supervisor::Supervisor;
 
 /// A view of a cluster that is cheap enough to poll every few milliseconds.
 #[derive(Clone, Debug)]
-pub struct Observer(Arc<Shared>);
+pub struct Observer(Arc<Supervisor>);
 
 /// A node that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Running {
 /// # Errors
 /// Returns an error if the disk's control files cannot be written.
 pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
-    let control = super::disks::control_in(run_dir, node);
+    let control = super::layout::disk_control(run_dir, node);
     fs::create_dir_all(control.folder())?;
     control.keep_all_writes()
 }
@@ -37,29 +37,31 @@ pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
 impl Cluster {
     /// Returns the view of this cluster that triggers use.
     pub fn observer(&self) -> Observer {
-        Observer(Arc::clone(&self.shared))
+        Observer(Arc::clone(&self.target.supervisor))
     }
 }
 
 impl Observer {
     /// Returns the state of a node, or `None` if it is down.
     pub fn running(&self, node: NodeId) -> Option<Running> {
-        let mut state = self.0.lock();
-        let node = state.node(node);
-        node.up().filter(|up| !up.killed).map(|up| Running {
-            incarnation: node.incarnation,
-            is_ready: up.ready,
-        })
+        let mut table = self.0.lock();
+        let node = table.node(node);
+        node.process()
+            .filter(|process| !process.is_killed)
+            .map(|process| Running {
+                incarnation: node.incarnation,
+                is_ready: process.is_ready,
+            })
     }
 
     /// Returns the control files of a node's disk, if it has one.
     pub fn disk(&self, node: NodeId) -> Option<Control> {
-        self.0.config.own_disks.then(|| self.0.disk_control(node))
+        self.0.layout.config.own_disks.then(|| self.0.layout.disk_control(node))
     }
 
     /// Returns the number of bytes that a node has received from other nodes.
     pub fn received_bytes(&self, node: NodeId) -> u64 {
-        self.0.received_bytes(node)
+        self.0.network.received_bytes(node)
     }
 
     /// While this is set, undoing a fault does not wait for restarted nodes, so that the next fault can hit their start.

@@ -5,30 +5,40 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use serde_json::Value;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 
-use super::shared::Shared;
-use crate::messages::{KnownLeader, MessageClient, Troubles};
+use super::clients::ClientFactory;
+use super::commands::{CommandError, CommandRunner};
+use super::lock;
+use crate::messages::{MessageClient, ProtocolErrors};
 use crate::system::file::SystemFile;
 
-/// What `leader` may print on the node that leads, in place of a name.
+/// Timeout for connecting to a node.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Maximum size of the output of `holds`, in bytes.
+const DUMP_BYTES_MAX: usize = 64 << 20;
+
+/// The words that `leader` may print on the leader itself, in place of a name.
 const IS_LEADER: [&str; 5] = ["true", "t", "leader", "primary", "master"];
 
 /// A request of the client protocol that is not part of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Request {
+pub(super) enum Probe {
     Ready,
     Leader,
     Holds,
     Setup,
 }
 
-impl Request {
+impl Probe {
     fn name(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -39,92 +49,142 @@ impl Request {
     }
 }
 
-/// The state that the probes of a cluster share.
-#[derive(Debug, Default)]
-pub(super) struct Probes {
-    clients: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
-    /// Set once all nodes have been ready. Until then, only the start polls them.
-    pub(super) has_started: OnceLock<()>,
-    /// The leader of the last poll.
-    pub(super) leader: KnownLeader,
-    /// The first failure that waiting cannot fix, such as a missing program, with the name of the node's log for it.
-    pub(super) fatal: OnceLock<(NodeId, String, &'static str)>,
+/// The failure of a probe.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("{0} accepts no connection: {1}")]
+    Refused(String, io::Error),
+    #[error("{0} accepts no connection within {CONNECT_TIMEOUT:?}")]
+    ConnectTimedOut(String),
+    #[error("the system has no client")]
+    NoClient,
+    #[error("the client is busy with another request")]
+    Busy,
+    #[error("{0}")]
+    NoResponse(String),
+    #[error("`{0}`: {1}")]
+    Crashed(&'static str, String),
+    #[error("the client does not support the request `{0}`; implement it, or replace @client by a command")]
+    Unsupported(&'static str),
+    #[error("the client returned error {0}: {1}")]
+    Rejected(ErrorCode, String),
+    #[error("the response to `holds` has no list in its field `value`")]
+    NoList,
 }
 
-impl Shared {
-    /// Runs a probe on a node, and returns its output. The error is human-readable.
-    pub(super) async fn query(&self, file: &SystemFile, request: Request, node: NodeId) -> Result<String, String> {
-        let (role, timeouts) = (self.details.roles.of(node), &self.details.timeouts);
-        let (command, within) = match request {
-            Request::Ready => {
+/// Runs the probes of a system file.
+#[derive(Debug)]
+pub(super) struct Probes {
+    pub(super) commands: CommandRunner,
+    pub(super) clients: ClientFactory,
+    /// The client that is kept for each node, once a probe has needed it.
+    kept: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
+}
+
+impl Probes {
+    pub(super) fn new(commands: CommandRunner, clients: ClientFactory) -> Self {
+        Self {
+            commands,
+            clients,
+            kept: Mutex::default(),
+        }
+    }
+
+    /// Runs a probe on a node, and returns its output.
+    pub(super) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
+        let details = &self.commands.layout().details;
+        let (role, timeouts) = (details.roles.of(node), &details.timeouts);
+        let (command, timeout) = match probe {
+            Probe::Ready => {
                 let common = file.ready.as_ref().filter(|_| role.serves_clients);
                 (role.ready.as_ref().or(common), timeouts.probe)
             }
-            Request::Leader => (file.leader.as_ref(), timeouts.leader),
-            Request::Holds => (file.holds.as_ref(), timeouts.holds),
-            Request::Setup => (None, timeouts.start),
+            Probe::Leader => (file.leader.as_ref(), timeouts.leader),
+            Probe::Holds => (file.holds.as_ref(), timeouts.holds),
+            Probe::Setup => (None, timeouts.start),
         };
         match command {
-            None => self.accepts_connections(file, node).await.map(|()| String::new()),
-            Some(command) if command.is_client() => self.ask_client(node, request, within).await,
+            None => self.connect(node).await.map(|()| String::new()),
+            Some(command) if command.is_client() => self.ask_client(node, probe, timeout).await,
             Some(command) => {
-                self.run_probe(file, command, node, within, request == Request::Holds)
-                    .await
+                let mut call = self.commands.on_node(file, command, node, timeout);
+                if probe == Probe::Holds {
+                    call.limits.output_max = DUMP_BYTES_MAX;
+                }
+                Ok(self.commands.run(call).await?)
             }
+        }
+    }
+
+    /// Checks that a node's client port is open.
+    async fn connect(&self, node: NodeId) -> Result<(), ProbeError> {
+        let address = self.commands.layout().client_address(node);
+        match tokio::time::timeout(CONNECT_TIMEOUT, self.clients.dialer.connect(node, &address)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => Err(ProbeError::Refused(address, error)),
+            Err(_) => Err(ProbeError::ConnectTimedOut(address)),
         }
     }
 
     /// Sends a request to the client that is kept for a node. Returns the response as a program would print it.
-    pub(super) async fn ask_client(&self, node: NodeId, request: Request, within: Duration) -> Result<String, String> {
-        let deadline = Instant::now() + within;
-        let client = {
-            let mut clients = self.probes.clients.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Entry::Vacant(entry) = clients.entry(node) {
-                let client = self.pinned_client(node, 0, Troubles::default());
-                entry.insert(Arc::new(client.ok_or("the system has no client")?.into()));
+    pub(super) async fn ask_client(&self, node: NodeId, probe: Probe, timeout: Duration) -> Result<String, ProbeError> {
+        let deadline = Instant::now() + timeout;
+        let client = match lock(&self.kept).entry(node) {
+            Entry::Occupied(entry) => Arc::clone(entry.get()),
+            Entry::Vacant(entry) => {
+                let client = self.clients.pinned_client(node, 0, ProtocolErrors::default());
+                Arc::clone(entry.insert(Arc::new(client.ok_or(ProbeError::NoClient)?.into())))
             }
-            Arc::clone(&clients[&node])
         };
-        let client = tokio::time::timeout(within, client.lock()).await;
-        let mut client = client.map_err(|_| "the client is busy with another request")?;
-        let name = request.name();
-        let fatal = |reason: String| {
-            let _ = self.probes.fatal.set((node, reason.clone(), "clients.log"));
-            reason
+        let mut client = tokio::time::timeout(timeout, client.lock())
+            .await
+            .map_err(|_| ProbeError::Busy)?;
+        let fatal = |error: ProbeError| {
+            self.commands
+                .set_fatal(node, &error, self.commands.layout().client_log(node));
+            error
         };
-        let response = match client.request(Body::of_type(name), deadline).await {
+        let response = match client.request(Body::of_type(probe.name()), deadline).await {
             Ok(response) => response,
-            Err(reason) if client.has_crashed() => return Err(fatal(format!("`{name}`: {reason}"))),
-            Err(reason) => return Err(reason),
+            Err(error) if client.has_crashed() => {
+                return Err(fatal(ProbeError::Crashed(probe.name(), error.to_string())));
+            }
+            Err(error) => return Err(ProbeError::NoResponse(error.to_string())),
         };
-        match response.as_error() {
-            Some((ErrorCode::NOT_SUPPORTED, _)) => Err(fatal(format!(
-                "the client does not support the request `{name}`; implement it, or replace @client by a command"
-            ))),
-            Some((code, text)) => Err(format!("the client returned error {code}: {text}")),
-            None => Ok(match request {
-                Request::Leader => response.get("leader").map(text_of).unwrap_or_default(),
-                Request::Holds => {
-                    let items = response.get("value").and_then(Value::as_array);
-                    let items = items.ok_or("the response to `holds` has no list in its field `value`")?;
-                    items.iter().map(text_of).collect::<Vec<_>>().join("\n")
-                }
-                Request::Ready | Request::Setup => String::new(),
-            }),
+        match (response.as_error(), probe) {
+            (Some((ErrorCode::NOT_SUPPORTED, _)), _) => Err(fatal(ProbeError::Unsupported(probe.name()))),
+            (Some((code, text)), _) => Err(ProbeError::Rejected(code, text.to_owned())),
+            (None, Probe::Leader) => Ok(response.get("leader").map(text_of).unwrap_or_default()),
+            (None, Probe::Holds) => {
+                let items = response
+                    .get("value")
+                    .and_then(Value::as_array)
+                    .ok_or(ProbeError::NoList)?;
+                Ok(items.iter().map(text_of).collect::<Vec<_>>().join("\n"))
+            }
+            (None, Probe::Ready | Probe::Setup) => Ok(String::new()),
         }
     }
 
-    /// Returns the node that the output of `leader` on `asked` names, by its name or by one of its addresses.
-    pub(super) fn named_leader(&self, file: &SystemFile, asked: NodeId, output: &str) -> Option<NodeId> {
+    /// Returns the output of `holds` on each member, if the system file has that probe.
+    pub(super) async fn dumps(&self) -> Option<Vec<(NodeId, Result<String, ProbeError>)>> {
+        let layout = self.commands.layout();
+        let file = layout.file().filter(|file| file.holds.is_some())?;
+        let dump = |node| async move { (node, self.run(file, Probe::Holds, node).await) };
+        Some(join_all(layout.serving(layout.members()).into_iter().map(dump)).await)
+    }
+
+    /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
+    pub(super) async fn named_leader(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
+        let output = self.run(file, Probe::Leader, asked).await.ok()?;
         let word = output.split_whitespace().next()?;
         if IS_LEADER.contains(&word.to_ascii_lowercase().as_str()) {
             return Some(asked);
         }
-        let nodes: Vec<_> = self
-            .hosts()
-            .into_iter()
-            .map(|node| (node, self.own_values(file, node)))
-            .collect();
+        let with_values = |&node| (node, self.commands.launcher.own_values(file, node));
+        let nodes: Vec<_> = self.commands.layout().nodes.iter().map(with_values).collect();
         let only = |text: &str, names: &[&str]| {
             let mut found = nodes
                 .iter()

@@ -1,7 +1,7 @@
 //! The status of a node: `Maintenance.Status` of etcd's API.
 //!
 //! Once an application has enabled authentication, `Status` needs credentials that Tribunal does not have. The status is
-//! then put together from what a node tells everybody.
+//! then assembled from the endpoints that need none.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -55,6 +55,23 @@ impl NodeStatus {
     }
 }
 
+/// The failure of a status request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StatusError {
+    #[error("there is no {0}")]
+    UnknownNode(NodeId),
+    #[error("no response within {STATUS_TIMEOUT:?}")]
+    TimedOut,
+    #[error("{}", .0.message())]
+    Grpc(#[from] tonic::Status),
+    #[error("a response without a header")]
+    NoHeader,
+    #[error("/metrics: {0}")]
+    Metrics(#[from] std::io::Error),
+}
+
+pub(super) type Statuses = BTreeMap<NodeId, Result<NodeStatus, StatusError>>;
+
 /// Returns a channel to a node that connects when it is first needed, and reconnects whenever necessary.
 pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Channel {
     let dialer = dialer.clone();
@@ -68,14 +85,14 @@ pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Chan
         .connect_with_connector_lazy(connector)
 }
 
-/// Requests the status of a node; the error is human-readable.
-pub(super) async fn ask(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+/// Requests the status of a node.
+pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let status = tokio::time::timeout(STATUS_TIMEOUT, request(channel, client)).await;
-    status.map_err(|_| format!("no response within {STATUS_TIMEOUT:?}"))?
+    status.map_err(|_| StatusError::TimedOut)?
 }
 
 /// Names the leader of each follower that has not done so: the node that leads the follower's term.
-pub(super) fn name_leaders(statuses: &mut BTreeMap<NodeId, Result<NodeStatus, String>>) {
+pub(super) fn name_leaders(statuses: &mut Statuses) {
     let leaders = statuses.values().flatten().filter(|status| status.leads());
     let leaders: BTreeMap<Term, MemberId> = leaders.map(|status| (status.term, status.member)).collect();
     for status in statuses.values_mut().flatten() {
@@ -85,16 +102,16 @@ pub(super) fn name_leaders(statuses: &mut BTreeMap<NodeId, Result<NodeStatus, St
     }
 }
 
-async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let response = match MaintenanceClient::new(channel.clone())
         .status(StatusRequest::default())
         .await
     {
         Ok(response) => response.into_inner(),
         Err(error) if error.message() == NO_CREDENTIALS => return request_anonymously(channel, client).await,
-        Err(error) => return Err(error.message().to_owned()),
+        Err(error) => return Err(error.into()),
     };
-    let header = response.header.ok_or("a response without a header")?;
+    let header = response.header.ok_or(StatusError::NoHeader)?;
     Ok(NodeStatus {
         member: MemberId(header.member_id),
         leader: Some(response.leader).filter(|leader| *leader != 0).map(MemberId),
@@ -105,11 +122,10 @@ async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, Str
 }
 
 /// Takes the node's role from its metrics, and the rest from the header of a watch that it rejects.
-async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, String> {
+async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let (header, metrics) = tokio::join!(watch_header(channel), metrics(client));
-    let header = header.map_err(|error| error.message().to_owned())?;
-    let header = header.ok_or("a response without a header")?;
-    let metrics = metrics.map_err(|error| format!("/metrics: {error}"))?;
+    let header = header?.ok_or(StatusError::NoHeader)?;
+    let metrics = metrics?;
     let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
     let member = MemberId(header.member_id);
     let leader = match (after("etcd_server_is_leader "), after("etcd_server_has_leader ")) {

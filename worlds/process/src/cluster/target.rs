@@ -5,95 +5,123 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId, NodeState};
+use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError, Target};
 
-use super::admin::ProcessAdmin;
-use super::damage::is_damage;
-use super::links;
-use super::members::{MemberChanges, SETTLE_WITHIN};
+use super::admin::AdminRequests;
+use super::clocks::ClockFaults;
+use super::commanded::{CommandFaults, FaultCommands};
+use super::damage::{self, is_damage};
+use super::disks::DiskFaults;
+use super::links::is_link_fault;
+use super::members::{MemberChanges, SETTLE_TIMEOUT};
+use super::monitor::Monitor;
 use super::node::{Lifecycle, UnexpectedExit};
-use super::restarts;
-use super::shared::{Shared, State};
-use super::status::{NodeStatus, ask};
+use super::restarts::{RestartFaults, downgrade};
+use super::slow::SlowFaults;
+use super::status::NodeStatus;
+use super::supervisor::Supervisor;
+use super::{fault_error, halts};
 use crate::error::WorldError;
 use crate::network::PRIVATE_FAULTS;
 use crate::system::System;
-use tribunal_world::operator::{Answer, Change, Operator, Order};
 
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.
 #[derive(Clone, Debug)]
 pub struct ClusterTarget {
-    shared: Arc<Shared>,
-    operator: Arc<Operator<ProcessAdmin>>,
+    pub(super) supervisor: Arc<Supervisor>,
+    pub(super) monitor: Arc<Monitor>,
+    requests: Arc<AdminRequests>,
+    faults: Arc<NodeFaults>,
 }
 
-/// A fault that is a request to the store.
-#[derive(Debug)]
-pub(super) struct PendingRequest {
-    fault: Fault,
-    nodes: Vec<NodeId>,
-    answer: Answer,
-    /// The requested change, for a fault that changes members.
-    order: Option<Order>,
+/// The faults in effect on the nodes, by kind.
+#[derive(Debug, Default)]
+struct NodeFaults {
+    clocks: ClockFaults,
+    commands: CommandFaults,
+    disks: DiskFaults,
+    members: MemberChanges,
+    restarts: RestartFaults,
+    slow: SlowFaults,
 }
 
 impl ClusterTarget {
-    pub(super) fn new(shared: Arc<Shared>, operator: Arc<Operator<ProcessAdmin>>) -> Self {
-        Self { shared, operator }
+    pub(super) fn new(monitor: Arc<Monitor>) -> Self {
+        Self {
+            supervisor: Arc::clone(&monitor.supervisor),
+            requests: Arc::new(AdminRequests::new(Arc::clone(&monitor))),
+            faults: Arc::default(),
+            monitor,
+        }
     }
 
     /// Returns the address at which a node serves clients.
     pub fn endpoint(&self, node: NodeId) -> SocketAddr {
-        self.shared.addresses.local(node)
+        self.supervisor.layout.addresses.local(node)
     }
 
     /// Requests the status of a node, whatever its state; the error is human-readable.
     ///
     /// # Errors
-    /// Returns an error if it does not answer within 300 ms.
+    /// Returns an error if it does not respond within 300 ms.
     pub async fn status(&self, node: NodeId) -> Result<NodeStatus, String> {
-        let channel = self.shared.channel(node).ok_or_else(|| format!("there is no {node}"))?;
-        ask(channel, self.endpoint(node)).await
+        self.monitor.status(node).await.map_err(|error| error.to_string())
     }
 
     /// Returns the nodes that exited by themselves, in order of time.
     pub fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
-        self.shared.unexpected_exits()
+        self.supervisor.unexpected_exits()
     }
 
-    /// Waits until all nodes answer and agree on a leader.
+    /// Waits until all nodes respond and agree on a leader.
     ///
     /// # Errors
     /// Returns an error if that takes too long.
     pub async fn wait_until_ready(&self, within: Duration) -> Result<(), WorldError> {
-        self.shared.wait_until_ready(within, false).await
+        self.monitor.wait_until_ready(within, false).await
     }
 
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let reached = {
-            let mut state = self.shared.lock();
-            self.shared.reap(&mut state);
-            self.shared
-                .signal(&mut state, nodes, Signal::SIGKILL, |up| up.killed = true)
-                .map_err(failed)?
-        };
-        reached_some(&reached, nodes)?;
-        self.shared.wait_until_reaped(&reached).await.map_err(failed)
+        require_any(self.supervisor.kill(nodes).await, nodes)
     }
 
-    /// Stops nodes of the bundled store so that they record how far their logs go. After a power failure, a log without
-    /// its end cannot be told from one whose end was never written.
+    /// Starts those of `nodes` that are down because of a fault.
+    fn restart(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
+        self.supervisor.restart(nodes, false).map_err(fault_error)
+    }
+
+    async fn repair(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
+        damage::repair(&self.supervisor, nodes).await.map_err(fault_error)
+    }
+
+    /// Stops the nodes, damages their files, and starts them again.
+    async fn damage(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+        if fault.kind() == FaultKind::OldFiles {
+            damage::copy_files(&self.supervisor, nodes).await.map_err(fault_error)?;
+        }
+        if fault.kind() != FaultKind::BitRot && matches!(self.supervisor.layout.config.system, System::Builtin(_)) {
+            self.stop_cleanly(nodes).await?;
+        } else {
+            self.kill(nodes).await?;
+        }
+        nodes
+            .iter()
+            .for_each(|node| damage::damage(&self.supervisor, *node, fault));
+        self.restart(nodes)
+    }
+
+    /// Stops nodes of the bundled store so that they record how far their logs go. After a power failure, a truncated
+    /// log cannot be told from one whose end was never written.
     async fn stop_cleanly(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
         for &node in nodes {
-            if !self.shared.wait_until_serving(node).await {
+            if !self.supervisor.wait_until_serving(node).await {
                 return Err(FaultError(format!("{node} does not serve")));
             }
-            self.shared.terminate(node).await.map_err(failed)?;
-            let mut state = self.shared.lock();
-            if !matches!(&state.node(node).lifecycle, Lifecycle::Down { ending, .. } if ending.code() == Some(0)) {
-                self.restart(&mut state, nodes, true)?;
+            self.supervisor.terminate(node).await.map_err(fault_error)?;
+            let is_clean = matches!(self.supervisor.lock().node(node).lifecycle, Lifecycle::Down { status, .. } if status.code() == Some(0));
+            if !is_clean {
+                self.restart(nodes)?;
                 return Err(FaultError(format!("{node} did not stop cleanly")));
             }
         }
@@ -103,119 +131,16 @@ impl ClusterTarget {
     /// Waits for restarted nodes, unless another fault may keep them from becoming ready: that fault could not end
     /// during the wait.
     async fn wait_unless_disturbed(&self, nodes: &[NodeId]) {
-        let is_disturbed = {
-            let mut state = self.shared.lock();
-            let is_halted = |node: NodeId| state.node(node).up().is_none_or(|up| up.paused);
-            self.nodes().into_iter().any(is_halted) || !state.link_faults.is_empty()
-        };
-        if !is_disturbed {
-            self.shared.wait_for_described(nodes).await;
+        let members = self.nodes();
+        let are_all_up = self.supervisor.lock().select(&members, |process| !process.is_paused) == members;
+        if are_all_up && !self.supervisor.network.has_faults() {
+            self.supervisor.wait_for_slow_starts(nodes).await;
         }
     }
 
-    fn pause(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let mut state = self.shared.lock();
-        self.shared.reap(&mut state);
-        let reached = self
-            .shared
-            .signal(&mut state, nodes, Signal::SIGSTOP, |up| up.paused = true)
-            .map_err(failed)?;
-        for node in &reached {
-            self.shared.record(&mut state, *node, NodeState::Paused);
-        }
-        reached_some(&reached, nodes)
-    }
-
-    fn resume(&self, state: &mut State, nodes: &[NodeId]) -> Result<(), FaultError> {
-        self.shared.reap(state);
-        let paused: Vec<NodeId> = nodes
-            .iter()
-            .copied()
-            .filter(|id| state.node(*id).up().is_some_and(|up| up.paused))
-            .collect();
-        let reached = self
-            .shared
-            .signal(state, &paused, Signal::SIGCONT, |up| up.paused = false)
-            .map_err(failed)?;
-        for node in reached {
-            self.shared.record(state, node, NodeState::Resumed);
-        }
-        Ok(())
-    }
-
-    /// Starts those of `nodes` that are down, or only those that we ended.
-    fn restart(&self, state: &mut State, nodes: &[NodeId], only_killed: bool) -> Result<(), FaultError> {
-        self.shared.reap(state);
-        let mut result = Ok(());
-        for &id in nodes {
-            let restart = match state.node(id).lifecycle {
-                Lifecycle::Down { by_us, .. } => by_us || !only_killed,
-                Lifecycle::Up(_) | Lifecycle::Unborn | Lifecycle::Gone => false,
-            };
-            // A node whose member was removed is never started with its old data.
-            if restart && self.shared.membership.member(id).is_some() {
-                result = self.shared.start_node(state, id).map_err(failed).and(result);
-            }
-        }
-        result
-    }
-}
-
-/// Faults that are requests to the store.
-impl ClusterTarget {
     /// Returns true if the fault changes the members through the commands of a system file.
     fn is_commanded_change(&self, fault: &Fault) -> bool {
-        self.shared.details.membership.is_some() && fault.kind().group() == "membership"
-    }
-
-    fn ask(&self, fault: &Fault, nodes: &[NodeId]) {
-        let change = match fault {
-            Fault::MemberReplace { .. } => Some(Change::Replace),
-            Fault::MemberGrow { .. } => Some(Change::Grow),
-            Fault::MemberShrink { .. } => Some(Change::Shrink),
-            _ => None,
-        };
-        let order = change
-            .zip(nodes.first())
-            .map(|(change, node)| self.operator.order(change, *node));
-        let answer = match &order {
-            Some(order) => order.answer.clone(),
-            None => self.operator.look_after(fault, nodes),
-        };
-        self.shared.lock().requests.push(PendingRequest {
-            fault: fault.clone(),
-            nodes: nodes.to_vec(),
-            answer,
-            order,
-        });
-    }
-
-    fn answer(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let state = self.shared.lock();
-        match state.requests.iter().rfind(|request| request.is(fault, nodes)) {
-            Some(request) => request.answer.get(),
-            None => Effect::NotYet("it is not in force".to_owned()),
-        }
-    }
-
-    fn end_of_asking(&self, fault: &Fault, nodes: &[NodeId]) {
-        let mut state = self.shared.lock();
-        if let Some(index) = state.requests.iter().rposition(|request| request.is(fault, nodes)) {
-            state.requests.remove(index).end();
-        }
-    }
-}
-
-impl PendingRequest {
-    fn is(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        self.fault == *fault && self.nodes == nodes
-    }
-
-    /// Cancels the requested change, if there is one.
-    fn end(&self) {
-        if let Some(order) = &self.order {
-            order.end();
-        }
+        self.supervisor.layout.details.membership.is_some() && fault.kind().group() == "membership"
     }
 }
 
@@ -226,217 +151,176 @@ fn is_admin_request(fault: &Fault) -> bool {
 
 impl Target for ClusterTarget {
     fn nodes(&self) -> Vec<NodeId> {
-        self.shared.membership.members().into_keys().collect()
+        self.supervisor.layout.members()
     }
 
     fn spares(&self) -> Vec<NodeId> {
-        self.shared.membership.spares()
+        self.supervisor.layout.membership.spares()
     }
 
     fn settles_within(&self) -> Duration {
-        match self.shared.details.membership {
-            Some(_) => SETTLE_WITHIN,
-            None => self.operator.settles_within(),
+        match self.supervisor.layout.details.membership {
+            Some(_) => SETTLE_TIMEOUT,
+            None => self.requests.operator.settles_within(),
         }
     }
 
     fn may_hit(&self, fault: &Fault, node: NodeId) -> bool {
-        let roles = &self.shared.details.roles;
+        let roles = &self.supervisor.layout.details.roles;
         roles.allows(node, |name| tribunal_nemesis::is_called(fault, name))
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {
-        let links = self.shared.has_links() && self.shared.hosts().len() > 1;
-        let mut kinds = self.shared.config.system.kinds();
-        kinds.extend(self.shared.dialer.network().iter().flat_map(|_| PRIVATE_FAULTS));
+        let (config, network) = (&self.supervisor.layout.config, &self.supervisor.network);
+        let mut kinds = config.system.kinds();
+        kinds.extend(network.dialer.network().iter().flat_map(|_| PRIVATE_FAULTS));
         kinds
             .into_iter()
-            .filter(|kind| links || !["partition", "link"].contains(&kind.group()))
-            .filter(|kind| self.shared.config.own_disks || kind.group() != "disk" || *kind == FaultKind::BitRot)
-            .filter(|kind| self.shared.config.upgrade_to.is_some() || *kind != FaultKind::Upgrade)
-            .filter(|kind| self.shared.lacks(*kind).is_none())
+            .filter(|kind| network.has_links() || !["partition", "link"].contains(&kind.group()))
+            .filter(|kind| config.own_disks || kind.group() != "disk" || *kind == FaultKind::BitRot)
+            .filter(|kind| config.upgrade_to.is_some() || *kind != FaultKind::Upgrade)
+            .filter(|kind| self.supervisor.launcher.supports(*kind))
             .collect()
     }
 
     async fn leader(&mut self) -> Option<NodeId> {
-        self.shared.leader().await
+        self.monitor.leader().await
     }
 
     fn restarted(&self) -> Option<NodeId> {
-        self.shared.lock().restarted
+        self.supervisor.lock().restarted
     }
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        self.shared
+        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        supervisor
             .harness
             .log(|| tracing::info!(kind = %fault.kind(), ?nodes, "starting a fault"));
-        if self.shared.is_commanded(fault) {
-            return self.shared.start_commanded(fault, nodes).await;
+        if let Some(commands) = FaultCommands::of(&supervisor.layout, fault) {
+            return faults
+                .commands
+                .start(&self.monitor.probes.commands, commands, fault, nodes)
+                .await;
         }
         match fault {
-            Fault::Kill { .. } => self.kill(nodes).await,
-            Fault::Pause { .. } => self.pause(nodes),
-            Fault::Slow { percent, .. } => {
-                restarts::slow(&self.shared, fault, *percent, nodes);
-                Ok(())
-            }
-            Fault::Restart { .. } => self.shared.renew(fault, nodes).await,
-            Fault::Upgrade { .. } if self.shared.config.upgrade_to.is_none() => {
-                Err(FaultError("there is no other version to run".to_owned()))
-            }
-            Fault::Upgrade { .. } => {
-                self.shared.set_upgraded(nodes, true);
-                self.shared.renew(fault, nodes).await
-            }
-            damage if is_damage(damage) => {
-                if damage.kind() == FaultKind::OldFiles {
-                    self.shared.copy_files(nodes).await.map_err(failed)?;
-                }
-                if damage.kind() != FaultKind::BitRot && matches!(self.shared.config.system, System::Builtin(_)) {
-                    self.stop_cleanly(nodes).await?;
-                } else {
-                    self.kill(nodes).await?;
-                }
-                nodes.iter().for_each(|node| self.shared.damage(*node, damage));
-                self.restart(&mut self.shared.lock(), nodes, true)
-            }
-            of_links if links::is_of_links(of_links) => links::begin(&self.shared, of_links, nodes),
+            Fault::Kill { .. } => self.kill(nodes).await?,
+            Fault::Pause { .. } => require_any(supervisor.pause(nodes), nodes)?,
+            Fault::Slow { percent, .. } => faults.slow.start(supervisor, fault, *percent, nodes),
+            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.start(supervisor, fault, nodes).await?,
+            _ if is_damage(fault) => self.damage(fault, nodes).await?,
+            _ if is_link_fault(fault) => supervisor.network.start(fault, nodes)?,
             // A running node reads from its cache.
             Fault::Disk { effect, .. } if fault.kind() == FaultKind::LatentSector => {
                 self.kill(nodes).await?;
-                let begun = self.shared.begin_disk_fault(fault, *effect, nodes);
-                begun.and(self.restart(&mut self.shared.lock(), nodes, true))
+                faults
+                    .disks
+                    .start(supervisor, fault, *effect, nodes)
+                    .and(self.restart(nodes))?;
             }
-            Fault::Disk { effect, .. } => self.shared.begin_disk_fault(fault, *effect, nodes),
-            Fault::Clock { effect, .. } => self.shared.begin_clock_fault(*effect, nodes).await,
-            Fault::CutClients { direction, .. } => {
-                self.shared.client_cuts.cut(nodes, *direction);
-                Ok(())
+            Fault::Disk { effect, .. } => faults.disks.start(supervisor, fault, *effect, nodes)?,
+            Fault::Clock { effect, .. } => faults.clocks.start(supervisor, &faults.slow, *effect, nodes).await?,
+            Fault::CutClients { direction, .. } => supervisor.network.client_cuts.cut(nodes, *direction),
+            _ if let (true, &[node]) = (self.is_commanded_change(fault), nodes) => {
+                faults.members.start(&self.monitor, fault.kind(), node);
             }
-            change if let (true, &[node]) = (self.is_commanded_change(change), nodes) => {
-                MemberChanges::start(&self.shared, change.kind(), node);
-                Ok(())
-            }
-            request if is_admin_request(request) => {
-                self.ask(request, nodes);
-                Ok(())
-            }
-            other => Err(FaultError(impossible(other))),
+            _ if is_admin_request(fault) => self.requests.start(fault, nodes),
+            _ => return Err(FaultError(impossible(fault))),
         }
+        Ok(())
     }
 
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        if self.shared.is_commanded(fault) {
-            return self.shared.commanded_effect(fault, nodes).await;
+        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        if let Some(commands) = FaultCommands::of(&supervisor.layout, fault) {
+            return commands
+                .effect(&self.monitor.probes.commands, supervisor, fault, nodes)
+                .await;
         }
         match fault {
-            Fault::Kill { .. } => self.shared.kill_effect(nodes).await,
-            Fault::Pause { .. } => self.shared.pause_effect(nodes).await,
-            Fault::Slow { .. } => self.shared.slow_effect(fault, nodes),
-            Fault::Restart { .. } | Fault::Upgrade { .. } => self.shared.renewed_effect(fault, nodes),
-            damage if is_damage(damage) => self.shared.damage_effect(nodes),
-            of_links if links::is_of_links(of_links) => links::effect(&self.shared, of_links, nodes).await,
-            Fault::Disk { .. } => self.shared.disk_effect(fault, nodes),
-            Fault::Clock { .. } => self.shared.clock_effect(nodes).await,
-            Fault::CutClients { .. } => self.shared.client_cuts.effect(nodes),
-            change if self.is_commanded_change(change) => self.shared.member_changes.effect(),
-            request if is_admin_request(request) => self.answer(request, nodes),
-            other => Effect::NotYet(impossible(other)),
+            Fault::Kill { .. } => halts::kill_effect(supervisor, nodes).await,
+            Fault::Pause { .. } => halts::pause_effect(supervisor, nodes).await,
+            Fault::Slow { .. } => faults.slow.effect(fault, nodes),
+            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.effect(fault, nodes),
+            _ if is_damage(fault) => damage::effect(supervisor, nodes),
+            _ if is_link_fault(fault) => supervisor.network.effect(&supervisor.harness, fault, nodes).await,
+            Fault::Disk { .. } => faults.disks.effect(supervisor, fault, nodes),
+            Fault::Clock { .. } => faults.clocks.effect(supervisor, nodes).await,
+            Fault::CutClients { .. } => supervisor.network.client_cuts.effect(nodes),
+            _ if self.is_commanded_change(fault) => faults.members.effect(),
+            _ if is_admin_request(fault) => self.requests.effect(fault, nodes),
+            _ => Effect::NotYet(impossible(fault)),
         }
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        self.shared
+        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        supervisor
             .harness
             .log(|| tracing::info!(kind = %fault.kind(), ?nodes, "ending a fault"));
-        if self.shared.is_commanded(fault) {
-            return self.shared.stop_commanded(fault, nodes).await;
+        if FaultCommands::of(&supervisor.layout, fault).is_some() {
+            return faults.commands.stop(&self.monitor.probes.commands, fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => {
-                let restarted = self.restart(&mut self.shared.lock(), nodes, true);
+                let restarted = self.restart(nodes);
                 self.wait_unless_disturbed(nodes).await;
-                // A node may refuse files that were damaged earlier.
-                restarted.and(self.shared.repair(nodes).await.map_err(failed))
+                // A node may reject files that were damaged earlier.
+                restarted.and(self.repair(nodes).await)?;
             }
-            Fault::Pause { .. } => self.resume(&mut self.shared.lock(), nodes),
-            Fault::Slow { .. } => {
-                self.shared.end_slow(Some((fault, nodes))).await;
-                Ok(())
-            }
-            Fault::Restart { .. } | Fault::Upgrade { .. } => {
-                self.shared.lock().renewed.retain(|renewed| !renewed.is(fault, nodes));
-                let ended = self.shared.end_upgrades(nodes).await;
-                // Also starts nodes that could not be started at once.
-                ended.and(self.restart(&mut self.shared.lock(), nodes, true))
-            }
-            of_links if links::is_of_links(of_links) => {
-                links::end(&self.shared, of_links, nodes);
-                Ok(())
-            }
-            damage if is_damage(damage) => self.shared.repair(nodes).await.map_err(failed),
-            Fault::Clock { .. } => self.shared.end_clock_faults(nodes).await,
-            Fault::CutClients { .. } => {
-                self.shared.client_cuts.heal(nodes);
-                Ok(())
-            }
+            Fault::Pause { .. } => supervisor.resume(nodes).map_err(fault_error)?,
+            Fault::Slow { .. } => faults.slow.stop(Some((fault, nodes))).await,
+            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.stop(supervisor, fault, nodes).await?,
+            _ if is_link_fault(fault) => supervisor.network.stop(fault, nodes),
+            _ if is_damage(fault) => self.repair(nodes).await?,
+            Fault::Clock { .. } => faults.clocks.stop(supervisor, nodes).await?,
+            Fault::CutClients { .. } => supervisor.network.client_cuts.heal(nodes),
             // Slow syncs stop no node. One that is down was killed by another fault, which restarts it.
-            slow if slow.kind() == FaultKind::SlowSync => self.shared.end_disk_fault(slow, nodes).await,
+            _ if fault.kind() == FaultKind::SlowSync => faults.disks.stop(supervisor, fault, nodes).await?,
             Fault::Disk { effect, .. } => {
                 // A node that continued after a failed sync must not rely on unsynced data that the simulated disk
                 // still has. One that could not read its files may be about to exit.
-                if matches!(effect, DiskEffect::SyncError { .. } | DiskEffect::LatentSector { .. }) {
-                    let _ = self.kill(nodes).await;
-                }
-                let ended = self.shared.end_disk_fault(fault, nodes).await;
-                let restarted = self.restart(&mut self.shared.lock(), nodes, true);
+                let killed = match effect {
+                    DiskEffect::SyncError { .. } | DiskEffect::LatentSector { .. } => supervisor.kill(nodes).await,
+                    _ => Ok(Vec::new()),
+                };
+                let ended = faults.disks.stop(supervisor, fault, nodes).await;
+                let restarted = self.restart(nodes);
                 self.wait_unless_disturbed(nodes).await;
-                ended.and(restarted)
+                killed.map_err(fault_error).and(ended).and(restarted)?;
             }
-            change if self.is_commanded_change(change) => {
-                self.shared.member_changes.abandon();
-                Ok(())
-            }
-            request if is_admin_request(request) => {
-                self.end_of_asking(request, nodes);
-                Ok(())
-            }
-            other => Err(FaultError(impossible(other))),
+            _ if self.is_commanded_change(fault) => faults.members.abandon(),
+            _ if is_admin_request(fault) => self.requests.stop(fault, nodes),
+            _ => return Err(FaultError(impossible(fault))),
         }
+        Ok(())
     }
 
     /// Also starts nodes that exited by themselves; one that exits again stays down. Membership changes in progress are
     /// completed.
     async fn heal(&mut self) -> Result<(), FaultError> {
-        let nodes = self.shared.hosts();
-        self.shared.client_cuts.heal(&nodes);
-        self.shared.end_slow(None).await;
-        let upgraded = self.shared.end_upgrades(&nodes).await;
-        let commanded = self.shared.undo_commanded().await.and(upgraded);
-        let commanded = commanded.and(self.shared.end_clock_faults(&nodes).await);
-        let commanded = commanded.and(self.shared.end_disk_faults());
-        // An interrupted kill may still be in progress.
-        self.shared.wait_until_reaped(&nodes).await.map_err(failed)?;
-        let undone = {
-            let mut state = self.shared.lock();
-            state.link_faults.clear();
-            if let Some(links) = &state.links {
-                links.heal_all();
-            }
-            for request in state.requests.drain(..) {
-                request.end();
-            }
-            let resumed = self.resume(&mut state, &nodes);
-            let restarted = self.restart(&mut state, &nodes, false);
-            resumed.and(restarted)
-        };
-        let mended = self.shared.repair(&nodes).await.map_err(failed);
-        let settled = self
-            .operator
-            .settle()
+        let (supervisor, faults, nodes) = (&self.supervisor, &self.faults, &self.supervisor.layout.nodes);
+        supervisor.network.client_cuts.heal(nodes);
+        faults.slow.stop(None).await;
+        // Every step runs even if an earlier one has failed, so that as much as possible is undone.
+        let downgraded = downgrade(supervisor, nodes).await;
+        let undone = faults
+            .commands
+            .stop_all(&self.monitor.probes.commands)
             .await
-            .and(self.shared.member_changes.settle().await);
-        settled.and(undone).and(mended).and(commanded)
+            .and(downgraded);
+        let undone = undone.and(faults.clocks.stop(supervisor, nodes).await);
+        let undone = undone.and(faults.disks.stop_all(supervisor));
+        // An interrupted kill may still be in progress.
+        supervisor.wait_until_reaped(nodes).await.map_err(fault_error)?;
+        supervisor.network.heal_all();
+        self.requests.stop_all();
+        let running = supervisor
+            .resume(nodes)
+            .and(supervisor.restart(nodes, true))
+            .map_err(fault_error);
+        let repaired = self.repair(nodes).await;
+        let settled = self.requests.operator.settle().await.and(faults.members.settle().await);
+        settled.and(running).and(repaired).and(undone)
     }
 }
 
@@ -444,12 +328,9 @@ fn impossible(fault: &Fault) -> String {
     format!("{} is not possible with processes", fault.kind())
 }
 
-fn failed(error: WorldError) -> FaultError {
-    FaultError(error.to_string())
-}
-
-fn reached_some(reached: &[NodeId], nodes: &[NodeId]) -> Result<(), FaultError> {
-    if reached.is_empty() {
+/// Returns an error unless a signal for `nodes` has reached at least one of them.
+fn require_any(reached: Result<Vec<NodeId>, WorldError>, nodes: &[NodeId]) -> Result<(), FaultError> {
+    if reached.map_err(fault_error)?.is_empty() {
         let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
         return Err(FaultError(format!("{} was not running", names.join(" "))));
     }

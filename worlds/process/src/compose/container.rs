@@ -127,6 +127,10 @@ impl Host for Container {
         super::lacks(fault)
     }
 
+    fn mark_ready(&self) {
+        self.project.mark_ready();
+    }
+
     fn close(&self) {
         self.project.close();
     }
@@ -174,7 +178,7 @@ impl Running for Incarnation {
         Ok(())
     }
 
-    fn processes(&self) -> BoxFuture<'_, Result<Vec<ProcessState>, String>> {
+    fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>> {
         Box::pin(async move {
             // A slow engine must not make a short pause look as if it had no effect.
             let (confirm, confirmed) = oneshot::channel();
@@ -193,9 +197,9 @@ impl Running for Incarnation {
         })
     }
 
-    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, Result<Vec<u32>, String>> {
+    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, io::Result<Vec<u32>>> {
         Box::pin(std::future::ready(match change {
-            ClockChange::Skew(_) => Err("the clocks of a container cannot be changed".to_owned()),
+            ClockChange::Skew(_) => Err(io::Error::other("the clocks of a container cannot be changed")),
             ClockChange::Restore | ClockChange::Nothing => Ok(Vec::new()),
         }))
     }

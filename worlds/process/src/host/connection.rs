@@ -20,7 +20,7 @@ use tribunal_agent::{Mirror, Skew};
 use tribunal_history::ClockEffect;
 
 use super::{ClockChange, Job, Limits, Output, ProcessState, Running};
-use crate::children::{Ending, Process};
+use crate::children::{ExitStatus, Process};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
@@ -135,7 +135,7 @@ impl Connection {
                 _ => Some(Signal::SIGKILL as i32),
             };
             if let Some(status) = status {
-                ended.get_or_init(|| Ending::from_raw(status));
+                ended.get_or_init(|| ExitStatus::from_raw(status));
             }
             // Only the first reply is awaited.
             let _ = started.send(reply);
@@ -167,7 +167,7 @@ impl Connection {
         let _killed_if_dropped = Guard(self, id);
         match reply.await {
             Some(Reply::Ended { status, output }) => Ok(Output {
-                ending: status.map(Ending::from_raw),
+                ending: status.map(ExitStatus::from_raw),
                 stdout: output,
             }),
             other => Err(failed(reason(other))),
@@ -175,7 +175,7 @@ impl Connection {
     }
 
     /// Runs a short command and blocks until it has exited.
-    pub(crate) fn run_blocking(&self, job: Job) -> Result<Ending, String> {
+    pub(crate) fn run_blocking(&self, job: Job) -> io::Result<ExitStatus> {
         let (within, output_max) = (REPLY_WITHIN, 0);
         match self.call(Order::Run {
             job,
@@ -184,8 +184,8 @@ impl Connection {
         }) {
             Some(Reply::Ended {
                 status: Some(status), ..
-            }) => Ok(Ending::from_raw(status)),
-            other => Err(reason(other)),
+            }) => Ok(ExitStatus::from_raw(status)),
+            other => Err(io::Error::other(reason(other))),
         }
     }
 
@@ -448,7 +448,7 @@ struct Program {
     id: Id,
     pid: u32,
     root: Option<Process>,
-    ending: Arc<OnceLock<Ending>>,
+    ending: Arc<OnceLock<ExitStatus>>,
 }
 
 impl Running for Program {
@@ -460,7 +460,7 @@ impl Running for Program {
         self.root
     }
 
-    fn poll(&self) -> Option<Ending> {
+    fn poll(&self) -> Option<ExitStatus> {
         self.ending.get().copied()
     }
 
@@ -469,17 +469,17 @@ impl Running for Program {
         Ok(())
     }
 
-    fn processes(&self) -> BoxFuture<'_, Result<Vec<ProcessState>, String>> {
+    fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>> {
         let (_, reply) = self.connection.ask(Order::Inspect(self.id), REPLY_WITHIN);
         Box::pin(async {
             match reply.await {
                 Some(Reply::Processes(processes)) => Ok(processes),
-                other => Err(reason(other)),
+                other => Err(io::Error::other(reason(other))),
             }
         })
     }
 
-    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, Result<Vec<u32>, String>> {
+    fn clocks(&self, change: ClockChange) -> BoxFuture<'_, io::Result<Vec<u32>>> {
         let order = match change {
             ClockChange::Skew(ClockEffect::Drift { ppm }) => Order::SkewClocks(self.id, Skew::Drift(ppm)),
             ClockChange::Skew(ClockEffect::Jump { by_ms }) => Order::SkewClocks(self.id, Skew::Jump(by_ms)),
@@ -491,7 +491,7 @@ impl Running for Program {
         Box::pin(async {
             match reply.await {
                 Some(Reply::Skewed(pids)) => Ok(pids),
-                other => Err(reason(other)),
+                other => Err(io::Error::other(reason(other))),
             }
         })
     }

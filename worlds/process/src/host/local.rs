@@ -10,21 +10,23 @@ use futures_util::future::BoxFuture;
 use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
-use super::{Host, Job, Limits, Output, Running};
-use crate::children::{Child, Launch, Spawner, Surroundings, own_executable};
+use super::{Deployment, Host, HostKind, Job, Limits, Output, Running};
+use crate::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
+use crate::cluster::{ClusterConfig, node_directory};
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::helper;
+use crate::network::{NetworkMode, Site, Wiring};
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
 const EXIT_WITHIN: Duration = Duration::from_secs(12);
 
 /// A node on this machine. Its agent starts with the first job.
 #[derive(Debug)]
-pub(crate) struct Local {
+struct LocalHost {
     node: NodeId,
     harness: Harness,
-    spawner: Arc<Spawner>,
+    spawner: Spawner,
     helper: PathBuf,
     log: PathBuf,
     /// False if the node gets no namespaces even where they are allowed.
@@ -41,26 +43,40 @@ enum Agent {
     Closed,
 }
 
-impl Local {
-    /// Creates a host whose agent starts through `spawner`, which has this `helper`, and appends its errors to `log`.
-    pub(crate) fn new(
-        node: NodeId,
-        spawner: Arc<Spawner>,
-        helper: PathBuf,
-        log: PathBuf,
-        has_namespaces: bool,
-    ) -> Self {
-        Self {
-            node,
-            harness: Harness::current(),
-            spawner,
-            helper,
-            log,
-            has_namespaces,
-            agent: Mutex::new(Agent::NotStarted),
-        }
-    }
+/// The default kind of host.
+#[derive(Debug)]
+pub(super) struct ThisMachine;
 
+impl HostKind for ThisMachine {
+    fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
+        let wiring = Wiring::new(config, mode, nodes)?;
+        let (dialer, spawner) = (wiring.links.dialer(), Spawner::new(config.trampoline.clone())?);
+        let has_namespaces = dialer.network().is_some() || !may_need_sudo(config);
+        let open = |&node| -> Box<dyn Host> {
+            Box::new(LocalHost {
+                node,
+                harness: Harness::current(),
+                spawner: spawner.on_host(dialer.ticket(Site::Node(node))),
+                helper: config.trampoline.clone(),
+                log: node_directory(&config.run_dir, node).join("log"),
+                has_namespaces,
+                agent: Mutex::new(Agent::NotStarted),
+            })
+        };
+        Ok(Deployment::new(wiring, nodes.iter().map(open).collect()))
+    }
+}
+
+/// Returns whether an ordinary user runs a system with fault commands of its own. Those often use `sudo`, which does
+/// not work in a user namespace. A node in an image cannot do without one.
+fn may_need_sudo(config: &ClusterConfig) -> bool {
+    let details = config.system.details().unwrap_or_default();
+    let replaces_faults = config.system.file().is_some_and(|file| !file.faults.is_empty());
+    let has_commands = replaces_faults || !details.named_faults.is_empty();
+    has_commands && !nix::unistd::geteuid().is_root() && details.roles.iter().all(|(role, _)| role.image.is_none())
+}
+
+impl LocalHost {
     fn connection(&self) -> Result<Connection, WorldError> {
         let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*agent, Agent::NotStarted) {
@@ -86,9 +102,9 @@ impl Local {
             arguments: vec![tribunal_agent::VERB.into(), role.into()],
             log: self.log.clone(),
         };
-        let piped = Surroundings {
+        let piped = SpawnOptions {
             is_piped: true,
-            ..Surroundings::default()
+            ..SpawnOptions::default()
         };
         let mut child = self.spawner.start_in(launch, piped)?;
         let pipes = child.take_pipes().ok_or_else(|| io::Error::other("it has no pipes"));
@@ -115,7 +131,7 @@ impl Local {
     }
 }
 
-impl Host for Local {
+impl Host for LocalHost {
     fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
         self.connection()?.start(job, true)
     }
@@ -153,7 +169,7 @@ impl Host for Local {
     }
 }
 
-impl Drop for Local {
+impl Drop for LocalHost {
     fn drop(&mut self) {
         self.close();
     }

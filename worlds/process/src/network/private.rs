@@ -16,7 +16,6 @@ use tribunal_history::NodeId;
 use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
 
 use crate::addresses::{private_address, private_client};
-use crate::compose::Project;
 use crate::harness::Harness;
 use crate::helper;
 use crate::link::Blocked;
@@ -60,7 +59,7 @@ pub(crate) struct PrivateNetwork {
     harness: Harness,
     /// The nodes that run on other machines.
     tunneled: Mutex<BTreeSet<NodeId>>,
-    /// The addresses of the hosts and the client port, if a Compose project has chosen them.
+    /// The addresses of the hosts and the client port, if the nodes have networks of their own.
     chosen: Option<(BTreeMap<Site, Ipv4Addr>, u16)>,
 }
 
@@ -99,16 +98,17 @@ impl PrivateNetwork {
             .insert(node);
     }
 
-    /// Like [`PrivateNetwork::start`], but creates only the host of the clients. The nodes are containers with
-    /// networks of their own; see [`PrivateNetwork::attach`].
-    pub(crate) fn between_containers(
+    /// Like [`PrivateNetwork::start`], but creates only the host of the clients. The nodes have networks of
+    /// their own, with the `chosen` addresses and client port; see [`PrivateNetwork::attach`].
+    pub(crate) fn routed(
         helper: &Path,
         directory: &Path,
-        project: &Project,
+        chosen: (BTreeMap<Site, Ipv4Addr>, u16),
+        names: &[(Ipv4Addr, String)],
         seed: u64,
     ) -> Result<Self, SetupError> {
-        let (clients, addresses) = (Site::Clients, project.addresses().clone());
-        let names = [project.names(), &[(addresses[&clients], clients.name())]].concat();
+        let (clients, addresses) = (Site::Clients, &chosen.0);
+        let names = [names, &[(addresses[&clients], clients.name())]].concat();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
         let switch = start_switch(seed)?;
         let peers: Vec<Ipv4Addr> = addresses.values().copied().collect();
@@ -120,11 +120,11 @@ impl PrivateNetwork {
             hosts,
             harness: Harness::current(),
             tunneled: Mutex::default(),
-            chosen: Some((addresses, project.port())),
+            chosen: Some(chosen),
         })
     }
 
-    /// Diverts the traffic between a container and the other hosts through the switch.
+    /// Diverts the traffic between a node's own network and the other hosts through the switch.
     pub(crate) fn attach(&self, node: NodeId, namespace: &File) -> Result<(), SetupError> {
         let own = self.address(Site::Node(node));
         let peers: Vec<Ipv4Addr> = self.chosen.iter().flat_map(|(all, _)| all.values().copied()).collect();
@@ -145,7 +145,7 @@ impl PrivateNetwork {
         }
     }
 
-    /// Returns `site`, or the host of the clients if `site` is a container.
+    /// Returns `site`, or the host of the clients if `site` has a network of its own.
     fn nearest(&self, site: Site) -> &Host {
         self.sites.get(&site).unwrap_or(&self.sites[&Site::Clients])
     }

@@ -71,7 +71,7 @@ pub(super) fn probe_capabilities(login: &Login, settings: &SshHosts) -> Result<H
     let status = session
         .connection
         .run_blocking(job.disk(session.directory.join(wire::DISK)))
-        .map_err(HostError::Remote)?;
+        .map_err(|error| HostError::Remote(error.to_string()))?;
     let disk = match status.code() {
         Some(0) => Ok(()),
         _ => Err(HostError::Remote(

@@ -22,6 +22,8 @@ pub struct Details {
     pub(crate) membership: Option<super::MembershipCommands>,
     /// The network between the nodes, if the file chooses one.
     pub network: Option<crate::NetworkMode>,
+    /// The kind of host on which the nodes run, unless that is this machine.
+    pub(crate) hosts: Option<std::sync::Arc<dyn crate::host::HostKind>>,
     /// The SSH hosts on which the nodes run.
     pub(crate) ssh: Option<super::SshHosts>,
     /// The services of a Compose file, if they are the nodes.

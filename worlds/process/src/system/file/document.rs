@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -21,6 +22,7 @@ use super::timeouts::TimeoutsTable;
 use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
+use crate::host::HostKind;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
 #[derive(Deserialize, JsonSchema)]
@@ -122,6 +124,10 @@ pub struct Document {
     _sequence: IgnoredAny,
 }
 
+fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<dyn HostKind>> {
+    Some(Arc::new(settings.clone()?))
+}
+
 impl Document {
     /// Checks every key, and how the keys fit together.
     pub(super) fn check(self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
@@ -199,6 +205,7 @@ impl Document {
             named_faults,
             membership: membership.transpose()?,
 
+            hosts: host_kind(&ssh).or(host_kind(&compose)),
             ssh,
             network: compose
                 .as_ref()

@@ -1,0 +1,186 @@
+//! Turns the description of a system into the jobs that its hosts run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tribunal_history::{FaultKind, Incarnation, NodeId};
+
+use super::layout::Layout;
+use super::node::{Lifecycle, Node};
+use crate::error::WorldError;
+use crate::host::{Host, Job, Running};
+use crate::system::NodeStart;
+use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};
+use crate::system::template::{Place, Values};
+
+/// The hosts of a cluster, and the command lines for them.
+#[derive(Debug)]
+pub(super) struct Launcher {
+    pub(super) layout: Arc<Layout>,
+    hosts: BTreeMap<NodeId, Box<dyn Host>>,
+}
+
+impl Launcher {
+    /// Creates a launcher with one host for each node, in order.
+    pub(super) fn new(layout: Arc<Layout>, hosts: Vec<Box<dyn Host>>) -> Self {
+        let hosts = layout.nodes.iter().copied().zip(hosts).collect();
+        Self { layout, hosts }
+    }
+
+    pub(super) fn host(&self, node: NodeId) -> &dyn Host {
+        &*self.hosts[&node]
+    }
+
+    /// Returns true if every host allows the fault, or if the system file injects it with commands of its own.
+    pub(super) fn supports(&self, fault: FaultKind) -> bool {
+        let is_replaced = self.layout.file().is_some_and(|file| file.faults.contains_key(&fault));
+        is_replaced || self.hosts.values().all(|host| host.lacks(fault).is_none())
+    }
+
+    pub(super) fn mark_ready(&self) {
+        self.hosts.values().for_each(|host| host.mark_ready());
+    }
+
+    pub(super) fn close(&self) {
+        self.hosts.values().for_each(|host| host.close());
+    }
+
+    /// Starts the program of a node that is not up.
+    pub(super) fn start(&self, node: &Node, incarnation: Incarnation) -> Result<Arc<dyn Running>, WorldError> {
+        let layout = &self.layout;
+        let mut job = match layout.file() {
+            Some(file) => self.file_node_job(file, node)?,
+            None => self.etcd_node_job(node, incarnation),
+        };
+        if layout.config.own_disks {
+            job = job.disk(layout.disk_control(node.id).folder());
+        }
+        // Some SDKs truncate this file when they start, so each incarnation has its own.
+        let assertions = layout
+            .directory(node.id)
+            .join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
+        let assertions = std::path::absolute(&assertions).unwrap_or(assertions);
+        self.host(node.id)
+            .start(job.env("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions))
+    }
+
+    /// Returns the job that starts a node of etcd or of the bundled store.
+    fn etcd_node_job(&self, node: &Node, incarnation: Incarnation) -> Job {
+        let (layout, id) = (&self.layout, node.id);
+        let (config, system) = (&layout.config, layout.system(node.is_upgraded));
+        // At each start, founders get the list of all founders, and other members get the current members.
+        let mut peers: BTreeSet<NodeId> = match node.has_joined {
+            true => layout.members().into_iter().collect(),
+            false => (1..=config.nodes).map(NodeId).collect(),
+        };
+        peers.insert(id);
+        let advertised: Vec<_> = peers.into_iter().map(|peer| (peer, layout.advertised(peer))).collect();
+        let mut arguments = system.arguments(&NodeStart {
+            node: id,
+            incarnation,
+            data: &layout.data(id),
+            evidence: &layout.evidence(id, incarnation),
+            client: layout.addresses.client(id),
+            peer: layout.addresses.peer(id),
+            advertised: &advertised,
+            // The address block is unique to this run, so the token is too.
+            token: &format!("tribunal-{}", layout.addresses.local(NodeId(1))),
+            heartbeat: config.heartbeat,
+            election: config.election,
+            joins: node.has_joined,
+            snapshots: config.snapshots,
+        });
+        if config.no_evidence
+            && let Some(index) = arguments.iter().position(|word| word == "--evidence")
+        {
+            arguments.drain(index..index + 2);
+        }
+        arguments.insert(0, system.program().into());
+        Job::new(arguments, layout.log(id)).data(layout.data(id))
+    }
+
+    /// Returns the job that starts a node of a system file.
+    fn file_node_job(&self, file: &SystemFile, node: &Node) -> Result<Job, WorldError> {
+        let details = &self.layout.details;
+        let (role, values) = (details.roles.of(node.id), self.values(file, node.id));
+        self.write_files(file, node.id, &values)?;
+        let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
+        let bootstrap = role
+            .bootstrap
+            .as_ref()
+            .filter(|_| !node.has_joined && details.roles.is_first(node.id));
+        let first_start = bootstrap.or(role.first_start.as_ref()).filter(|_| has_no_data);
+        let join = details.membership.as_ref().and_then(|commands| commands.join.as_ref());
+        let command = join.filter(|_| node.has_joined).or(first_start);
+        let command = command.unwrap_or(&node_command(file, role)?.command);
+        Ok(self.job(file, node.id, command.render(&values), self.layout.log(node.id)))
+    }
+
+    /// Writes those files of a node that do not exist: the system may have stored its state in the others.
+    pub(super) fn write_files(&self, file: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
+        for (name, text) in &node_command(file, self.layout.details.roles.of(node))?.files {
+            let path = self.layout.data(node).join(name);
+            self.host(node).write_new(&path, values.fill(text).as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the job for a node's program or for one of its commands, with the user and the variables of its role.
+    pub(super) fn job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
+        let role = self.layout.details.roles.of(node);
+        let starts_node = log == self.layout.log(node);
+        let job = Job::new(words, log).data(self.layout.data(node));
+        let mut job = job.directory(&file.folder).user(role.user.clone());
+        if let Some(path) = self.layout.details.search_path().filter(|_| role.image.is_none()) {
+            job = job.env("PATH", path);
+        }
+        if let Some(path) = role.data_path.as_ref().filter(|_| role.image.is_none()) {
+            job = job.data_at(path);
+        }
+        if !role.env.is_empty() {
+            let values = self.values(file, node);
+            for (name, value) in &role.env {
+                job = job.env(name, values.fill(value));
+            }
+        }
+        match &role.image {
+            Some(image) => image.enter(job, starts_node, role.data_path.as_deref()),
+            None => job,
+        }
+    }
+
+    /// Returns the values of the placeholders in the system file for a node.
+    pub(super) fn values(&self, file: &SystemFile, node: NodeId) -> Values {
+        let members: BTreeSet<NodeId> = self.layout.members().into_iter().chain([node]).collect();
+        let members = members.into_iter().map(|member| self.own_values(file, member));
+        self.own_values(file, node).with_members(members.collect())
+    }
+
+    /// Like [`Launcher::values`], without the placeholders that list the members.
+    pub(super) fn own_values(&self, file: &SystemFile, node: NodeId) -> Values {
+        let layout = &self.layout;
+        let role = layout.details.roles.name_of(node);
+        if let Some(endpoint) = file.endpoint(node) {
+            return Values::of_endpoint(node, &file.folder, endpoint).with_role(role);
+        }
+        let place = |&node| Place {
+            node,
+            peer: layout.addresses.peer(node),
+            link: layout.advertised(node),
+        };
+        let places: Vec<Place> = layout.nodes.iter().map(place).collect();
+        let data = std::path::absolute(layout.data(node)).unwrap_or_else(|_| layout.data(node));
+        let [directory, data] = [&file.folder, &data].map(|path| self.host(node).locate(path));
+        Values::of_node(node, (&directory, &data), layout.addresses.client(node), &places).with_role(role)
+    }
+}
+
+/// Returns the command and the files of a role's nodes.
+fn node_command<'a>(file: &'a SystemFile, role: &'a Role) -> Result<&'a NodeCommand, WorldError> {
+    match (&role.node, &file.nodes) {
+        (Some(node), _) | (None, Nodes::Started(node)) => Ok(node),
+        (None, Nodes::Running(_)) => Err(WorldError::Closed),
+    }
+}

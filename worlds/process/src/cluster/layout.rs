@@ -1,0 +1,145 @@
+//! The nodes of a cluster, with their addresses and their files.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use std::sync::Arc;
+
+use tribunal_disk::Control;
+use tribunal_history::{Incarnation, NodeId};
+use tribunal_world::operator::Membership;
+
+use super::ClusterConfig;
+use super::disks::HEALTHY;
+use crate::addresses::Addresses;
+use crate::error::WorldError;
+use crate::system::System;
+use crate::system::file::{Details, SystemFile};
+
+/// The description of a cluster that all of its parts share. Only the membership changes.
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub(super) config: ClusterConfig,
+    /// The further settings of the system file, or the defaults if there is no file.
+    pub(super) details: Details,
+    pub(super) addresses: Addresses,
+    /// All nodes in order: the members and the spares.
+    pub(super) nodes: Vec<NodeId>,
+    pub(super) membership: Arc<Membership>,
+}
+
+impl Layout {
+    pub(super) fn file(&self) -> Option<&SystemFile> {
+        self.config.system.file()
+    }
+
+    /// Returns the system under test, or its other version.
+    pub(super) fn system(&self, is_upgraded: bool) -> &System {
+        let other = self.config.upgrade_to.as_ref().filter(|_| is_upgraded);
+        other.unwrap_or(&self.config.system)
+    }
+
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        self.membership.members().into_keys().collect()
+    }
+
+    /// Returns those of `nodes` to which clients connect.
+    pub(super) fn serving(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        nodes.retain(|node| self.details.roles.serves_clients(*node));
+        nodes
+    }
+
+    /// Returns the address that a node's peers use.
+    pub(super) fn advertised(&self, node: NodeId) -> SocketAddr {
+        match self.config.bypass_links {
+            true => self.addresses.peer(node),
+            false => self.addresses.link(node),
+        }
+    }
+
+    /// Returns the `HOST:PORT` at which a node listens for clients.
+    pub(super) fn client_address(&self, node: NodeId) -> String {
+        let endpoint = self.file().and_then(|file| file.endpoint(node));
+        endpoint.map_or_else(|| self.addresses.client(node).to_string(), str::to_owned)
+    }
+
+    pub(super) fn directory(&self, node: NodeId) -> PathBuf {
+        node_directory(&self.config.run_dir, node)
+    }
+
+    pub(super) fn data(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("data")
+    }
+
+    pub(super) fn log(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("log")
+    }
+
+    pub(super) fn command_log(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("commands.log")
+    }
+
+    pub(super) fn client_log(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("clients.log")
+    }
+
+    /// Returns the directory with the copies and the originals of a node's damaged files.
+    pub(super) fn backups(&self, node: NodeId) -> PathBuf {
+        self.directory(node).join("set-aside")
+    }
+
+    pub(super) fn evidence(&self, node: NodeId, incarnation: Incarnation) -> PathBuf {
+        let name = format!("{node}-{incarnation}.bin");
+        self.config.run_dir.join("evidence").join(name)
+    }
+
+    /// Returns the control files of a node's volatile disk.
+    pub(super) fn disk_control(&self, node: NodeId) -> Control {
+        disk_control(&self.config.run_dir, node)
+    }
+
+    pub(super) fn make_directories(&self, node: NodeId) -> Result<(), WorldError> {
+        make_directory(&self.directory(node))?;
+        if self.config.own_disks {
+            let control = self.disk_control(node);
+            make_directory(control.folder())?;
+            control
+                .set(&HEALTHY)
+                .map_err(WorldError::file("write to", control.folder()))?;
+        }
+        // etcd warns about data that others may read.
+        let data = self.data(node);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&data);
+        created.map_err(WorldError::file("make", data))
+    }
+
+    /// Removes the data of all nodes, unless it is to be kept.
+    pub(super) fn remove_data(&self) -> Result<(), WorldError> {
+        let nodes = self.nodes.iter().filter(|_| !self.config.keep_data);
+        let mut directories = nodes.flat_map(|node| [self.data(*node), self.backups(*node)]);
+        directories.try_for_each(|directory| remove_directory(&directory))
+    }
+}
+
+/// Returns the directory of a node in a run directory.
+pub(crate) fn node_directory(run_dir: &Path, node: NodeId) -> PathBuf {
+    run_dir.join("nodes").join(node.to_string())
+}
+
+pub(super) fn disk_control(run_dir: &Path, node: NodeId) -> Control {
+    Control::new(node_directory(run_dir, node).join("disk"))
+}
+
+pub(super) fn make_directory(path: &Path) -> Result<(), WorldError> {
+    fs::create_dir_all(path).map_err(WorldError::file("make", path))
+}
+
+pub(super) fn remove_directory(path: &Path) -> Result<(), WorldError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(WorldError::file("remove", path)),
+    }
+}

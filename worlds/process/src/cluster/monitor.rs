@@ -1,0 +1,305 @@
+//! Polls the nodes, and records when they become ready and when the leader changes.
+//!
+//! Nodes of etcd and of the bundled store report their status over etcd's API. Nodes of a system file are probed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use tonic::transport::Channel;
+use tribunal_history::{MemberId, NodeId};
+
+use super::commands::FatalError;
+use super::leaders::{Claim, Leaders};
+use super::lock;
+use super::log_summary::log_summary;
+use super::named::NamedLeaders;
+use super::node::{Lifecycle, Node, NodeProcess};
+use super::probes::{Probe, ProbeError, Probes};
+use super::status::{self, NodeStatus, StatusError, Statuses};
+use super::supervisor::Supervisor;
+use crate::error::WorldError;
+use crate::system::file::SystemFile;
+
+/// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval at which a system file's `leader` is probed. A command costs more than a request.
+const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time within which the nemesis needs the leader. After 2 seconds it would choose another node.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
+
+/// Bounds of the interval between checks whether the nodes are ready. It grows, so that the checks do not take CPU time
+/// from a system that starts slowly.
+const READY_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+
+/// The observer of the nodes' readiness and of their leader.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    pub(super) supervisor: Arc<Supervisor>,
+    pub(super) probes: Probes,
+    /// True once all nodes of a system file have been ready. Until then, only the start probes them.
+    pub(super) has_started: AtomicBool,
+    pub(super) channels: BTreeMap<NodeId, Channel>,
+    leaders: Mutex<Leaders>,
+    named_leaders: Mutex<NamedLeaders>,
+}
+
+impl Monitor {
+    pub(super) fn new(supervisor: Arc<Supervisor>, probes: Probes) -> Self {
+        let channel = |&id| {
+            (
+                id,
+                status::channel(&supervisor.network.dialer, id, supervisor.layout.addresses.local(id)),
+            )
+        };
+        Self {
+            channels: supervisor.layout.nodes.iter().map(channel).collect(),
+            supervisor,
+            probes,
+            has_started: AtomicBool::new(false),
+            leaders: Mutex::default(),
+            named_leaders: Mutex::default(),
+        }
+    }
+
+    /// Monitors the nodes until the future is dropped.
+    pub(super) async fn run(self: Arc<Self>) {
+        let nodes = async {
+            loop {
+                match self.supervisor.layout.file() {
+                    Some(file) => self.probe_starting_nodes(file).await,
+                    None => drop(self.poll_statuses().await),
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let ((), ()) = tokio::join!(nodes, self.follow_named_leader());
+    }
+
+    /// Returns the current leader, as far as the nodes that respond know.
+    pub(super) async fn leader(&self) -> Option<NodeId> {
+        match self.supervisor.layout.file() {
+            Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
+                self.probe_leader(file).await
+            }
+            Some(_) => self.probes.clients.leader.get(),
+            None => {
+                let statuses = self.poll_statuses().await;
+                lock(&self.leaders).current(claims(&statuses)).map(|claim| claim.node)
+            }
+        }
+    }
+
+    /// Requests the status of a node, whatever its state.
+    pub(super) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
+        let channel = self.channels.get(&node).ok_or(StatusError::UnknownNode(node))?;
+        status::fetch(channel.clone(), self.supervisor.layout.addresses.local(node)).await
+    }
+
+    /// Polls the status of all running nodes.
+    async fn poll_statuses(&self) -> Statuses {
+        let running = |node: &Node| node.process()?.is_running().then_some((node.id, node.incarnation));
+        let running: Vec<_> = self.supervisor.reap().nodes().filter_map(running).collect();
+        let responses = join_all(running.iter().map(|(node, _)| self.status(*node))).await;
+        let (mut table, mut statuses) = (self.supervisor.lock(), Statuses::new());
+        for ((id, incarnation), response) in running.into_iter().zip(responses) {
+            // Since the request, it may have been killed or even restarted.
+            if table.node(id).incarnation != incarnation || !table.node(id).is_up() {
+                continue;
+            }
+            if let Ok(status) = &response {
+                let membership = &self.supervisor.layout.membership;
+                if membership.member(id) == Some(MemberId::default()) {
+                    membership.add(id, status.member);
+                }
+                self.supervisor.set_ready(&mut table, id);
+            }
+            statuses.insert(id, response);
+        }
+        status::name_leaders(&mut statuses);
+        if let Some(Claim { term, node }) = lock(&self.leaders).observe(claims(&statuses), Instant::now()) {
+            self.supervisor.record_leader(&table, node, term);
+        }
+        statuses
+    }
+
+    async fn probe_starting_nodes(&self, file: &SystemFile) {
+        let is_starting = |process: &NodeProcess| !process.is_ready && process.is_running();
+        let starting = self
+            .supervisor
+            .reap()
+            .select(&self.supervisor.layout.nodes, is_starting);
+        if self.has_started.load(Ordering::SeqCst) {
+            self.probe_readiness(file, &starting).await;
+        }
+    }
+
+    /// Probes nodes concurrently, and records those that are ready. Returns the first one that is not.
+    async fn probe_readiness(&self, file: &SystemFile, nodes: &[NodeId]) -> Option<(NodeId, ProbeError)> {
+        let results = join_all(nodes.iter().map(|node| self.probes.run(file, Probe::Ready, *node))).await;
+        let mut unready = None;
+        for (&node, result) in nodes.iter().zip(results) {
+            match result {
+                Ok(_) => self.supervisor.set_ready(&mut self.supervisor.lock(), node),
+                Err(error) => unready = unready.or(Some((node, error))),
+            }
+        }
+        unready
+    }
+
+    /// Returns the leader that the nodes name, if the system file has a `leader` probe.
+    async fn probe_leader(&self, file: &SystemFile) -> Option<NodeId> {
+        file.leader.as_ref()?;
+        let layout = &self.supervisor.layout;
+        let running = match layout.config.system.is_running() {
+            true => layout.nodes.clone(),
+            false => self.supervisor.lock().select(&layout.nodes, NodeProcess::is_running),
+        };
+        let probes = layout
+            .serving(running)
+            .into_iter()
+            .map(|node| self.probes.named_leader(file, node));
+        let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for named in join_all(probes).await.into_iter().flatten() {
+            *votes.entry(named).or_default() += 1;
+        }
+        lock(&self.named_leaders).current(&votes)
+    }
+
+    /// Records changes of the leader until the future is dropped, if the system file has a `leader` probe.
+    async fn follow_named_leader(&self) {
+        let Some(file) = self.supervisor.layout.file().filter(|file| file.leader.is_some()) else {
+            return;
+        };
+        while !self.has_started.load(Ordering::SeqCst) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        loop {
+            let leader = self.probe_leader(file).await;
+            self.probes.clients.leader.set(leader);
+            {
+                let mut table = self.supervisor.lock();
+                let term = lock(&self.named_leaders).observe(leader.map(|node| (node, table.node(node).incarnation)));
+                if let Some((node, term)) = leader.zip(term) {
+                    self.supervisor.record_leader(&table, node, term);
+                }
+            }
+            tokio::time::sleep(LEADER_PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the members respond and agree on a leader. While the cluster `is_starting`, an exit is an error.
+    pub(super) async fn wait_until_ready(&self, timeout: Duration, is_starting: bool) -> Result<(), WorldError> {
+        let began = Instant::now();
+        loop {
+            let unready = match self.supervisor.layout.file() {
+                Some(file) => self.unready_by_probes(file).await,
+                None => self.unready_by_statuses(&self.poll_statuses().await),
+            };
+            if is_starting {
+                self.check_startup()?;
+            }
+            let Some((node, reason)) = unready else {
+                return Ok(());
+            };
+            if began.elapsed() > timeout {
+                return Err(self.not_ready(node, timeout, reason));
+            }
+            tokio::time::sleep((began.elapsed() / 20).clamp(READY_INTERVAL.0, READY_INTERVAL.1)).await;
+        }
+    }
+
+    /// Returns the error for a start that took too long, with the log of `node`.
+    pub(super) fn not_ready(&self, node: NodeId, within: Duration, what: String) -> WorldError {
+        let log = self.supervisor.layout.log(node);
+        WorldError::NotReady {
+            within,
+            what,
+            tail: log_summary(&log),
+            log,
+        }
+    }
+
+    /// Returns an error if the start cannot succeed any more: a node has exited, or one of its commands cannot work.
+    pub(super) fn check_startup(&self) -> Result<(), WorldError> {
+        let exited = self.supervisor.reap().nodes().find_map(|node| match node.lifecycle {
+            Lifecycle::Down { status, .. } => Some(FatalError {
+                node: node.id,
+                reason: status.to_string(),
+                log: self.supervisor.layout.log(node.id),
+            }),
+            _ => None,
+        });
+        let fatal = exited.or_else(|| self.probes.commands.fatal.get().cloned());
+        fatal.map_or(Ok(()), |fatal| Err(fatal.into()))
+    }
+
+    /// Returns the first node of a system file that is not ready, with the reason.
+    async fn unready_by_probes(&self, file: &SystemFile) -> Option<(NodeId, String)> {
+        let is_awaited = |node: &&Node| match &node.lifecycle {
+            Lifecycle::Up(process) => !process.is_ready,
+            Lifecycle::Down { .. } => true,
+            // Its role starts later, or it is not a member.
+            Lifecycle::NotStarted | Lifecycle::Removed => self.supervisor.layout.config.system.is_running(),
+        };
+        let awaited: Vec<_> = self
+            .supervisor
+            .lock()
+            .nodes()
+            .filter(is_awaited)
+            .map(|node| node.id)
+            .collect();
+        let (node, error) = self.probe_readiness(file, &awaited).await?;
+        Some((node, format!("{node} is not ready: {error}")))
+    }
+
+    /// Returns the first node that is not ready, or does not agree with the others on a leader, with the reason.
+    fn unready_by_statuses(&self, statuses: &Statuses) -> Option<(NodeId, String)> {
+        let mut named = BTreeMap::new();
+        for node in self.supervisor.layout.members() {
+            match statuses.get(&node) {
+                None => return Some((node, format!("{node} is down or paused"))),
+                Some(Err(reason)) => return Some((node, format!("{node} does not answer: {reason}"))),
+                Some(Ok(status)) => match status.leader {
+                    None => return Some((node, format!("{node} knows no leader"))),
+                    Some(leader) => named.insert(leader, node),
+                },
+            };
+        }
+        let (&leader, &node) = named.first_key_value()?;
+        if named.len() > 1 {
+            let names: Vec<String> = named
+                .iter()
+                .map(|(leader, node)| format!("{node} follows {leader}"))
+                .collect();
+            return Some((
+                node,
+                format!("the nodes do not agree on a leader: {}", names.join(", ")),
+            ));
+        }
+        let known = statuses
+            .values()
+            .flatten()
+            .any(|status| status.member == leader && status.leads());
+        if !known {
+            return Some((node, format!("the leader {leader} is none of the nodes that answer")));
+        }
+        let is_recorded = lock(&self.leaders).is_recorded();
+        (!is_recorded).then(|| (node, format!("{leader} leads for a moment only")))
+    }
+}
+
+/// Returns the claims of the nodes that report themselves as the leader.
+fn claims(statuses: &Statuses) -> impl Iterator<Item = Claim> {
+    statuses.iter().filter_map(|(node, status)| {
+        let status = status.as_ref().ok().filter(|status| status.leads())?;
+        Some(Claim {
+            term: status.term,
+            node: *node,
+        })
+    })
+}

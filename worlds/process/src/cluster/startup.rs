@@ -1,0 +1,129 @@
+//! The start of a cluster. For a system file, that is its files, `init`, the roles in order, and `setup`.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures_util::future::try_join_all;
+use tribunal_history::NodeId;
+
+use super::disks::sync_disk;
+use super::layout::make_directory;
+use super::monitor::Monitor;
+use super::probes::Probe;
+use crate::error::WorldError;
+use crate::system::file::{Route, SystemFile};
+
+/// Interval between attempts of a step that waits for the cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Starts the nodes, and waits until the cluster can serve clients. Each stage may take the configured start timeout.
+pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
+    let (nodes, layout) = (&monitor.supervisor, &monitor.supervisor.layout);
+    let (system, timeout) = (&layout.config.system, layout.config.start_timeout);
+    if let Some(file) = layout.file().filter(|_| !system.is_running()) {
+        start_roles(monitor, file, timeout).await?;
+    } else {
+        if system.writes_evidence() {
+            make_directory(&layout.config.run_dir.join("evidence"))?;
+        }
+        for node in layout.members() {
+            layout.make_directories(node)?;
+            if !system.is_running() {
+                nodes.start(&mut nodes.lock(), node)?;
+            }
+        }
+        monitor.wait_until_ready(timeout, true).await?;
+    }
+    let Some(file) = layout.file() else { return Ok(()) };
+    monitor.has_started.store(true, Ordering::SeqCst);
+    set_up(monitor, file, timeout).await?;
+    wait_for_leader(monitor, file, timeout).await
+}
+
+async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
+    let (layout, commands) = (&monitor.supervisor.layout, &monitor.probes.commands);
+    for image in layout.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
+        image.unpack(&file.folder, &layout.config.trampoline).await?;
+    }
+    try_join_all(
+        layout
+            .members()
+            .into_iter()
+            .map(|node| commands.prepare_node(file, node)),
+    )
+    .await?;
+    for (role, numbers) in layout.details.roles.iter() {
+        let nodes: Vec<NodeId> = numbers.map(NodeId).collect();
+        let (first, rest) = nodes.split_at(usize::from(role.bootstrap.is_some()));
+        for group in [first, rest].into_iter().filter(|group| !group.is_empty()) {
+            for node in group {
+                monitor.supervisor.start(&mut monitor.supervisor.lock(), *node)?;
+            }
+            monitor.wait_until_ready(timeout, true).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
+    let layout = &monitor.supervisor.layout;
+    let nodes = layout.serving(layout.members());
+    for step in &layout.details.setup {
+        match nodes.first() {
+            Some(node) if !step.is_client() => monitor.probes.commands.run_step(file, "setup", step, *node).await?,
+            _ => set_up_by_client(monitor, &nodes, timeout).await?,
+        }
+    }
+    if layout.config.own_disks && !layout.details.setup.is_empty() {
+        // The setup is not under test, so a kill must not undo it.
+        for node in layout.members() {
+            let synced = sync_disk(&layout.disk_control(node)).await;
+            synced.map_err(WorldError::file("sync", layout.data(node)))?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends `setup` to the client of each node in turn, until one succeeds: only the leader may be able to.
+async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration) -> Result<(), WorldError> {
+    let deadline = Instant::now() + timeout;
+    for node in nodes.iter().cycle() {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left = left.max(monitor.supervisor.layout.details.timeouts.probe);
+        let Err(error) = monitor.probes.ask_client(*node, Probe::Setup, left).await else {
+            break;
+        };
+        monitor.check_startup()?;
+        if Instant::now() > deadline {
+            return Err(monitor.not_ready(*node, timeout, format!("`setup` failed on {node}: {error}")));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Waits for the first leader, if clients need one.
+async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
+    let (layout, deadline) = (&monitor.supervisor.layout, Instant::now() + timeout);
+    while layout.details.route == Route::Leader
+        && file.leader.is_some()
+        && monitor.probes.clients.leader.get().is_none()
+    {
+        monitor.check_startup()?;
+        if let Some(&node) = layout
+            .serving(layout.members())
+            .first()
+            .filter(|_| Instant::now() > deadline)
+        {
+            let output = monitor.probes.run(file, Probe::Leader, node).await;
+            let output = output.map_or_else(|error| format!("failed: {error}"), |text| format!("printed {text:?}"));
+            return Err(monitor.not_ready(
+                node,
+                timeout,
+                format!("there is no leader; on {node}, `leader` {output}"),
+            ));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Ok(())
+}

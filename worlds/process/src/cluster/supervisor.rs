@@ -1,0 +1,436 @@
+//! Starts, signals and reaps the nodes, and decides whether an exit is a crash.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use tribunal_history::evidence::MAGIC;
+use tribunal_history::{Incarnation, NodeId, NodeState, Term};
+use tribunal_world::recorder::ClusterRecorder;
+
+use super::launcher::Launcher;
+use super::layout::{Layout, remove_directory};
+use super::links::ClusterNetwork;
+use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, last_message};
+use super::{lock, wait_until};
+use crate::error::WorldError;
+use crate::harness::Harness;
+use crate::host::Running;
+
+/// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.
+const REAP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for a node to exit on SIGTERM before it is killed.
+const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for a restarted node to become ready before the next one is restarted, so that a rolling restart leaves a
+/// majority.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum time that a fault waits for restarted nodes. It is well below the time that the nemesis allows for its end.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The owner of the nodes' processes.
+pub(super) struct Supervisor {
+    pub(super) layout: Arc<Layout>,
+    pub(super) launcher: Arc<Launcher>,
+    pub(super) network: ClusterNetwork,
+    pub(super) harness: Harness,
+    recorder: Arc<dyn ClusterRecorder>,
+    /// Other locks of the cluster may be taken while this one is held, but never the other way around.
+    table: Mutex<NodeTable>,
+}
+
+/// The states of all nodes.
+#[derive(Debug, Default)]
+pub(super) struct NodeTable {
+    nodes: BTreeMap<NodeId, Node>,
+    exits: Vec<UnexpectedExit>,
+    /// The node that was restarted last, if any.
+    pub(super) restarted: Option<NodeId>,
+    /// True while a trigger waits for the nemesis, which then does not wait for restarted nodes.
+    pub(super) is_hurried: bool,
+    /// True once the shutdown has begun. Nothing is started or recorded from then on.
+    pub(super) is_closed: bool,
+}
+
+impl NodeTable {
+    /// Returns a node of this cluster; panics if there is none with this id.
+    pub(super) fn node(&mut self, id: NodeId) -> &mut Node {
+        let node = self.nodes.get_mut(&id);
+        node.unwrap_or_else(|| panic!("{id} is not a node of this cluster"))
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values()
+    }
+
+    /// Returns those of `nodes` that are up with a process for which `is_wanted` holds.
+    pub(super) fn select(&self, nodes: &[NodeId], is_wanted: impl Fn(&NodeProcess) -> bool) -> Vec<NodeId> {
+        let is_selected = |id: &NodeId| self.nodes[id].process().is_some_and(&is_wanted);
+        nodes.iter().copied().filter(is_selected).collect()
+    }
+
+    /// Signals those of `nodes` that are up, as close together as one thread can, and calls `mark` for each. Returns
+    /// the nodes that got the signal.
+    pub(super) fn signal(
+        &mut self,
+        nodes: &[NodeId],
+        signal: Signal,
+        mark: impl Fn(&mut NodeProcess),
+    ) -> Result<Vec<NodeId>, WorldError> {
+        let (mut reached, mut failed) = (Vec::new(), None);
+        for &id in nodes {
+            let Some(process) = self.node(id).process_mut() else {
+                continue;
+            };
+            match process.program.signal(signal) {
+                Ok(()) => {
+                    mark(process);
+                    reached.push(id);
+                }
+                Err(error) => failed = failed.or(Some(error)),
+            }
+        }
+        failed.map_or(Ok(reached), Err)
+    }
+}
+
+impl fmt::Debug for Supervisor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Supervisor")
+            .field("table", &self.table)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Supervisor {
+    pub(super) fn new(launcher: Arc<Launcher>, network: ClusterNetwork, recorder: Arc<dyn ClusterRecorder>) -> Self {
+        let layout = Arc::clone(&launcher.layout);
+        let table = NodeTable {
+            nodes: layout.nodes.iter().map(|&id| (id, Node::new(id))).collect(),
+            ..NodeTable::default()
+        };
+        Self {
+            layout,
+            launcher,
+            network,
+            harness: Harness::current(),
+            recorder,
+            table: Mutex::new(table),
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, NodeTable> {
+        lock(&self.table)
+    }
+
+    /// Like [`Supervisor::lock`], and first reaps the nodes that have exited.
+    pub(super) fn reap(&self) -> MutexGuard<'_, NodeTable> {
+        let mut table = self.lock();
+        let is_closed = table.is_closed;
+        let exits: Vec<_> = table
+            .nodes
+            .values_mut()
+            .filter_map(|node| self.reap_node(node, is_closed))
+            .collect();
+        table.exits.extend(exits);
+        table
+    }
+
+    /// Records the exit of a node whose process has ended, and returns the exit if it was a crash.
+    fn reap_node(&self, node: &mut Node, is_closed: bool) -> Option<UnexpectedExit> {
+        let (id, incarnation, process) = (node.id, node.incarnation, node.process()?);
+        let (pid, status) = (process.program.pid(), process.program.poll()?);
+        self.harness
+            .log(|| tracing::info!(node = %id, pid, %status, "node exited"));
+        self.ensure_evidence(id, incarnation);
+        self.network.set_process(id, None);
+        let is_ended_by_us = is_closed
+            // Exiting is correct for a node whose disk fails.
+            || node.failing_disk_faults > 0
+            || self.harness.has_failed()
+            || process.is_terminated
+            || process.is_killed && status.signal() == Some(Signal::SIGKILL as i32);
+        let is_expected = is_ended_by_us || node.damage.is_some();
+        node.lifecycle = Lifecycle::Down {
+            pid,
+            status,
+            is_expected,
+        };
+        let record = |state, detail: String| self.recorder.node(id, incarnation, state, &detail);
+        if is_ended_by_us {
+            if !is_closed {
+                record(NodeState::Killed, status.to_string());
+            }
+        } else if node.is_leaving && status.code() == Some(0) {
+            record(NodeState::Exited, format!("{status}: its member was removed"));
+            node.lifecycle = Lifecycle::Removed;
+        } else if is_expected {
+            record(NodeState::Exited, format!("{status}: files of it are damaged"));
+        } else {
+            let log = self.layout.log(id);
+            let last_line = last_message(&log);
+            let separator = if last_line.is_empty() { "" } else { ": " };
+            record(NodeState::Exited, format!("{status}{separator}{last_line}"));
+            return Some(UnexpectedExit {
+                node: id,
+                incarnation,
+                ending: status,
+                last_line,
+                log,
+            });
+        }
+        None
+    }
+
+    /// Creates the evidence file of an incarnation that ended before it could do so: an incarnation without evidence
+    /// would leave every write of the run unproved.
+    fn ensure_evidence(&self, node: NodeId, incarnation: Incarnation) {
+        if self.layout.config.system.writes_evidence()
+            && let Ok(mut file) = File::create_new(self.layout.evidence(node, incarnation))
+            // An empty file would be read as a truncated one.
+            && let Err(error) = file.write_all(&MAGIC)
+        {
+            self.harness
+                .report(format_args!("cannot write the evidence of {node}: {error}"));
+        }
+    }
+
+    pub(super) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
+        self.reap().exits.clone()
+    }
+
+    /// Returns the program of a node that is up.
+    pub(super) fn program(&self, node: NodeId) -> Option<Arc<dyn Running>> {
+        self.lock()
+            .node(node)
+            .process()
+            .map(|process| Arc::clone(&process.program))
+    }
+
+    /// Returns true if a node is ready, and none of our faults keeps the others from reaching it.
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        let is_serving = |process: &NodeProcess| process.is_ready && process.is_running();
+        self.lock().node(node).process().is_some_and(is_serving) && !self.network.is_isolated(node)
+    }
+
+    pub(super) fn cpu_time(&self) -> io::Result<Duration> {
+        let roots: Vec<_> = self
+            .lock()
+            .nodes()
+            .filter_map(|node| Some(node.process()?.program.root()))
+            .collect();
+        let mut sum = Duration::ZERO;
+        for root in roots {
+            let root = root.ok_or_else(|| io::Error::other("a node does not run on this machine"))?;
+            let others = root.descendants().into_iter();
+            sum += root.processor_time()? + others.filter_map(|one| one.processor_time().ok()).sum();
+        }
+        Ok(sum)
+    }
+
+    fn record(&self, table: &mut NodeTable, id: NodeId, state: NodeState) {
+        if !table.is_closed {
+            self.recorder.node(id, table.node(id).incarnation, state, "");
+        }
+    }
+
+    pub(super) fn record_leader(&self, table: &NodeTable, node: NodeId, term: Term) {
+        if !table.is_closed {
+            self.recorder.leader(node, term);
+        }
+    }
+
+    /// Records the first response of a node's current incarnation.
+    pub(super) fn set_ready(&self, table: &mut NodeTable, id: NodeId) {
+        if let Some(process) = table.node(id).process_mut().filter(|process| !process.is_ready) {
+            process.is_ready = true;
+            self.record(table, id, NodeState::Ready);
+        }
+    }
+
+    /// Starts the next incarnation of a node, unless it is up.
+    pub(super) fn start(&self, table: &mut NodeTable, id: NodeId) -> Result<(), WorldError> {
+        if table.is_closed {
+            return Err(WorldError::Closed);
+        }
+        let node = table.node(id);
+        let incarnation = match node.lifecycle {
+            Lifecycle::NotStarted => Incarnation(0),
+            Lifecycle::Up(_) => return Ok(()),
+            Lifecycle::Down { .. } | Lifecycle::Removed => Incarnation(node.incarnation.0 + 1),
+        };
+        let program = self.launcher.start(node, incarnation)?;
+        let pid = program.pid();
+        self.harness
+            .log(|| tracing::info!(node = %id, %incarnation, pid, "node started"));
+        self.network.set_process(id, program.root());
+        (node.incarnation, node.lifecycle) = (incarnation, Lifecycle::Up(NodeProcess::new(program)));
+        if incarnation > Incarnation(0) {
+            table.restarted = Some(id);
+        }
+        let detail = format!("process {pid} at {}", self.layout.addresses.client(id));
+        self.recorder.node(id, incarnation, NodeState::Started, &detail);
+        Ok(())
+    }
+
+    /// Starts those of `nodes` that are down because of a fault. With `also_crashed`, it starts all that are down.
+    pub(super) fn restart(&self, nodes: &[NodeId], also_crashed: bool) -> Result<(), WorldError> {
+        let (mut table, mut result) = (self.reap(), Ok(()));
+        for &id in nodes {
+            let is_due =
+                matches!(table.node(id).lifecycle, Lifecycle::Down { is_expected, .. } if is_expected || also_crashed);
+            // A node whose member was removed is never started with its old data.
+            if is_due && self.layout.membership.member(id).is_some() {
+                result = self.start(&mut table, id).and(result);
+            }
+        }
+        result
+    }
+
+    /// Sends SIGSTOP to those of `nodes` that are up, and returns them.
+    pub(super) fn pause(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+        let mut table = self.reap();
+        let paused = table.signal(nodes, Signal::SIGSTOP, |process| process.is_paused = true)?;
+        for &node in &paused {
+            self.record(&mut table, node, NodeState::Paused);
+        }
+        Ok(paused)
+    }
+
+    pub(super) fn resume(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+        let mut table = self.reap();
+        let paused = table.select(nodes, |process| process.is_paused);
+        for node in table.signal(&paused, Signal::SIGCONT, |process| process.is_paused = false)? {
+            self.record(&mut table, node, NodeState::Resumed);
+        }
+        Ok(())
+    }
+
+    /// Kills those of `nodes` that are up, and returns them once they have been reaped.
+    pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+        let killed = self
+            .reap()
+            .signal(nodes, Signal::SIGKILL, |process| process.is_killed = true)?;
+        self.wait_until_reaped(&killed).await?;
+        Ok(killed)
+    }
+
+    /// Waits until those of `nodes` that were killed have been reaped.
+    pub(super) async fn wait_until_reaped(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+        let survivor = || self.reap().select(nodes, |process| process.is_killed).first().copied();
+        wait_until(REAP_TIMEOUT, || survivor().is_none()).await;
+        match survivor().and_then(|node| self.program(node)) {
+            None => Ok(()),
+            Some(program) => Err(WorldError::Signal {
+                signal: "SIGKILL",
+                pid: program.pid(),
+                reason: format!("it is still there after {REAP_TIMEOUT:?}"),
+            }),
+        }
+    }
+
+    /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
+    pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
+        let began = Instant::now();
+        let image = self.layout.details.roles.of(node).image.as_ref();
+        let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);
+        self.reap()
+            .signal(&[node], signal, |process| process.is_terminated = true)?;
+        if !wait_until(TERMINATE_TIMEOUT, || !self.reap().node(node).is_up()).await {
+            self.kill(&[node]).await?;
+        }
+        Ok(began.elapsed())
+    }
+
+    /// Terminates a node and starts it again. Returns the time that it took to exit, or `None` if its member was
+    /// removed in the meantime, since it then stays down.
+    pub(super) async fn restart_gracefully(&self, node: NodeId) -> Result<Option<Duration>, WorldError> {
+        let took = self.terminate(node).await?;
+        {
+            let mut table = self.lock();
+            let is_removed = matches!(table.node(node).lifecycle, Lifecycle::Removed);
+            if is_removed || self.layout.membership.member(node).is_none() {
+                return Ok(None);
+            }
+            self.start(&mut table, node)?;
+        }
+        self.wait_until_serving(node).await;
+        Ok(Some(took))
+    }
+
+    /// Waits a while for a node that is starting, and returns whether it is ready.
+    pub(super) async fn wait_until_serving(&self, node: NodeId) -> bool {
+        let is_ready = || self.lock().node(node).process().map(|process| process.is_ready);
+        wait_until(SERVE_TIMEOUT, || is_ready() != Some(false)).await;
+        is_ready() == Some(true)
+    }
+
+    /// Waits a while for restarted nodes of a system file. Runtimes such as the JVM start slowly, and a fault on a node
+    /// that is still starting has no visible effect.
+    pub(super) async fn wait_for_slow_starts(&self, nodes: &[NodeId]) {
+        let is_over = || {
+            let table = self.reap();
+            table.is_hurried
+                || table
+                    .select(nodes, |process| !process.is_ready && !process.is_paused)
+                    .is_empty()
+        };
+        if self.layout.file().is_some() {
+            wait_until(RESTART_TIMEOUT, is_over).await;
+        }
+    }
+
+    /// Stops a node whose member was removed, and deletes its data. Only [`Supervisor::join`] starts it again.
+    pub(super) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
+        self.kill(&[id]).await?;
+        let mut table = self.lock();
+        let node = table.node(id);
+        (node.lifecycle, node.is_leaving, node.damage) = (Lifecycle::Removed, false, None);
+        remove_directory(&self.layout.data(id))
+    }
+
+    /// Starts a new member on a node without data.
+    pub(super) fn join(&self, id: NodeId) -> Result<(), WorldError> {
+        let mut table = self.lock();
+        if table.node(id).is_up() {
+            return Ok(());
+        }
+        table.node(id).has_joined = true;
+        self.layout.make_directories(id)?;
+        self.start(&mut table, id)
+    }
+
+    /// Heals the links, sends SIGTERM to every node, and waits at most `timeout` for them to exit.
+    pub(super) async fn terminate_all(&self, timeout: Duration) {
+        self.lock().is_closed = true;
+        self.network.heal_all();
+        // A node that cannot be signaled is killed afterwards.
+        let _ = self.lock().signal(&self.layout.nodes, Signal::SIGTERM, |_| ());
+        let _ = self
+            .lock()
+            .signal(&self.layout.nodes, Signal::SIGCONT, |process| process.is_paused = false);
+        wait_until(timeout, || !self.reap().nodes().any(Node::is_up)).await;
+    }
+
+    /// Kills and reaps all remaining nodes, and closes the hosts and the network. It needs no async runtime.
+    pub(super) fn close(&self) {
+        self.lock().is_closed = true;
+        let deadline = Instant::now() + REAP_TIMEOUT;
+        // Closing a host also stops a node that cannot be signaled.
+        let _ = self
+            .lock()
+            .signal(&self.layout.nodes, Signal::SIGKILL, |process| process.is_killed = true);
+        while self.reap().nodes().any(Node::is_up) && Instant::now() < deadline {
+            thread::sleep(super::POLL_INTERVAL);
+        }
+        self.launcher.close();
+        self.network.close();
+    }
+}

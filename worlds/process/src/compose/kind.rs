@@ -1,0 +1,46 @@
+//! The containers of a Compose file as a kind of host.
+
+use std::sync::Arc;
+
+use tribunal_history::NodeId;
+
+use super::{Compose, Container, Project};
+use crate::addresses::Addresses;
+use crate::cluster::ClusterConfig;
+use crate::error::WorldError;
+use crate::host::{Deployment, Host, HostKind};
+use crate::network::{NetworkMode, PrivateNetwork, Wiring};
+
+impl HostKind for Compose {
+    /// Creates the switch and the host of the clients. Each container is attached when it has started.
+    fn open(&self, config: &ClusterConfig, _: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
+        let (file, count) = (
+            config.system.file().ok_or(WorldError::Closed)?,
+            config.nodes.saturating_add(config.spares),
+        );
+        let project = Arc::new(Project::prepare(
+            file,
+            self,
+            count,
+            &config.trampoline,
+            &config.run_dir,
+        )?);
+        let addresses = Addresses::claim_with_ports(config.nodes, config.base_port)?;
+        let (directory, chosen) = (
+            config.run_dir.join("network"),
+            (project.addresses().clone(), project.port()),
+        );
+        let network = PrivateNetwork::routed(&config.trampoline, &directory, chosen, project.names(), config.seed);
+        let wiring = Wiring::private(network, addresses, nodes)?;
+        let open = |&node| Box::new(Container::new(Arc::clone(&project), node, wiring.links.dialer())) as Box<dyn Host>;
+        let (hosts, timeout) = (
+            nodes.iter().map(open).collect(),
+            config.system.details()?.timeouts.build,
+        );
+        Ok(Deployment {
+            // The nodes then take their containers over.
+            after_build: Box::new(move || project.up(timeout)),
+            ..Deployment::new(wiring, hosts)
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! SSH hosts as a kind of host.
+
+use std::io;
+
+use tribunal_history::NodeId;
+
+use super::{Remote, SshError, SshFleet, concurrently};
+use crate::cluster::{ClusterConfig, node_directory};
+use crate::error::WorldError;
+use crate::host::{Deployment, Host, HostKind};
+use crate::network::{NetworkMode, Wiring};
+use crate::system::file::SshHosts;
+
+impl HostKind for SshHosts {
+    fn default_network(&self) -> Option<NetworkMode> {
+        Some(NetworkMode::Auto)
+    }
+
+    fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
+        let fleet = SshFleet::of(&config.system)
+            .map_err(failed)?
+            .ok_or(WorldError::Closed)?;
+        let count = config.nodes.saturating_add(config.spares);
+        let mode = fleet.fits(count).and(fleet.network(mode)).map_err(failed)?;
+        let wiring = Wiring::across_machines(config, mode, nodes, || fleet.addresses().map_err(failed))?;
+        let network = wiring.links.dialer().network();
+        let open = |&node: &NodeId| -> Result<Box<dyn Host>, SshError> {
+            let directory = node_directory(&config.run_dir, node);
+            Ok(Box::new(Remote::open(
+                &fleet,
+                (node, nodes),
+                &directory,
+                network.as_ref(),
+                config.own_disks,
+            )?))
+        };
+        Ok(Deployment::new(wiring, concurrently(nodes, open).map_err(failed)?))
+    }
+}
+
+fn failed(error: SshError) -> WorldError {
+    WorldError::Spawn {
+        program: "ssh".into(),
+        source: io::Error::other(error),
+    }
+}
