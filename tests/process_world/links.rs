@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use tribunal::world::process::{Addresses, Blocked, LinkEnd, Links, Process, Terms};
+use tribunal::world::process::{Addresses, Blocked, LinkConfig, LinkEnd, Links, Process};
 use tribunal_history::{Fault, LinkEffect, NodeId, Select};
 use tribunal_nemesis::links::pairs;
 
@@ -309,11 +309,11 @@ fn misbehaving(effects: &[LinkEffect]) -> Net {
 
 impl Net {
     fn misbehaves(&self, effects: &[LinkEffect]) {
-        let mut terms = Terms::default();
+        let mut terms = LinkConfig::default();
         for effect in effects {
             assert!(terms.add(*effect), "{effect:?}");
         }
-        self.links.set_terms([((N1, N2), terms)].into());
+        self.links.set_configs([((N1, N2), terms)].into());
     }
 }
 
@@ -371,7 +371,7 @@ fn one_directed_link_is_held_while_all_others_carry_on_and_loses_nothing() {
     eventually("the link holds it", || net.links.touched(N1, N2).bytes == 19);
     hears_nothing(&late_far);
 
-    net.links.set_terms(BTreeMap::new());
+    net.links.set_configs(BTreeMap::new());
     hears(&mut far, "held;held;held;");
     hears(&mut late_far, "late");
     say(&mut near, "and on");

@@ -57,13 +57,13 @@ pub struct TonicClient {
     endpoint: Endpoint,
     connection: Option<Channel>,
     operations: Arc<AtomicU64>,
-    moves: Option<Moves>,
+    moves: Option<Failover>,
     cuts: ClientCuts,
 }
 
 /// The nodes to which a client can move if its own has no member.
 #[derive(Clone, Debug)]
-struct Moves {
+struct Failover {
     home: NodeId,
     membership: Arc<Membership>,
     endpoints: BTreeMap<NodeId, Endpoint>,
@@ -106,7 +106,7 @@ impl TonicClient {
         urls: impl IntoIterator<Item = (NodeId, String)>,
     ) -> Result<Self, tonic::transport::Error> {
         let endpoint = |(node, url)| Ok((node, endpoint(url)?));
-        self.moves = Some(Moves {
+        self.moves = Some(Failover {
             home: self.node,
             membership,
             endpoints: urls.into_iter().map(endpoint).collect::<Result<_, _>>()?,
@@ -389,10 +389,10 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     /// A node whose behaviour the key of a put selects.
-    struct Obedient;
+    struct ScriptedNode;
 
     #[tonic::async_trait]
-    impl Kv for Obedient {
+    impl Kv for ScriptedNode {
         type RangeStreamStream = tonic::codegen::BoxStream<pb::RangeStreamResponse>;
 
         async fn range_stream(
@@ -457,7 +457,7 @@ mod tests {
         let incoming = tonic::transport::server::TcpIncoming::from(listener);
         tokio::spawn(
             tonic::transport::Server::builder()
-                .add_service(KvServer::new(Obedient).max_encoding_message_size(usize::MAX))
+                .add_service(KvServer::new(ScriptedNode).max_encoding_message_size(usize::MAX))
                 .serve_with_incoming(incoming),
         );
         address

@@ -45,10 +45,10 @@ pub use env::{ToolClock, ToolEnv, ToolRuntime};
 pub use error::WorldError;
 #[doc(hidden)]
 pub use harness::{Harness, LOG_FILE};
-pub use link::{Blocked, LinkEnd, Links, Terms};
+pub use link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use messages::{MessageClient, ProtocolErrors};
 pub use network::NetworkMode;
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use world::{ProcessClient, ProcessWorld};
 #[doc(hidden)]
-pub use {children::Ending, children::Surroundings, messages::Troubles};
+pub use {children::Ending, children::Surroundings, link::Blocked, link::Terms, messages::Troubles};

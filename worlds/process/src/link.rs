@@ -6,7 +6,7 @@
 //! dials.
 //!
 //! A cut of A→B holds A's bytes, whichever node dialled: at most one buffer is read, as proof that there is something
-//! to hold, and then no more, so that the sender feels the back pressure of a dead link. Since a TCP handshake needs
+//! to hold, and then no more, so that the sender sees the back pressure of a dead link. Since a TCP handshake needs
 //! both directions, a new connection between the two is accepted and left hanging. At the heal each connection on which
 //! something was held is reset, so that both sides dial again at once; a stream never continues with bytes missing. A
 //! connection on which nothing was held continues as before.
@@ -15,16 +15,16 @@
 //!
 //! The proxy has a thread and a runtime of its own, so that a busy harness does not slow the nodes.
 //!
-//! A degraded link ([`Terms`]) delivers every byte, in order but late, as nodes see a bad network through TCP.
+//! A degraded link ([`LinkConfig`]) delivers every byte, in order but late, as nodes see a bad network through TCP.
 //!
 //! Limitation: bytes that are already in a node's receive buffer when a link is cut are still delivered.
 
 pub(crate) mod bypass;
+mod config;
 mod connection;
+mod delayed;
 mod dialler;
-mod gate;
-mod late;
-mod terms;
+mod table;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,9 +37,11 @@ use tribunal_history::NodeId;
 
 use super::harness::Harness;
 use super::procfs::Process;
-pub use gate::Blocked;
-use gate::{Gates, Route};
-pub use terms::Terms;
+pub use config::LinkConfig;
+pub use table::BlockedTraffic;
+use table::{LinkTable, Route};
+#[doc(hidden)]
+pub use {BlockedTraffic as Blocked, LinkConfig as Terms};
 
 pub use tribunal_nemesis::links::Pair;
 
@@ -60,18 +62,18 @@ pub struct LinkEnd {
 /// The links of a cluster. Dropping it ends all connections.
 #[derive(Debug)]
 pub struct Links {
-    shared: Arc<Shared>,
+    state: Arc<ProxyState>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    gates: Gates,
+struct ProxyState {
+    table: LinkTable,
     processes: Mutex<BTreeMap<NodeId, Process>>,
 }
 
-impl Shared {
+impl ProxyState {
     fn processes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Process>> {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,20 +93,20 @@ impl Links {
             let _of_runtime = runtime.enter();
             listeners.push((*end, tokio::net::TcpListener::from_std(listener)?));
         }
-        let shared = Arc::new(Shared {
-            gates: Gates::default(),
+        let state = Arc::new(ProxyState {
+            table: LinkTable::default(),
             processes: Mutex::default(),
         });
         let (stop, stopped) = oneshot::channel::<()>();
-        let of_thread = Arc::clone(&shared);
+        let for_thread = Arc::clone(&state);
         let thread = Harness::current().spawn_thread(PROXY, move || {
             runtime.block_on(async {
-                let (harness, (desk, questions)) = (Harness::current(), dialler::Desk::new());
-                harness.spawn(PROXY, dialler::answer(Arc::clone(&of_thread), questions));
+                let (harness, (lookups, requests)) = (Harness::current(), dialler::LookupHandle::new());
+                harness.spawn(PROXY, dialler::serve_lookups(Arc::clone(&for_thread), requests));
                 for (end, listener) in listeners {
                     harness.spawn(
                         PROXY,
-                        connection::serve(Arc::clone(&of_thread), desk.clone(), end, listener),
+                        connection::serve(Arc::clone(&for_thread), lookups.clone(), end, listener),
                     );
                 }
                 // Returns when `Links` is dropped.
@@ -113,7 +115,7 @@ impl Links {
             // Dropping the runtime drops its tasks and their sockets.
         })?;
         Ok(Self {
-            shared,
+            state,
             stop: Some(stop),
             thread: Some(thread),
         })
@@ -122,56 +124,61 @@ impl Links {
     /// Sets the process of a node; none while it is down.
     pub fn set_process(&self, node: NodeId, process: Option<Process>) {
         match process {
-            Some(process) => self.shared.processes().insert(node, process),
-            None => self.shared.processes().remove(&node),
+            Some(process) => self.state.processes().insert(node, process),
+            None => self.state.processes().remove(&node),
         };
     }
 
     /// Returns the process of each node that is up.
     pub(crate) fn processes(&self) -> BTreeMap<NodeId, Process> {
-        self.shared.processes().clone()
+        self.state.processes().clone()
     }
 
     /// Returns the number of bytes that were forwarded to a node on links that were not impaired.
     pub(crate) fn received_bytes(&self, node: NodeId) -> u64 {
-        self.shared.gates.received().get(&node).copied().unwrap_or(0)
+        self.state.table.received().get(&node).copied().unwrap_or(0)
     }
 
     /// Cuts these directed links. Links that are already cut stay so and keep their counters.
     pub fn cut(&self, links: &[Pair]) {
-        self.shared.gates.cut(links);
+        self.state.table.cut(links);
     }
 
     /// Heals these directed links.
     pub fn heal(&self, links: &[Pair]) {
-        self.shared.gates.heal(links);
+        self.state.table.heal(links);
     }
 
     /// Sets how each of these links is degraded, and restores all others.
-    pub fn set_terms(&self, terms: BTreeMap<Pair, Terms>) {
-        self.shared.gates.set_terms(terms);
+    pub fn set_configs(&self, config: BTreeMap<Pair, LinkConfig>) {
+        self.state.table.set_configs(config);
+    }
+
+    #[doc(hidden)]
+    pub fn set_terms(&self, configs: BTreeMap<Pair, LinkConfig>) {
+        self.set_configs(configs);
     }
 
     /// Returns what a degraded link has affected since it was degraded: bytes that were late, and connections that were
     /// refused or reset.
-    pub fn touched(&self, from: NodeId, to: NodeId) -> Blocked {
-        self.shared.gates.touched(Route::Link((from, to)))
+    pub fn touched(&self, from: NodeId, to: NodeId) -> BlockedTraffic {
+        self.state.table.touched(Route::Link((from, to)))
     }
 
     /// Heals every link; delayed bytes are sent on.
     pub fn heal_all(&self) {
-        self.shared.gates.heal_all();
+        self.state.table.heal_all();
     }
 
     /// Returns what a link has held back since it was cut; after the heal, the final values.
-    pub fn blocked(&self, from: NodeId, to: NodeId) -> Blocked {
-        self.shared.gates.blocked(Route::Link((from, to)))
+    pub fn blocked(&self, from: NodeId, to: NodeId) -> BlockedTraffic {
+        self.state.table.blocked(Route::Link((from, to)))
     }
 
     /// Returns what was held back in total on connections to a node whose dialler is unknown. This proves nothing about
     /// any single link.
-    pub fn blocked_unidentified(&self, node: NodeId) -> Blocked {
-        self.shared.gates.blocked(Route::Unknown(node))
+    pub fn blocked_unidentified(&self, node: NodeId) -> BlockedTraffic {
+        self.state.table.blocked(Route::Unknown(node))
     }
 }
 

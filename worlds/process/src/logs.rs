@@ -80,7 +80,7 @@ impl LogCapture {
             Some((watches, watch))
         });
         let (feed, stop) = (LogFeed::default(), Arc::new(AtomicBool::new(false)));
-        let follower = Follower {
+        let follower = LogFollower {
             run_dir: run_dir.to_owned(),
             clock,
             inotify: inotify.filter(|_| wake.is_some()),
@@ -137,16 +137,16 @@ impl Drop for LogCapture {
     }
 }
 
-struct Follower {
+struct LogFollower {
     run_dir: PathBuf,
     clock: Box<dyn Fn() -> Duration + Send>,
     inotify: Option<Inotify>,
     feed: LogFeed,
     /// The logs, by their paths relative to the run directory.
-    logs: BTreeMap<String, Log>,
+    logs: BTreeMap<String, FollowedLog>,
 }
 
-impl Follower {
+impl LogFollower {
     fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
         let mut may_have_new_files = true;
         while !stop.load(Ordering::SeqCst) {
@@ -200,7 +200,7 @@ impl Follower {
             let path = self.run_dir.join(&name);
             if path.is_file() {
                 self.watch(&path, WatchMask::MODIFY);
-                let log = Log::open(node, &path, &self.run_dir.join(format!("{name}{STAMPED_SUFFIX}")))?;
+                let log = FollowedLog::open(node, &path, &self.run_dir.join(format!("{name}{STAMPED_SUFFIX}")))?;
                 self.logs.insert(name, log);
             }
         }
@@ -225,7 +225,7 @@ impl Follower {
     }
 }
 
-struct Log {
+struct FollowedLog {
     node: NodeId,
     file: File,
     /// Number of bytes that were read.
@@ -236,7 +236,7 @@ struct Log {
     stamped_bytes: u64,
 }
 
-impl Log {
+impl FollowedLog {
     fn open(node: NodeId, path: &Path, stamped: &Path) -> io::Result<Self> {
         Ok(Self {
             node,

@@ -21,10 +21,10 @@ use tribunal_simulation::{DiskCounters, Durable, Host, Recorded, World as Simula
 #[derive(Clone)]
 pub struct Audit {
     simulator: Simulator,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<AuditState>>,
 }
 
-struct State {
+struct AuditState {
     auditor: Auditor,
     logs: BTreeMap<NodeId, DurableLog>,
     /// The counters of each disk when it was last wiped: what happened before concerns other members.
@@ -50,7 +50,7 @@ impl Audit {
     pub fn new(simulator: Simulator) -> Self {
         Self {
             simulator,
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(AuditState {
                 auditor: Auditor::new(Scope::Exact),
                 logs: BTreeMap::new(),
                 wiped: BTreeMap::new(),
@@ -59,14 +59,14 @@ impl Audit {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AuditState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Processes an event.
     pub fn hear(&self, recorded: &Recorded) {
         let Host::Node(node) = recorded.place else { return };
-        let State {
+        let AuditState {
             auditor,
             logs,
             wiped,
@@ -85,7 +85,7 @@ impl Audit {
             time_ns: nanos(recorded.at),
             own_ns: recorded.stamped.time_ns,
         };
-        let mut logs = Simulated {
+        let mut logs = SimulatorView {
             simulator: &self.simulator,
             logs,
             wiped,
@@ -96,13 +96,13 @@ impl Audit {
 
     /// Reports a write that its client considers failed without effect.
     pub fn failed(&self, operation: u64) {
-        let State {
+        let AuditState {
             auditor,
             logs,
             wiped,
             aside,
         } = &mut *self.lock();
-        let mut logs = Simulated {
+        let mut logs = SimulatorView {
             simulator: &self.simulator,
             logs,
             wiped,
@@ -138,8 +138,8 @@ impl Audit {
 
     /// Reports that a fault is about to modify the folder of a node that is down.
     pub fn set_aside(&self, node: NodeId) {
-        let State { logs, wiped, aside, .. } = &mut *self.lock();
-        let mut logs = Simulated {
+        let AuditState { logs, wiped, aside, .. } = &mut *self.lock();
+        let mut logs = SimulatorView {
             simulator: &self.simulator,
             logs,
             wiped,
@@ -181,14 +181,14 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// The auditor's access to the simulator.
-struct Simulated<'a> {
+struct SimulatorView<'a> {
     simulator: &'a Simulator,
     logs: &'a mut BTreeMap<NodeId, DurableLog>,
     wiped: &'a BTreeMap<NodeId, DiskCounters>,
     aside: &'a BTreeSet<NodeId>,
 }
 
-impl LogReader for Simulated<'_> {
+impl LogReader for SimulatorView<'_> {
     fn log(&mut self, node: NodeId) -> Option<&DurableLog> {
         let log = self.logs.entry(node).or_default();
         if self.aside.contains(&node) {

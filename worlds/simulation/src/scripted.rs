@@ -50,7 +50,7 @@ const LOOK: Method = "script/look";
 
 /// The calls that may pass at present.
 #[derive(Clone, Debug, Default)]
-struct Open {
+struct AllowedCalls {
     from: Option<NodeId>,
     to: Vec<NodeId>,
     method: Method,
@@ -74,7 +74,7 @@ pub struct Scripted {
     simulation: Simulation,
     world: Simulator,
     nodes: u16,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<AllowedCalls>>,
     logs: BTreeMap<NodeId, DurableLog>,
     /// The reason why each node exited by itself.
     ended: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -98,7 +98,7 @@ impl Scripted {
             delay: Delay::NONE,
             ..LinkSettings::default()
         });
-        let open: Arc<Mutex<Open>> = Arc::default();
+        let open: Arc<Mutex<AllowedCalls>> = Arc::default();
         world.rule_calls({
             let open = Arc::clone(&open);
             move |from, to, method| rule(&lock(&open), from, to, method)
@@ -251,7 +251,7 @@ impl Scripted {
     }
 
     fn open(&self, from: NodeId, to: &[NodeId], method: Method) {
-        *lock(&self.open) = Open {
+        *lock(&self.open) = AllowedCalls {
             from: Some(from),
             to: to.to_vec(),
             method,
@@ -270,7 +270,7 @@ impl Scripted {
 
     /// Closes all calls, and returns an error if the simulator has a finding.
     fn close(&self) -> Result<(), String> {
-        *lock(&self.open) = Open::default();
+        *lock(&self.open) = AllowedCalls::default();
         let (findings, _) = self.world.findings();
         match findings.first() {
             Some(finding) => Err(finding.to_string()),
@@ -299,7 +299,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn rule(open: &Open, from: Host, to: Host, method: Method) -> Ruling {
+fn rule(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
     let (Host::Node(from), Host::Node(to)) = (from, to) else {
         return Ruling::Pass;
     };

@@ -22,8 +22,8 @@ use tribunal_proto::etcdserverpb::{
 };
 use tribunal_proto::{error::ApiError, method};
 
-use super::requests::{Answer, Refusal};
-use super::{AdminApi, Departure, PAUSE, names};
+use super::requests::{AdminError, PendingEffect};
+use super::{AdminApi, RETRY_INTERVAL, RemovalPermit, names};
 
 /// Maximum number of election timeouts after the heal until pending changes are complete. Removals, catching up and
 /// promotions take a few elections each, and the phase after the heal waits for them.
@@ -64,13 +64,13 @@ pub struct Operator<H> {
 
 /// A handle for a requested change.
 #[derive(Clone, Debug, Default)]
-pub struct Order {
+pub struct ChangeHandle {
     /// The result so far.
-    pub answer: Answer,
+    pub answer: PendingEffect,
     is_over: Arc<AtomicBool>,
 }
 
-impl Order {
+impl ChangeHandle {
     /// Cancels the change, unless part of it may have been appended.
     pub fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
@@ -82,7 +82,7 @@ impl Order {
 }
 
 /// The reason why a change was given up. Nothing of it was appended, or the cluster has been taken down.
-struct GivenUp(String);
+struct ChangeAbandoned(String);
 
 impl<H: AdminApi> Operator<H> {
     /// Creates an operator without any work.
@@ -100,16 +100,16 @@ impl<H: AdminApi> Operator<H> {
     }
 
     /// Starts a change, which waits for those that were requested before it.
-    pub fn order(self: &Arc<Self>, change: Change, node: NodeId) -> Order {
-        let order = Order::default();
+    pub fn order(self: &Arc<Self>, change: Change, node: NodeId) -> ChangeHandle {
+        let order = ChangeHandle::default();
         let ticket = self.given.fetch_add(1, Ordering::Relaxed);
         self.admin.membership().set_changing(node, true);
         let (operator, given) = (Arc::clone(self), order.clone());
         let task = async move {
             while operator.serving.load(Ordering::Relaxed) != ticket {
-                operator.admin.sleep(PAUSE).await;
+                operator.admin.sleep(RETRY_INTERVAL).await;
             }
-            let work = Work {
+            let work = ChangeTask {
                 operator: &operator,
                 admin: &operator.admin,
                 ticket,
@@ -117,7 +117,7 @@ impl<H: AdminApi> Operator<H> {
             };
             let effect = match work.change(change, node).await {
                 Ok(proof) => Effect::Proved(proof),
-                Err(GivenUp(why)) => Effect::NotYet(why),
+                Err(ChangeAbandoned(why)) => Effect::NotYet(why),
             };
             given.answer.set(effect);
             operator.admin.membership().set_changing(node, false);
@@ -148,7 +148,7 @@ impl<H: AdminApi> Operator<H> {
                      {why}"
                 )));
             }
-            self.admin.sleep(PAUSE).await;
+            self.admin.sleep(RETRY_INTERVAL).await;
         }
         Ok(())
     }
@@ -160,23 +160,25 @@ impl<H: AdminApi> Operator<H> {
 }
 
 /// A change in progress.
-struct Work<'a, H> {
+struct ChangeTask<'a, H> {
     operator: &'a Operator<H>,
     admin: &'a H,
     ticket: u64,
-    order: &'a Order,
+    order: &'a ChangeHandle,
 }
 
-impl<H: AdminApi> Work<'_, H> {
-    async fn change(&self, change: Change, node: NodeId) -> Result<String, GivenUp> {
+impl<H: AdminApi> ChangeTask<'_, H> {
+    async fn change(&self, change: Change, node: NodeId) -> Result<String, ChangeAbandoned> {
         let membership = self.admin.membership();
         if self.order.is_over() && change != Change::ReplaceLost {
-            return Err(GivenUp("earlier membership changes used up its time".to_owned()));
+            return Err(ChangeAbandoned(
+                "earlier membership changes used up its time".to_owned(),
+            ));
         }
         match change {
             Change::Grow => {
                 if membership.member(node).is_some() {
-                    return Err(GivenUp(format!("{node} is already a member")));
+                    return Err(ChangeAbandoned(format!("{node} is already a member")));
                 }
                 let member = self.add(node, true).await?;
                 Ok(format!("{node} is member {member}; {}", self.members_text()))
@@ -184,7 +186,7 @@ impl<H: AdminApi> Work<'_, H> {
             Change::Shrink => {
                 let least = self.admin.members_min();
                 if membership.members().len() <= least {
-                    return Err(GivenUp(format!(
+                    return Err(ChangeAbandoned(format!(
                         "the cluster is already at its minimum of {}",
                         tribunal_history::text::plural(least, "member")
                     )));
@@ -195,7 +197,9 @@ impl<H: AdminApi> Work<'_, H> {
                     self.members_text()
                 ))
             }
-            Change::ReplaceLost if !self.admin.is_lost(node) => Err(GivenUp(format!("{node} was already replaced"))),
+            Change::ReplaceLost if !self.admin.is_lost(node) => {
+                Err(ChangeAbandoned(format!("{node} was already replaced")))
+            }
             Change::Replace | Change::ReplaceLost => {
                 let gone = self.remove(node).await?;
                 let member = self.add(node, false).await?;
@@ -211,29 +215,30 @@ impl<H: AdminApi> Work<'_, H> {
     }
 
     /// Removes a member, and wipes its node once the removal is certain.
-    async fn remove(&self, node: NodeId) -> Result<MemberId, GivenUp> {
+    async fn remove(&self, node: NodeId) -> Result<MemberId, ChangeAbandoned> {
         let admin = self.admin;
         let Some(member) = admin.membership().member(node) else {
-            return Err(GivenUp(format!("{node} is not a member")));
+            return Err(ChangeAbandoned(format!("{node} is not a member")));
         };
         loop {
             match admin.may_leave(node) {
-                Departure::Now => break,
-                Departure::Never(why) => return Err(GivenUp(why)),
-                Departure::Later(why) => self.pause("removing the member", &why, false).await?,
+                RemovalPermit::Now => break,
+                RemovalPermit::Never(why) => return Err(ChangeAbandoned(why)),
+                RemovalPermit::Later(why) => self.wait_to_retry("removing the member", &why, false).await?,
             }
         }
         admin.set_leaving(node, true);
         let mut is_indeterminate = false;
         for attempt in 0.. {
             let request = MemberRemoveRequest { id: member.0 };
-            let answer: Result<MemberRemoveResponse, Refusal> = self.ask(attempt, method::MEMBER_REMOVE, request).await;
+            let answer: Result<MemberRemoveResponse, AdminError> =
+                self.ask(attempt, method::MEMBER_REMOVE, request).await;
             let refusal = match answer {
                 Ok(_) => break,
                 Err(refusal) => refusal,
             };
             if refusal.is(&ApiError::member_not_found()) {
-                // The removal may be appended but not committed; the linearizable member list tells.
+                // The removal may be appended but not committed; a linearizable read of the member list decides.
                 match self.list(attempt).await {
                     Ok(members) if members.iter().all(|known| known.id != member.0) => break,
                     _ => is_indeterminate = true,
@@ -241,43 +246,44 @@ impl<H: AdminApi> Work<'_, H> {
             }
             is_indeterminate |= !refusal.is_certain();
             if self
-                .pause("removing the member", &refusal, is_indeterminate)
+                .wait_to_retry("removing the member", &refusal, is_indeterminate)
                 .await
                 .is_err()
             {
                 admin.set_leaving(node, false);
-                return Err(GivenUp(format!("{node} was not removed: {refusal}")));
+                return Err(ChangeAbandoned(format!("{node} was not removed: {refusal}")));
             }
         }
         admin.membership().remove(node);
         admin.count("members-removed");
         while let Err(why) = admin.wipe(node, member).await {
-            self.pause("wiping the data of a removed member", &why, true).await?;
+            self.wait_to_retry("wiping the data of a removed member", &why, true)
+                .await?;
         }
         Ok(member)
     }
 
     /// Adds a member on a node with an empty disk, and waits until it has a vote.
-    async fn add(&self, node: NodeId, may_give_up: bool) -> Result<MemberId, GivenUp> {
+    async fn add(&self, node: NodeId, may_give_up: bool) -> Result<MemberId, ChangeAbandoned> {
         let admin = self.admin;
         let is_learner = admin.draws(self.ticket).random_bool(0.5);
-        let member = self.introduce(node, is_learner, may_give_up).await?;
+        let member = self.add_member(node, is_learner, may_give_up).await?;
         admin.count("members-added");
         admin.membership().add(node, member);
         while let Err(why) = admin.join(node, member).await {
-            self.pause("starting the new member", &why, true).await?;
+            self.wait_to_retry("starting the new member", &why, true).await?;
         }
         for attempt in 0.. {
             let refusal = if is_learner {
                 let request = MemberPromoteRequest { id: member.0 };
-                let answer: Result<MemberPromoteResponse, Refusal> =
+                let answer: Result<MemberPromoteResponse, AdminError> =
                     self.ask(attempt, method::MEMBER_PROMOTE, request).await;
                 match answer {
                     Ok(_) => break,
                     Err(refusal) => refusal,
                 }
             } else {
-                Refusal::from("it is still a learner".to_owned())
+                AdminError::from("it is still a learner".to_owned())
             };
             if !is_learner || refusal.is(&ApiError::member_not_learner()) {
                 let members = self.list(attempt).await.unwrap_or_default();
@@ -285,7 +291,7 @@ impl<H: AdminApi> Work<'_, H> {
                     break;
                 }
             }
-            self.pause("promoting the new member", &refusal, true).await?;
+            self.wait_to_retry("promoting the new member", &refusal, true).await?;
         }
         admin.membership().promote(node);
         admin.count("members-promoted");
@@ -293,7 +299,7 @@ impl<H: AdminApi> Work<'_, H> {
     }
 
     /// Adds a member to the cluster and returns its id.
-    async fn introduce(&self, node: NodeId, is_learner: bool, may_give_up: bool) -> Result<MemberId, GivenUp> {
+    async fn add_member(&self, node: NodeId, is_learner: bool, may_give_up: bool) -> Result<MemberId, ChangeAbandoned> {
         let urls = self.admin.peer_urls(node);
         let is_it = |known: &&Member| known.peer_ur_ls == urls;
         let mut is_indeterminate = !may_give_up;
@@ -302,12 +308,12 @@ impl<H: AdminApi> Work<'_, H> {
                 peer_ur_ls: urls.clone(),
                 is_learner,
             };
-            let answer: Result<MemberAddResponse, Refusal> = self.ask(attempt, method::MEMBER_ADD, request).await;
+            let answer: Result<MemberAddResponse, AdminError> = self.ask(attempt, method::MEMBER_ADD, request).await;
             let refusal = match answer {
                 Ok(MemberAddResponse {
                     member: Some(added), ..
                 }) => return Ok(MemberId(added.id)),
-                Ok(_) => Refusal::from("the response names no member".to_owned()),
+                Ok(_) => AdminError::from("the response names no member".to_owned()),
                 Err(refusal) => refusal,
             };
             if refusal.is(&ApiError::peer_url_exists()) {
@@ -321,25 +327,25 @@ impl<H: AdminApi> Work<'_, H> {
             }
             is_indeterminate |= !refusal.is_certain();
             if self
-                .pause("adding the member", &refusal, is_indeterminate)
+                .wait_to_retry("adding the member", &refusal, is_indeterminate)
                 .await
                 .is_err()
             {
-                return Err(GivenUp(format!("{node} was not added: {refusal}")));
+                return Err(ChangeAbandoned(format!("{node} was not added: {refusal}")));
             }
         }
         unreachable!("attempts have no end")
     }
 
     /// Returns the committed members.
-    async fn list(&self, attempt: u64) -> Result<Vec<Member>, Refusal> {
+    async fn list(&self, attempt: u64) -> Result<Vec<Member>, AdminError> {
         let request = MemberListRequest { linearizable: true };
-        let answer: Result<MemberListResponse, Refusal> = self.ask(attempt, method::MEMBER_LIST, request).await;
+        let answer: Result<MemberListResponse, AdminError> = self.ask(attempt, method::MEMBER_LIST, request).await;
         answer.map(|answer| answer.members)
     }
 
     /// Sends a request to the leader, or in every other attempt to the next member in turn.
-    async fn ask<M, R>(&self, attempt: u64, method: &'static str, request: R) -> Result<M, Refusal>
+    async fn ask<M, R>(&self, attempt: u64, method: &'static str, request: R) -> Result<M, AdminError>
     where
         M: Message + Default + 'static,
         R: Message + 'static,
@@ -353,26 +359,26 @@ impl<H: AdminApi> Work<'_, H> {
         let next = members.iter().nth(attempt as usize % members.len().max(1));
         let target = leader.and_then(|leader| members.get_key_value(&leader)).or(next);
         let Some((node, member)) = target else {
-            return Err(Refusal::from("there is no member to send the request to".to_owned()));
+            return Err(AdminError::from("there is no member to send the request to".to_owned()));
         };
         self.admin.ask((*node, *member), method, request).await
     }
 
     /// Waits before the next attempt. Returns an error if the cluster has been taken down, or if the change was
     /// cancelled and it is certain that no attempt had an effect.
-    async fn pause(
+    async fn wait_to_retry(
         &self,
         what: &str,
         why: &(impl std::fmt::Display + Sync),
         is_indeterminate: bool,
-    ) -> Result<(), GivenUp> {
+    ) -> Result<(), ChangeAbandoned> {
         let text = format!("{what} did not complete; {why}");
         self.order.answer.set(Effect::NotYet(text.clone()));
         *self.operator.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = text.clone();
         if self.admin.is_closed() || self.order.is_over() && !is_indeterminate {
-            return Err(GivenUp(text));
+            return Err(ChangeAbandoned(text));
         }
-        self.admin.sleep(PAUSE).await;
+        self.admin.sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 }

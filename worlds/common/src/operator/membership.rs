@@ -11,11 +11,11 @@ use tribunal_history::{Fault, MemberId, NodeId};
 /// The nodes of a cluster, with and without a member; shared by all tasks.
 #[derive(Debug, Default)]
 pub struct Membership {
-    state: Mutex<State>,
+    state: Mutex<MembershipState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MembershipState {
     hosts: BTreeSet<NodeId>,
     members: BTreeMap<NodeId, MemberId>,
     /// Nodes whose member has a vote.
@@ -29,7 +29,7 @@ impl Membership {
     pub fn new(founders: BTreeMap<NodeId, MemberId>, spares: impl IntoIterator<Item = NodeId>) -> Self {
         let hosts = founders.keys().copied().chain(spares).collect();
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(MembershipState {
                 hosts,
                 voters: founders.keys().copied().collect(),
                 members: founders,
@@ -38,7 +38,7 @@ impl Membership {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MembershipState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_no_member_is_stood_in_for_and_can_become_one() {
+    fn a_spare_is_replaced_by_the_next_member_until_it_joins() {
         let node = NodeId;
         let founders = (1..=3)
             .map(|number| (node(number), MemberId(u64::from(number) * 10)))

@@ -4,9 +4,9 @@
 //! reaches a member and how a node is wiped and started ([`AdminApi`]).
 
 mod changes;
+mod maintenance;
 mod membership;
 mod requests;
-mod upkeep;
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,12 +15,15 @@ use prost::Message;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{MemberId, NodeId};
 
-pub use changes::{Change, Operator, Order, settled_within};
+pub use changes::{Change, ChangeHandle, Operator, settled_within};
 pub use membership::Membership;
-pub use requests::{Answer, Refusal};
+pub use requests::{AdminError, PendingEffect};
 
 #[doc(hidden)]
-pub use AdminApi as Hands;
+pub use {
+    AdminApi as Hands, AdminError as Refusal, ChangeHandle as Order, PendingEffect as Answer,
+    RemovalPermit as Departure,
+};
 
 /// Deprecated alias of [`Membership`].
 #[deprecated(note = "use `Membership`")]
@@ -29,8 +32,8 @@ pub type Roster = Membership;
 /// Timeout of one request.
 pub const ANSWER_WITHIN: Duration = Duration::from_millis(1_000);
 
-/// Pause between two attempts: a change of leader takes longer, and a healthy cluster answers the first attempt.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two attempts: a change of leader takes longer, and a healthy cluster responds to the first attempt.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One world's access to members and nodes for administration.
 pub trait AdminApi: Send + Sync + 'static {
@@ -51,7 +54,7 @@ pub trait AdminApi: Send + Sync + 'static {
         to: (NodeId, MemberId),
         method: &'static str,
         request: R,
-    ) -> impl Future<Output = Result<M, Refusal>> + Send
+    ) -> impl Future<Output = Result<M, AdminError>> + Send
     where
         M: Message + Default + 'static,
         R: Message + 'static;
@@ -78,7 +81,7 @@ pub trait AdminApi: Send + Sync + 'static {
     fn members_min(&self) -> usize;
 
     /// Returns whether the member on this node may be removed.
-    fn may_leave(&self, node: NodeId) -> Departure;
+    fn may_leave(&self, node: NodeId) -> RemovalPermit;
 
     /// Returns whether a node lost acknowledged data, so that it must not return as the same member.
     fn is_lost(&self, node: NodeId) -> bool;
@@ -97,9 +100,9 @@ pub trait AdminApi: Send + Sync + 'static {
     fn count(&self, what: &'static str);
 }
 
-/// The answer to the question whether a member may be removed.
+/// The decision whether a member may be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Departure {
+pub enum RemovalPermit {
     /// It may be removed.
     Now,
     /// It may not be removed yet, with a human-readable reason.

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tribunal_nemesis::Effect;
 use tribunal_proto::error::ApiError;
 
-/// The shared result of a task; none until the first response.
+/// The effect of a request, which a background task sets once the store has responded.
 #[derive(Clone, Debug, Default)]
-pub struct Answer(Arc<Mutex<Option<Effect>>>);
+pub struct PendingEffect(Arc<Mutex<Option<Effect>>>);
 
-impl Answer {
+impl PendingEffect {
     pub(super) fn set(&self, effect: Effect) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(effect);
     }
@@ -24,13 +24,13 @@ impl Answer {
 
 /// The reason why a request did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AdminError {
     text: String,
     was_not_sent: bool,
 }
 
-impl Refusal {
-    /// Creates the refusal of a request that was never executed and never will be.
+impl AdminError {
+    /// Creates the error of a request that was never executed and never will be.
     pub fn not_sent(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -38,7 +38,7 @@ impl Refusal {
         }
     }
 
-    /// Returns whether the refusal is this error.
+    /// Returns whether the store returned this error.
     pub fn is(&self, error: &ApiError) -> bool {
         self.text == error.text
     }
@@ -57,7 +57,7 @@ impl Refusal {
 }
 
 /// Converts the text of an error response, or the description of a response that could not be read.
-impl From<String> for Refusal {
+impl From<String> for AdminError {
     fn from(text: String) -> Self {
         Self {
             text,
@@ -66,7 +66,7 @@ impl From<String> for Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for AdminError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -77,11 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_nobody_appended_is_certain() {
-        assert!(Refusal::not_sent("connection refused").is_certain());
-        assert!(Refusal::from(ApiError::unhealthy().text).is_certain());
+    fn only_a_request_that_was_never_appended_has_certainly_failed() {
+        assert!(AdminError::not_sent("connection refused").is_certain());
+        assert!(AdminError::from(ApiError::unhealthy().text).is_certain());
         for doubtful in [ApiError::timed_out(), ApiError::leader_changed(), ApiError::stopped()] {
-            assert!(!Refusal::from(doubtful.text.clone()).is_certain(), "{doubtful}");
+            assert!(!AdminError::from(doubtful.text.clone()).is_certain(), "{doubtful}");
         }
     }
 }

@@ -18,7 +18,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Interval between checks whether a tree has stopped.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Tree {
     /// Skews the clocks of every process.
@@ -68,7 +68,7 @@ impl Tree {
             self.signal(Signal::SIGCONT)?;
             match done {
                 // An exiting process has no memory any more, and is gone by the next attempt.
-                Err(_) if Instant::now() < deadline => thread::sleep(LOOK),
+                Err(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
                 done => return done,
             }
         }
@@ -87,7 +87,7 @@ impl Tree {
             if Instant::now() > deadline {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "it does not stop"));
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }

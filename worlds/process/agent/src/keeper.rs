@@ -48,16 +48,16 @@ pub(crate) const KEEPER_RECEIPT: u8 = b'k';
 /// The receipt of the disk server.
 pub(crate) const DISK_RECEIPT: u8 = b'd';
 
-/// The environment variable with a keeper's [`Assignment`]. On the command line it would make `pgrep -f` in a user's
+/// The environment variable with a keeper's [`KeeperTask`]. On the command line it would make `pgrep -f` in a user's
 /// command find the keeper in place of the program.
 const VARIABLE: &str = "TRIBUNAL_AGENT_ASSIGNMENT";
 
 /// Interval between rounds of killing while descendants are left.
-const SWEEP_AGAIN: Duration = Duration::from_millis(10);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The work of a keeper or a disk server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Assignment {
+pub(crate) struct KeeperTask {
     pub(crate) job: Job,
     /// True for a node's program, which may exit with 0 and leave a daemon to do the work.
     pub(crate) is_node: bool,
@@ -67,8 +67,8 @@ pub(crate) struct Assignment {
     pub(crate) parent: u32,
 }
 
-impl Assignment {
-    /// Returns the command that starts a process of the agent with this assignment.
+impl KeeperTask {
+    /// Returns the command that starts a process of the agent with this task.
     pub(crate) fn command(mut self, name: &str) -> io::Result<Command> {
         self.parent = process::id();
         let bytes = postcard::to_allocvec(&self).map_err(io::Error::other)?;
@@ -90,15 +90,15 @@ pub fn keep(parent: u32, words: &[OsString]) -> u8 {
 }
 
 /// Runs the keeper of a job.
-pub(crate) fn keep_assigned() -> io::Result<u8> {
-    let assignment = Assignment::read()?;
-    let (job, parent) = (&assignment.job, assignment.parent);
+pub(crate) fn keep_job() -> io::Result<u8> {
+    let task = KeeperTask::read()?;
+    let (job, parent) = (&task.job, task.parent);
     root::prepare(job)?;
-    if assignment.is_node || job.user.is_some() {
-        user::hand_over_data(job, assignment.is_node)?;
+    if task.is_node || job.user.is_some() {
+        user::hand_over_data(job, task.is_node)?;
     }
     if job.disk_control.is_some() {
-        return keep_command(parent, assignment.command("disk")?, Leftovers::Killed).map(exit_like);
+        return keep_command(parent, task.command("disk")?, Leftovers::Killed).map(exit_like);
     }
     let receipts = io::stdin().as_fd().try_clone_to_owned()?;
     let mut command = program(&job.words);
@@ -108,13 +108,13 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
         root::enter(Path::new(image), job)?;
         command.env_clear();
     }
-    user::switch(job, assignment.real_ids, &mut command)?;
+    user::switch(job, task.real_ids, &mut command)?;
     // After the mounts, which may cover the directory.
     if let Some(directory) = job.image_options.working_directory.as_ref().or(job.directory.as_ref()) {
         std::env::set_current_dir(directory).map_err(cannot(format_args!("enter {directory:?}")))?;
     }
     command.env_remove(VARIABLE).envs(job.variables.iter().cloned());
-    let leftovers = match (assignment.is_node, job.leaves_others) {
+    let leftovers = match (task.is_node, job.leaves_others) {
         (true, _) => Leftovers::Awaited,
         (false, true) => Leftovers::Released,
         (false, false) => Leftovers::Killed,
@@ -126,12 +126,12 @@ pub(crate) fn keep_assigned() -> io::Result<u8> {
 
 /// Serves a job's volatile disk for as long as the job's second keeper runs.
 pub(crate) fn serve_disk() -> io::Result<u8> {
-    let mut assignment = Assignment::read()?;
-    let (Some(data), Some(control)) = (assignment.job.data.clone(), assignment.job.disk_control.take()) else {
+    let mut task = KeeperTask::read()?;
+    let (Some(data), Some(control)) = (task.job.data.clone(), task.job.disk_control.take()) else {
         return Err(io::Error::other("a volatile disk needs a data directory"));
     };
     set_pdeathsig(Signal::SIGKILL)?;
-    let mut keeper = assignment.command("keep")?;
+    let mut keeper = task.command("keep")?;
     let status = tribunal_disk::run(Path::new(&data), Control::new(control), &mut keeper).map_err(io::Error::other)?;
     write_receipt(io::stdin(), DISK_RECEIPT);
     Ok(exit_like(status))
@@ -176,6 +176,7 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
     let main = match command.process_group(0).spawn() {
         Ok(child) => Pid::from_raw(child.id().cast_signed()),
         Err(error) => {
+            // The exit code still shows the failure if the log cannot be written.
             let _ = writeln!(
                 io::stderr(),
                 "tribunal: cannot execute {:?}: {error}",
@@ -187,7 +188,7 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
     };
     // The other side of a pipe must notice when the program closes it.
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
-        let _ = (dup2_stdin(&null), dup2_stdout(&null));
+        dup2_stdin(&null).and_then(|()| dup2_stdout(&null))?;
     }
 
     let (mut status, mut is_daemon) = (None, false);
@@ -202,8 +203,9 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
                     if killed.map(|killed| killed.is_err()).reduce(|all, one| all && one) == Some(true) {
                         break;
                     }
-                    wakeups.set_read_timeout(Some(SWEEP_AGAIN))?;
+                    wakeups.set_read_timeout(Some(SWEEP_INTERVAL))?;
                 }
+                // A signal and a timeout both mean that the children must be checked again.
                 let _ = wakeups.read(&mut [0; 64]);
                 continue;
             }
@@ -246,6 +248,7 @@ fn exit_like(status: ExitStatus) -> u8 {
     };
     // A core dump of this process would replace the program's.
     let _ = set_dumpable(false);
+    // If the signal does not end this process, the exit code of a shell stands for it.
     let _ = signal_hook::low_level::emulate_default_handler(signal);
     128 + signal as u8
 }

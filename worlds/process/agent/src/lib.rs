@@ -24,7 +24,6 @@
 )]
 
 mod clocks;
-mod enclosure;
 mod job;
 mod keeper;
 mod mirror;
@@ -32,6 +31,7 @@ mod mounts;
 mod process;
 mod remote;
 mod root;
+mod sandbox;
 mod serve;
 mod tree;
 mod user;
@@ -43,13 +43,13 @@ use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-pub use enclosure::NAMESPACES_VARIABLE;
 pub use job::Job;
 pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
 pub use mirror::{Changes, Mirror};
 pub use process::{Process, ProcessState};
 #[doc(hidden)]
 pub use root::ImageOptions;
+pub use sandbox::NAMESPACES_VARIABLE;
 pub use serve::serve_embedded;
 pub use tree::{Shape, Tree};
 pub use vdso::{IS_POSSIBLE as CAN_SKEW_CLOCKS, Skew};
@@ -74,12 +74,12 @@ pub fn main(words: &[OsString]) -> u8 {
     }));
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let result = match words[..] {
-        ["serve"] => serve::serve(enclosure::prepare()),
-        ["serve-open"] => serve::serve(Err("the node is to have no namespaces".to_owned())),
+        ["serve"] => serve::serve(sandbox::prepare()),
+        ["serve-open"] => serve::serve(Err(io::Error::other("the node is to have no namespaces"))),
         ["remote"] => remote::serve(),
-        ["probe"] => enclosure::probe(),
-        ["init"] => enclosure::init(),
-        ["keep"] => keeper::keep_assigned(),
+        ["probe"] => sandbox::probe(),
+        ["init"] => sandbox::init(),
+        ["keep"] => keeper::keep_job(),
         ["disk"] => keeper::serve_disk(),
         _ => Err(io::Error::other("the agent is started by Tribunal, not by hand")),
     };
@@ -89,6 +89,7 @@ pub fn main(words: &[OsString]) -> u8 {
 /// Prints the error, if there is one, and returns the exit code.
 fn exit_code(result: io::Result<u8>) -> u8 {
     result.unwrap_or_else(|error| {
+        // The exit code still shows the failure if the log cannot be written.
         let _ = writeln!(io::stderr(), "tribunal: {error}");
         FAILED
     })

@@ -17,9 +17,9 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::prctl::set_child_subreaper;
 
 use crate::mirror::Mirror;
-use crate::serve::{Agent, Means, kill_descendants};
+use crate::serve::{Agent, SpawnMethod, kill_descendants, send};
 use crate::wire::{self, DATA, DISK, FILES, GREETING, Id, LEASE, Order, Reply, Setup};
-use crate::{CAN_SKEW_CLOCKS, cannot, enclosure};
+use crate::{CAN_SKEW_CLOCKS, cannot, sandbox};
 
 /// Size of the largest Ethernet frame.
 const FRAME_MAX: usize = 1 << 16;
@@ -38,7 +38,7 @@ pub(crate) fn serve() -> io::Result<u8> {
         Ok(opened) => opened,
         Err(error) => return wire::write(&mut output, &(id, Reply::Failed(error.to_string()))).map(|()| 1),
     };
-    let mut agent = Agent::new(Means::Keepers(enclosure::prepare()), output)?;
+    let mut agent = Agent::new(SpawnMethod::Keepers(sandbox::prepare()), output)?;
     agent.remote = Some(Remote {
         mirror: Mirror::new(directory.path.join(DISK)),
         files: directory.path.join(FILES),
@@ -47,7 +47,7 @@ pub(crate) fn serve() -> io::Result<u8> {
         directory: directory.path.clone().into(),
         can_skew_clocks: CAN_SKEW_CLOCKS,
     };
-    let _ = agent.replies.send((id, opened));
+    send(&agent.replies, id, opened);
 
     let device = device.map(Arc::new);
     if let Some(device) = device.clone() {
@@ -60,6 +60,7 @@ pub(crate) fn serve() -> io::Result<u8> {
     thread::spawn(move || {
         let mut input = io::BufReader::new(input);
         while let Ok((id, order)) = wire::read::<(Id, Order)>(&mut input) {
+            // One pending renewal is enough.
             let _ = renewal.try_send(());
             match order {
                 Order::Ping => drop(replies.try_send((id, Reply::Done))),
@@ -68,18 +69,18 @@ pub(crate) fn serve() -> io::Result<u8> {
             }
         }
     });
-    thread::spawn(move || agent.obey(inbox));
+    thread::spawn(move || agent.serve_orders(inbox));
 
     // This thread waits for nothing else, so neither a blocked order nor a full connection delays the cleanup.
-    let lapse = loop {
-        if let Err(lapse) = renewals.recv_timeout(LEASE) {
-            break lapse;
+    let expiry = loop {
+        if let Err(expiry) = renewals.recv_timeout(LEASE) {
+            break expiry;
         }
     };
     kill_descendants();
     drop(directory);
     // The other threads may hold locks or be blocked in a write.
-    process::exit(i32::from(lapse == RecvTimeoutError::Timeout));
+    process::exit(i32::from(expiry == RecvTimeoutError::Timeout));
 }
 
 /// The state that only an agent on another machine has.
@@ -112,6 +113,7 @@ struct Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if !self.is_kept {
+            // The connection has ended, so nobody could receive an error.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
@@ -153,7 +155,7 @@ fn send_frames(mut device: &File, replies: &SyncSender<(Id, Reply)>) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
                 let reason = format!("cannot read from the node's network device: {error}");
-                return drop(replies.send((0, Reply::Failed(reason))));
+                return send(replies, 0, Reply::Failed(reason));
             }
         }
     }

@@ -18,35 +18,35 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id as WaitId, WaitPidFlag, waitid, waitpid};
 
 use crate::cannot;
-use crate::enclosure::Enclosure;
 use crate::job::Job;
-use crate::keeper::Assignment;
+use crate::keeper::KeeperTask;
 use crate::process::Process;
 use crate::remote::Remote;
+use crate::sandbox::Sandbox;
 use crate::tree::{Shape, Tree};
 use crate::user::Ids;
 use crate::wire::{self, GREETING, Id, Order, Reply};
 
 /// Interval between checks whether a command has printed something or exited.
-const LOOK: Duration = Duration::from_millis(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Time for killed processes to exit when the agent ends. One that is in an fsync exits after it.
-const END_WITHIN: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for the last output of a job to arrive. A process that it left behind may keep the pipe open for longer.
-const OUTPUT_WITHIN: Duration = Duration::from_millis(500);
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of replies that may wait for the connection. More output blocks its program, and more packets are lost.
 const QUEUE_MAX: usize = 512;
 
-/// Runs the agent on standard input and output. `prepared` is the result of `enclosure::prepare`.
-pub(crate) fn serve(prepared: Result<Option<Ids>, String>) -> io::Result<u8> {
+/// Runs the agent on standard input and output. `prepared` is the result of `sandbox::prepare`.
+pub(crate) fn serve(prepared: io::Result<Option<Ids>>) -> io::Result<u8> {
     // The agent must survive Tribunal for long enough to clean up. The end of its input tells it when to do so.
     set_pdeathsig(None)?;
     set_child_subreaper(true)?;
-    let means = Means::Keepers(prepared);
+    let method = SpawnMethod::Keepers(prepared);
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    serve_on(means, io::stdin(), output)?;
+    serve_on(method, io::stdin(), output)?;
     kill_descendants();
     Ok(0)
 }
@@ -57,19 +57,19 @@ pub(crate) fn serve(prepared: Result<Option<Ids>, String>) -> io::Result<u8> {
 /// # Errors
 /// Returns an error if `output` is closed or no thread can be created.
 pub fn serve_embedded(setpriv: PathBuf, input: impl Read, output: impl Write + Send + 'static) -> io::Result<()> {
-    serve_on(Means::Setpriv(setpriv), input, output)
+    serve_on(SpawnMethod::Setpriv(setpriv), input, output)
 }
 
-fn serve_on(means: Means, input: impl Read, mut output: impl Write + Send + 'static) -> io::Result<()> {
+fn serve_on(method: SpawnMethod, input: impl Read, mut output: impl Write + Send + 'static) -> io::Result<()> {
     output.write_all(GREETING.as_bytes())?;
     let mut input = BufReader::new(input);
-    Agent::new(means, output)?.obey(std::iter::from_fn(|| wire::read(&mut input).ok()));
+    Agent::new(method, output)?.serve_orders(std::iter::from_fn(|| wire::read(&mut input).ok()));
     Ok(())
 }
 
 /// Kills all descendants of this process, and waits until they have exited.
 pub(crate) fn kill_descendants() {
-    let deadline = Instant::now() + END_WITHIN;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline
         && let Ok(own) = Process::with_pid(process::id())
     {
@@ -78,35 +78,35 @@ pub(crate) fn kill_descendants() {
         if left.is_empty() {
             return;
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// The way in which jobs are started.
-pub(crate) enum Means {
-    /// Through keepers. The value is the result of `enclosure::prepare`.
-    Keepers(Result<Option<Ids>, String>),
+pub(crate) enum SpawnMethod {
+    /// Through keepers. The value is the result of `sandbox::prepare`.
+    Keepers(io::Result<Option<Ids>>),
     Setpriv(PathBuf),
 }
 
 type Jobs = Arc<Mutex<BTreeMap<Id, Tree>>>;
 
 pub(crate) struct Agent {
-    means: Means,
+    method: SpawnMethod,
     /// Created for the first job, whose paths it must keep reachable.
-    enclosure: Option<Enclosure>,
+    sandbox: Option<Sandbox>,
     jobs: Jobs,
     pub(crate) replies: mpsc::SyncSender<(Id, Reply)>,
     pub(crate) remote: Option<Remote>,
 }
 
 impl Agent {
-    pub(crate) fn new(means: Means, mut output: impl Write + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn new(method: SpawnMethod, mut output: impl Write + Send + 'static) -> io::Result<Self> {
         let (replies, outbox) = mpsc::sync_channel(QUEUE_MAX);
         thread::Builder::new().spawn(move || outbox.iter().try_for_each(|reply| wire::write(&mut output, &reply)))?;
         Ok(Self {
-            means,
-            enclosure: None,
+            method,
+            sandbox: None,
             jobs: Jobs::default(),
             replies,
             remote: None,
@@ -114,18 +114,18 @@ impl Agent {
     }
 
     /// Carries out all orders, and then kills the jobs that are left.
-    pub(crate) fn obey(mut self, orders: impl IntoIterator<Item = (Id, Order)>) {
+    pub(crate) fn serve_orders(mut self, orders: impl IntoIterator<Item = (Id, Order)>) {
         for (id, order) in orders {
-            let reply = self.carry_out(id, order);
+            let reply = self.execute(id, order);
             if let Some(reply) = reply.unwrap_or_else(|error| Some(Reply::Failed(error.to_string()))) {
-                let _ = self.replies.send((id, reply));
+                send(&self.replies, id, reply);
             }
-            self.reap_strays();
+            self.reap_orphans();
         }
         self.kill_jobs();
     }
 
-    fn carry_out(&mut self, id: Id, order: Order) -> io::Result<Option<Reply>> {
+    fn execute(&mut self, id: Id, order: Order) -> io::Result<Option<Reply>> {
         let clocks = |job, change: &dyn Fn(&mut Tree) -> io::Result<()>| {
             let mut jobs = lock(&self.jobs);
             let skewed = jobs.get_mut(&job).map(|tree| change(tree).and_then(|()| tree.skewed()));
@@ -140,8 +140,7 @@ impl Agent {
             } => self.run(id, job, within, output_max).map(|()| None),
             Order::Signal(job, signal) => {
                 if let (Some(tree), Ok(signal)) = (lock(&self.jobs).get_mut(&job), Signal::try_from(signal)) {
-                    // A process that cannot be signaled shows when Tribunal looks for the effect.
-                    let _ = tree.signal(signal);
+                    signal_tree(tree, signal);
                 }
                 Ok(None)
             }
@@ -150,7 +149,7 @@ impl Agent {
                 let states = jobs.get_mut(&job).map(|tree| {
                     // Catches a child whose fork was under way when its parent was stopped.
                     if tree.is_paused() {
-                        let _ = tree.signal(Signal::SIGSTOP);
+                        signal_tree(tree, Signal::SIGSTOP);
                     }
                     tree.states()
                 });
@@ -186,10 +185,11 @@ impl Agent {
         let mut tree = self.spawn(job, log, Some(writer))?;
         let (root, pid) = (tree.root(), tree.first().pid);
         lock(&self.jobs).insert(id, tree);
-        let _ = self.replies.send((id, Reply::Started { root: root.pid, pid }));
+        send(&self.replies, id, Reply::Started { root: root.pid, pid });
         let replies = self.replies.clone();
         self.watch(id, logged, move |jobs| {
             loop {
+                // This only avoids polling: `poll` reaps the process and gets its status.
                 let _ = waitid(WaitId::Pid(root.id()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
                 if let Some(status) = poll(jobs, id) {
                     let mut written = Vec::new();
@@ -197,11 +197,11 @@ impl Agent {
                     let helper = lock(jobs).get(&id).and_then(|tree| tree.dead_helper(&written));
                     if let Some(helper) = helper {
                         let reason = format!("the node's {helper} failed ({})", ExitStatus::from_raw(status));
-                        let _ = replies.send((0, Reply::Failed(reason)));
+                        send(&replies, 0, Reply::Failed(reason));
                     }
                     return (Some(status), Vec::new());
                 }
-                thread::sleep(LOOK);
+                thread::sleep(POLL_INTERVAL);
             }
         })
     }
@@ -225,10 +225,12 @@ impl Agent {
                 }
                 if !is_late && began.elapsed() > within {
                     is_late = true;
-                    let _ = lock(jobs).get_mut(&id).map(|tree| tree.signal(Signal::SIGKILL));
+                    if let Some(tree) = lock(jobs).get_mut(&id) {
+                        signal_tree(tree, Signal::SIGKILL);
+                    }
                 }
                 if is_idle {
-                    thread::sleep(LOOK);
+                    thread::sleep(POLL_INTERVAL);
                 }
             }
         })
@@ -245,8 +247,9 @@ impl Agent {
         let watch = move || {
             let (status, output) = wait(&jobs);
             lock(&jobs).remove(&id);
-            let _ = logged.recv_timeout(OUTPUT_WITHIN);
-            let _ = replies.send((id, Reply::Ended { status, output }));
+            // The channel only ever closes or times out.
+            let _ = logged.recv_timeout(OUTPUT_TIMEOUT);
+            send(&replies, id, Reply::Ended { status, output });
         };
         thread::Builder::new().spawn(watch).map(drop)
     }
@@ -263,7 +266,7 @@ impl Agent {
         thread::Builder::new().spawn(move || {
             let (_logging, mut bytes) = (logging, [0; 8_192]);
             while let Ok(length @ 1..) = output.read(&mut bytes) {
-                let _ = replies.send((id, Reply::Log(bytes[..length].to_vec())));
+                send(&replies, id, Reply::Log(bytes[..length].to_vec()));
             }
         })?;
         Ok((log.into(), logged))
@@ -272,27 +275,29 @@ impl Agent {
     /// Starts a job. A node's program comes with the pipe for the receipts of its helpers, and a command without one.
     fn spawn(&mut self, job: Job, log: OwnedFd, receipts: Option<PipeWriter>) -> io::Result<Tree> {
         let is_node = receipts.is_some();
-        let enclosure = match &mut self.enclosure {
-            Some(enclosure) => enclosure,
-            empty => empty.insert(match self.means {
-                Means::Keepers(Ok(_)) => Enclosure::closed(job.needed_paths()).or_else(|_| Enclosure::open())?,
-                _ => Enclosure::open()?,
+        let sandbox = match &mut self.sandbox {
+            Some(sandbox) => sandbox,
+            empty => empty.insert(match self.method {
+                SpawnMethod::Keepers(Ok(_)) => {
+                    Sandbox::with_namespaces(job.needed_paths()).or_else(|_| Sandbox::without_namespaces())?
+                }
+                _ => Sandbox::without_namespaces()?,
             }),
         };
-        let (mut command, shape) = match &self.means {
-            Means::Setpriv(setpriv) => through_setpriv(setpriv, job)?,
-            Means::Keepers(prepared) => {
+        let (mut command, shape) = match &self.method {
+            SpawnMethod::Setpriv(setpriv) => through_setpriv(setpriv, job)?,
+            SpawnMethod::Keepers(prepared) => {
                 let shape = match job.disk_control {
                     Some(_) => Shape::KeptOnDisk,
                     None => Shape::Kept,
                 };
-                let assignment = Assignment {
+                let task = KeeperTask {
                     job,
                     is_node,
-                    real_ids: prepared.clone().ok().flatten(),
+                    real_ids: prepared.as_ref().ok().copied().flatten(),
                     parent: 0,
                 };
-                (assignment.command("keep")?, shape)
+                (task.command("keep")?, shape)
             }
         };
         // etcd also reads every setting from the environment; the user's own settings must not affect the nodes.
@@ -305,24 +310,24 @@ impl Agent {
             true => log.try_clone()?.into(),
             false => Stdio::piped(),
         };
-        let receipts = receipts.filter(|_| matches!(self.means, Means::Keepers(_)));
+        let receipts = receipts.filter(|_| matches!(self.method, SpawnMethod::Keepers(_)));
         command.stdin(receipts.map_or_else(Stdio::null, Stdio::from));
         command.stdout(output).stderr(log).process_group(0);
-        Tree::new(enclosure.spawn(command)?, shape)
+        Tree::new(sandbox.spawn(command)?, shape)
     }
 
     /// Returns whether orphans become children of this process: it is a subreaper, and there is no process 1 below it.
     fn adopts_orphans(&self) -> bool {
-        let is_open = |enclosure: &Enclosure| !enclosure.has_namespaces();
-        matches!(self.means, Means::Keepers(_)) && self.enclosure.as_ref().is_some_and(is_open)
+        let is_open = |sandbox: &Sandbox| !sandbox.has_namespaces();
+        matches!(self.method, SpawnMethod::Keepers(_)) && self.sandbox.as_ref().is_some_and(is_open)
     }
 
     /// Reaps processes that commands have left behind and that have exited since.
-    fn reap_strays(&self) {
-        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    fn reap_orphans(&self) {
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
         let jobs = lock(&self.jobs);
         while self.adopts_orphans()
-            && let Some(pid) = waitid(WaitId::All, look).ok().and_then(|status| status.pid())
+            && let Some(pid) = waitid(WaitId::All, flags).ok().and_then(|status| status.pid())
             && jobs.values().all(|tree| tree.root().id() != pid)
             && waitpid(pid, None).is_ok()
         {}
@@ -330,13 +335,24 @@ impl Agent {
 
     fn kill_jobs(&self) {
         for tree in lock(&self.jobs).values_mut() {
-            let _ = tree.signal(Signal::SIGKILL);
+            signal_tree(tree, Signal::SIGKILL);
         }
-        let deadline = Instant::now() + END_WITHIN;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while !lock(&self.jobs).is_empty() && Instant::now() < deadline {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+pub(crate) fn send(replies: &mpsc::SyncSender<(Id, Reply)>, id: Id, reply: Reply) {
+    // This fails only once Tribunal has gone. The end of the input then stops the agent.
+    let _ = replies.send((id, reply));
+}
+
+/// Sends a signal to a job. A process that has exited, or that has changed its user, cannot be signaled. The second case
+/// shows when Tribunal looks for the effect.
+fn signal_tree(tree: &mut Tree, signal: Signal) {
+    let _ = tree.signal(signal);
 }
 
 fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
@@ -368,6 +384,7 @@ fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
 fn drain(pipe: &mut impl Read, output: &mut Vec<u8>, output_max: usize) -> bool {
     // A pipe holds at most a mebibyte, and the limit keeps a command that never stops printing from blocking us.
     let mut read = Vec::new();
+    // A nonblocking pipe ends every read with an error once it is empty.
     let _ = pipe.take(1 << 20).read_to_end(&mut read);
     output.extend(read.iter().take(output_max.saturating_sub(output.len())));
     !read.is_empty()
@@ -380,6 +397,7 @@ fn write_new(path: &Path, contents: &[u8]) -> io::Result<()> {
         created => created?,
     };
     if let Some(Ok(directory)) = path.parent().map(fs::metadata) {
+        // Only root can give a file away, and only root runs nodes as other users.
         let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
     }
     file.write_all(contents)

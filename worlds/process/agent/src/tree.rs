@@ -14,7 +14,7 @@ use crate::keeper::{DISK_RECEIPT, KEEPER_RECEIPT, SWEEP};
 use crate::process::{Process, ProcessState};
 
 /// Time for a keeper to start its program.
-const START_WITHIN: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of listings for one SIGSTOP. Each finds the processes that were forked during the previous one.
 const ROUNDS_MAX: usize = 100;
@@ -54,8 +54,8 @@ impl Tree {
     /// Returns an error, and kills the child, if `/proc` does not show it.
     pub fn new(mut child: Child, shape: Shape) -> io::Result<Self> {
         let root = Process::with_pid(child.id()).inspect_err(|_| {
-            let _ = child.kill();
-            let _ = child.wait();
+            // The caller needs the first error.
+            let _ = child.kill().and_then(|()| child.wait());
         })?;
         Ok(Self {
             child,
@@ -85,8 +85,8 @@ impl Tree {
 
     /// Reaps the child if it has exited, and returns the program's exit status.
     pub fn poll(&mut self) -> Option<ExitStatus> {
-        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        if self.status.is_some() || waitid(Id::Pid(self.root.id()), look) == Ok(WaitStatus::StillAlive) {
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        if self.status.is_some() || waitid(Id::Pid(self.root.id()), flags) == Ok(WaitStatus::StillAlive) {
             return self.status;
         }
         if self.shape == Shape::Group {
@@ -96,6 +96,7 @@ impl Tree {
         // The program is only left if someone else killed its keeper.
         if let Some(first) = self.first.filter(Process::is_current) {
             for process in [vec![first], first.descendants()].concat() {
+                // It may have exited in the meantime.
                 let _ = process.signal(Signal::SIGKILL);
             }
         }
@@ -112,7 +113,7 @@ impl Tree {
     /// Waits until the keeper has started the program, and returns the program's first process. Returns the child
     /// itself if the program has exited already.
     pub(crate) fn first(&mut self) -> Process {
-        let deadline = Instant::now() + START_WITHIN;
+        let deadline = Instant::now() + START_TIMEOUT;
         while self.first.is_none() && self.root.is_alive() && Instant::now() < deadline {
             self.first = self.programs().first().copied();
             if self.first.is_none() {
@@ -185,6 +186,7 @@ impl Tree {
         // The kill follows even if a process cannot be stopped, and returns the same error.
         let _ = self.stop();
         let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helpers()).collect();
+        // Stopped, the disk server cannot sync when it sees the program exit. The kill reports any error.
         let _ = self.send(helpers.clone(), Signal::SIGSTOP);
         let killed = self.send(self.programs().into_iter().chain(helpers), Signal::SIGKILL);
         if self.is_kept() {

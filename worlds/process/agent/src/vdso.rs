@@ -156,7 +156,7 @@ impl Image {
 
     /// Returns whether a process has skewed clocks, which it may have inherited.
     pub(crate) fn is_skewed(&self, process: Process) -> bool {
-        let look = || -> io::Result<bool> {
+        let inspect = || -> io::Result<bool> {
             let (memory, start) = (memory(process)?, vdso(&process.pid.to_string())?.start);
             let mut is_changed = false;
             for &(at, _) in &self.functions {
@@ -166,7 +166,7 @@ impl Image {
             }
             Ok(is_changed && self.is_mapped(&memory, start)?)
         };
-        look().unwrap_or(false)
+        inspect().unwrap_or(false)
     }
 
     /// Restores the clocks, under the same conditions as [`Image::skew`].

@@ -123,14 +123,14 @@ impl Control {
 
 /// A control file that is parsed again whenever it was replaced.
 #[derive(Debug)]
-pub(crate) struct Watched<T> {
+pub(crate) struct WatchedFile<T> {
     path: PathBuf,
     /// The file that was parsed last, and its inode number. While it is open, no newer version can get that number.
     parsed: Option<(fs::File, u64)>,
     value: Option<T>,
 }
 
-impl<T: DeserializeOwned> Watched<T> {
+impl<T: DeserializeOwned> WatchedFile<T> {
     pub(crate) fn new(control: &Control, name: &str) -> Self {
         Self {
             path: control.0.join(name),

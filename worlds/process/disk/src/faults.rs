@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{COUNTS, Control, FAULTS, Watched};
+use crate::control::{COUNTS, Control, FAULTS, WatchedFile};
 
 /// The faults of a disk. By default nothing fails and nothing takes time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,20 +46,20 @@ pub struct Counts {
 
 /// Fault injection on the disk's side.
 #[derive(Debug)]
-pub(crate) struct Misbehaviour {
+pub(crate) struct FaultInjector {
     control: Control,
-    faults: Watched<Faults>,
+    faults: WatchedFile<Faults>,
     counts: Counts,
     /// The unreadable sectors: inode and offset.
     unreadable: Vec<(u64, u64)>,
     rng: ChaCha8Rng,
 }
 
-impl Misbehaviour {
+impl FaultInjector {
     pub(crate) fn new(control: Control) -> Self {
         Self {
             counts: control.counts().unwrap_or_default(),
-            faults: Watched::new(&control, FAULTS),
+            faults: WatchedFile::new(&control, FAULTS),
             control,
             unreadable: Vec::new(),
             // Each incarnation fails at other places.
@@ -76,7 +76,7 @@ impl Misbehaviour {
     }
 
     /// Returns the duration of the next sync, or an error if it fails. A normal sync with nothing to write takes no time.
-    pub(crate) fn of_sync(&mut self, has_work: bool) -> Result<Duration, ()> {
+    pub(crate) fn on_sync(&mut self, has_work: bool) -> Result<Duration, ()> {
         let faults = self.now();
         if self.is_drawn(faults.sync_errors_percent) {
             self.count(|counts| &mut counts.failed_syncs);
@@ -95,7 +95,7 @@ impl Misbehaviour {
     }
 
     /// Returns an error if the next write or name change fails. `needs_space` is called only if the disk is full.
-    pub(crate) fn of_write(&mut self, needs_space: impl FnOnce() -> bool) -> Result<(), fuser::Errno> {
+    pub(crate) fn on_write(&mut self, needs_space: impl FnOnce() -> bool) -> Result<(), fuser::Errno> {
         let faults = self.now();
         if faults.is_full && needs_space() {
             self.count(|counts| &mut counts.refused_writes);
@@ -109,7 +109,7 @@ impl Misbehaviour {
     }
 
     /// Returns an error if these bytes of a file include an unreadable sector.
-    pub(crate) fn of_read(&mut self, inode: u64, bytes: Range<u64>) -> Result<(), fuser::Errno> {
+    pub(crate) fn on_read(&mut self, inode: u64, bytes: Range<u64>) -> Result<(), fuser::Errno> {
         let sectors = self.now().unreadable_sectors;
         self.unreadable.truncate(sectors as usize);
         if self.unreadable.len() < sectors as usize && !bytes.is_empty() && self.is_drawn(sectors.saturating_mul(25)) {
@@ -148,9 +148,9 @@ mod tests {
     fn a_disk_does_what_it_is_told_and_says_so() {
         let folder = tempfile::tempdir().expect("a folder");
         let control = Control::new(folder.path());
-        let mut disk = Misbehaviour::new(control.clone());
+        let mut disk = FaultInjector::new(control.clone());
         assert_eq!(
-            (disk.of_sync(true), disk.of_write(|| true)),
+            (disk.on_sync(true), disk.on_write(|| true)),
             (Ok(Duration::ZERO), Ok(()))
         );
         assert_eq!(control.counts().expect("nothing yet"), Counts::default());
@@ -161,16 +161,16 @@ mod tests {
             ..Faults::default()
         };
         control.set(&faults).expect("written");
-        assert_eq!(disk.of_sync(true), Err(()));
+        assert_eq!(disk.on_sync(true), Err(()));
         assert_eq!(
-            disk.of_write(|| true).map_err(|errno| errno.code()),
+            disk.on_write(|| true).map_err(|errno| errno.code()),
             Err(fuser::Errno::ENOSPC.code())
         );
-        assert_eq!(disk.of_write(|| false), Ok(()), "an overwrite fits");
+        assert_eq!(disk.on_write(|| false), Ok(()), "an overwrite fits");
         let counts = control.counts().expect("written");
         assert_eq!((counts.failed_syncs, counts.refused_writes), (1, 1));
 
         control.write(FAULTS, &"{").expect("written");
-        assert_eq!(disk.of_sync(true), Err(()), "an invalid file changes nothing");
+        assert_eq!(disk.on_sync(true), Err(()), "an invalid file changes nothing");
     }
 }

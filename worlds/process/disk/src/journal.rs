@@ -18,7 +18,7 @@ const CHANGES_MAX: usize = 256;
 
 /// A name change, with paths in the underlying directory.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub(crate) enum NameChange {
     Created(PathBuf),
     Deleted(PathBuf, File),
     Renamed {
@@ -30,11 +30,11 @@ pub(crate) enum Change {
 
 /// The name changes that are not durable yet, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Journal(VecDeque<(Instant, Change)>);
+pub(crate) struct Journal(VecDeque<(Instant, NameChange)>);
 
 impl Journal {
     /// Adds a change. `None` stands for one that cannot be reverted, which makes all earlier ones durable.
-    pub(crate) fn record(&mut self, change: Option<Change>) {
+    pub(crate) fn record(&mut self, change: Option<NameChange>) {
         let Some(change) = change else {
             return self.commit();
         };
@@ -59,9 +59,9 @@ impl Journal {
         let mut count = 0;
         while let Some((_, change)) = self.0.pop_back().filter(|(at, _)| at.elapsed() < COMMIT_INTERVAL) {
             match change {
-                Change::Created(path) => fs::remove_file(path)?,
-                Change::Deleted(path, file) => restore(&path, &file, || Ok(()))?,
-                Change::Renamed { from, to, replaced } => match replaced {
+                NameChange::Created(path) => fs::remove_file(path)?,
+                NameChange::Deleted(path, file) => restore(&path, &file, || Ok(()))?,
+                NameChange::Renamed { from, to, replaced } => match replaced {
                     Some(file) => restore(&to, &file, || fs::hard_link(&to, from))?,
                     None => fs::rename(to, from)?,
                 },

@@ -12,11 +12,11 @@ use crate::contents::Contents;
 
 /// A file, directory, symbolic link, socket or pipe.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct Inode {
     /// The known paths relative to the root: several for hard links, none for a deleted file.
     pub(crate) paths: Vec<PathBuf>,
     /// The file, if it is open or has unsynced data.
-    pub(crate) open: Option<Open>,
+    pub(crate) open: Option<OpenFile>,
     /// The number of the underlying inode; none once its last link is deleted, since the number may be reused.
     below: Option<u64>,
     handles: u64,
@@ -26,14 +26,14 @@ pub(crate) struct Node {
 
 /// An open file.
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct OpenFile {
     pub(crate) file: File,
     pub(crate) contents: Contents,
     /// The modification time, if the underlying file does not have it yet.
     pub(crate) modified: Option<SystemTime>,
 }
 
-impl Open {
+impl OpenFile {
     /// Makes the contents durable.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.contents.sync(&self.file)?;
@@ -43,19 +43,19 @@ impl Open {
 
 /// All inodes that the kernel knows, and those with unsynced data.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct InodeTable {
     /// The underlying directory.
     root: PathBuf,
-    by_number: BTreeMap<u64, Node>,
+    by_number: BTreeMap<u64, Inode>,
     by_path: BTreeMap<PathBuf, u64>,
     by_below: BTreeMap<u64, u64>,
     last: u64,
 }
 
-impl Nodes {
+impl InodeTable {
     pub(crate) fn new(root: PathBuf) -> Self {
         let top = INodeNo::ROOT.0;
-        let node = Node {
+        let node = Inode {
             paths: vec![PathBuf::new()],
             open: None,
             below: None,
@@ -76,11 +76,11 @@ impl Nodes {
         self.root.join(path)
     }
 
-    pub(crate) fn node(&mut self, number: INodeNo) -> Result<&mut Node, Errno> {
+    pub(crate) fn node(&mut self, number: INodeNo) -> Result<&mut Inode, Errno> {
         self.by_number.get_mut(&number.0).ok_or(Errno::ENOENT)
     }
 
-    pub(crate) fn file(&mut self, number: INodeNo) -> Result<&mut Open, Errno> {
+    pub(crate) fn file(&mut self, number: INodeNo) -> Result<&mut OpenFile, Errno> {
         self.node(number)?.open.as_mut().ok_or(Errno::EBADF)
     }
 
@@ -98,7 +98,7 @@ impl Nodes {
             self.last += 1;
             self.last
         });
-        let node = self.by_number.entry(number).or_insert(Node {
+        let node = self.by_number.entry(number).or_insert(Inode {
             paths: Vec::new(),
             open: None,
             below: Some(below),
@@ -134,7 +134,7 @@ impl Nodes {
             // The kernel itself rejects writes to a file that was opened for reading.
             let file = writable.or_else(|_| File::open(&below))?;
             let contents = Contents::of(&file)?;
-            node.open = Some(Open {
+            node.open = Some(OpenFile {
                 file,
                 contents,
                 modified: None,
@@ -204,7 +204,7 @@ impl Nodes {
     }
 
     /// Returns every file that is open or has unsynced data.
-    pub(crate) fn files(&mut self) -> impl Iterator<Item = &mut Open> {
+    pub(crate) fn files(&mut self) -> impl Iterator<Item = &mut OpenFile> {
         self.by_number.values_mut().filter_map(|node| node.open.as_mut())
     }
 }
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_renamed_directory_takes_its_files_along() {
-        let mut nodes = Nodes::new(PathBuf::from("/nowhere"));
+        let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
         let numbers =
             [("a", 1), ("a/x", 2), ("a/y/z", 3), ("ab", 4)].map(|(path, below)| nodes.number(Path::new(path), below));
         nodes.rename(Path::new("a"), Path::new("b"));
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn hard_links_share_a_number_until_the_last_one_is_deleted() {
-        let mut nodes = Nodes::new(PathBuf::from("/nowhere"));
+        let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
         let first = nodes.number(Path::new("a"), 7);
         nodes.refer(first);
         nodes.remove(Path::new("a"), false);

@@ -20,15 +20,15 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
 use crate::control::Control;
-use crate::state::{Listing, NewAttributes, State, errno};
+use crate::state::{DiskState, Listing, NewAttributes, errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
-const KEPT: Duration = Duration::from_secs(3600);
+const CACHE_TTL: Duration = Duration::from_secs(3600);
 
 /// A disk; clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
     /// Entries of open directories by handle, as they were when the program began to read them.
     listings: Arc<Mutex<BTreeMap<u64, Listing>>>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn new(root: PathBuf, control: Control) -> Self {
         Self {
-            state: Arc::new(Mutex::new(State::new(root, control))),
+            state: Arc::new(Mutex::new(DiskState::new(root, control))),
             listings: Arc::default(),
         }
     }
@@ -46,7 +46,7 @@ impl Disk {
         self.lock().sync_all()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -82,7 +82,7 @@ macro_rules! answer {
 }
 
 fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
-    answer!(reply, result, attributes => reply.entry(&KEPT, &attributes, Generation(0)));
+    answer!(reply, result, attributes => reply.entry(&CACHE_TTL, &attributes, Generation(0)));
 }
 
 fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
@@ -100,7 +100,7 @@ impl Filesystem for Disk {
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let found = self.lock().attributes(number);
-        answer!(reply, found, attributes => reply.attr(&KEPT, &attributes));
+        answer!(reply, found, attributes => reply.attr(&CACHE_TTL, &attributes));
     }
 
     fn setattr(
@@ -131,7 +131,7 @@ impl Filesystem for Disk {
             modified,
         };
         let changed = self.lock().set_attributes(number, &new);
-        answer!(reply, changed, attributes => reply.attr(&KEPT, &attributes));
+        answer!(reply, changed, attributes => reply.attr(&CACHE_TTL, &attributes));
     }
 
     fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
@@ -241,7 +241,7 @@ impl Filesystem for Disk {
         let created = state.create((parent, name), (Some(owner), Some(mode & !umask)), make);
         let opened = created.and_then(|made| state.nodes.open(made.ino).map(|()| made).map_err(errno));
         answer!(reply, opened, attributes => {
-            reply.created(&KEPT, &attributes, Generation(0), FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
+            reply.created(&CACHE_TTL, &attributes, Generation(0), FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
         });
     }
 
@@ -355,7 +355,7 @@ impl Filesystem for Disk {
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let mut state = self.lock();
-        let is_full = state.misbehaviour.is_full();
+        let is_full = state.injector.is_full();
         let found = statvfs(&state.nodes.below(Path::new(""))).map_err(errno);
         answer!(reply, found, all => {
             let free = if is_full { 0 } else { all.blocks_available() };

@@ -15,9 +15,9 @@ use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
 use crate::control::{Control, WRITE_THROUGH};
-use crate::faults::Misbehaviour;
-use crate::journal::{Change, Journal};
-use crate::nodes::{Nodes, Open};
+use crate::faults::FaultInjector;
+use crate::journal::{Journal, NameChange};
+use crate::nodes::{InodeTable, OpenFile};
 use crate::traps::Traps;
 
 /// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
@@ -40,9 +40,9 @@ pub(crate) struct NewAttributes {
 
 /// A disk's files, faults and traps.
 #[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) nodes: Nodes,
-    pub(crate) misbehaviour: Misbehaviour,
+pub(crate) struct DiskState {
+    pub(crate) nodes: InodeTable,
+    pub(crate) injector: FaultInjector,
     traps: Traps,
     journal: Journal,
     /// True if every change is durable at once.
@@ -50,7 +50,7 @@ pub(crate) struct State {
 }
 
 /// Crash points.
-impl State {
+impl DiskState {
     /// Passes the point before an operation. A power failure there reverts the name changes that are not durable.
     fn before(&mut self, operation: &str, paths: &[&Path]) {
         let revert = || match self.journal.revert() {
@@ -74,11 +74,11 @@ impl State {
 }
 
 /// Contents.
-impl State {
+impl DiskState {
     pub(crate) fn new(root: PathBuf, control: Control) -> Self {
         Self {
-            nodes: Nodes::new(root),
-            misbehaviour: Misbehaviour::new(control.clone()),
+            nodes: InodeTable::new(root),
+            injector: FaultInjector::new(control.clone()),
             is_write_through: control.folder().join(WRITE_THROUGH).exists(),
             traps: Traps::new(control),
             journal: Journal::default(),
@@ -86,10 +86,9 @@ impl State {
     }
 
     pub(crate) fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
-        let Open { file, contents, .. } = self.nodes.file(number)?;
+        let OpenFile { file, contents, .. } = self.nodes.file(number)?;
         let bytes = contents.read(file, offset, size.into()).map_err(errno)?;
-        self.misbehaviour
-            .of_read(number.0, offset..offset + bytes.len() as u64)?;
+        self.injector.on_read(number.0, offset..offset + bytes.len() as u64)?;
         Ok(bytes)
     }
 
@@ -97,8 +96,8 @@ impl State {
         let (name, range) = (self.name(number), offset..offset.saturating_add(bytes.len() as u64));
         self.before("write", &[&name]);
         let open = self.nodes.file(number)?;
-        self.misbehaviour
-            .of_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
+        self.injector
+            .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
         open.contents.write(&open.file, offset, bytes).map_err(errno)?;
         open.modified = Some(SystemTime::now());
         if self.is_write_through || open.contents.bytes() >= UNSYNCED_BYTES_MAX {
@@ -118,7 +117,7 @@ impl State {
         let name = self.name(number);
         self.before("truncate", &[&name]);
         // Extending a file leaves a hole, which takes no space.
-        self.misbehaviour.of_write(|| false)?;
+        self.injector.on_write(|| false)?;
         // A file can be truncated by path, without being open.
         self.nodes.open(number).map_err(errno)?;
         let open = self.nodes.file(number)?;
@@ -136,11 +135,11 @@ impl State {
         if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
             return Err(Errno::EOPNOTSUPP);
         }
-        let Open { file, contents, .. } = self.nodes.file(number)?;
+        let OpenFile { file, contents, .. } = self.nodes.file(number)?;
         let range = offset..offset.saturating_add(length);
         let frees = mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE);
-        self.misbehaviour
-            .of_write(|| !frees && !contents.is_allocated(file, range.clone()))?;
+        self.injector
+            .on_write(|| !frees && !contents.is_allocated(file, range.clone()))?;
         if mode.intersects(zeroing) {
             contents.zero(file, range.clone()).map_err(errno)?;
         }
@@ -159,7 +158,7 @@ impl State {
         self.before("sync", &[&name]);
         let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
         let has_work = is_changed || !self.journal.is_empty() && !self.is_write_through;
-        self.misbehaviour.of_sync(has_work).map_err(|()| Errno::EIO)
+        self.injector.on_sync(has_work).map_err(|()| Errno::EIO)
     }
 
     /// Makes the contents of a file and all name changes durable.
@@ -185,7 +184,7 @@ impl State {
 }
 
 /// Attributes.
-impl State {
+impl DiskState {
     pub(crate) fn attributes(&mut self, number: INodeNo) -> Result<FileAttr, Errno> {
         let Ok(open) = self.nodes.file(number) else {
             let metadata = fs::symlink_metadata(self.nodes.below(self.nodes.path(number)?));
@@ -236,7 +235,7 @@ impl State {
 }
 
 /// Names.
-impl State {
+impl DiskState {
     /// Looks up `name` in a directory and counts the kernel's reference to it.
     pub(crate) fn entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
@@ -276,7 +275,7 @@ impl State {
         let path = self.nodes.path(parent)?.join(name);
         let below = self.nodes.below(&path);
         self.before("create", &[&path]);
-        self.misbehaviour.of_write(|| true)?;
+        self.injector.on_write(|| true)?;
         make(&below).map_err(errno)?;
         let made = fs::symlink_metadata(&below).map_err(errno)?;
         let inherited = u32::from(self.attributes(parent)?.perm) & Mode::S_ISGID.bits();
@@ -291,7 +290,8 @@ impl State {
             let mode = mode & 0o7777 | if made.is_dir() { inherited } else { 0 };
             fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(errno)?;
         }
-        self.journal.record((!made.is_dir()).then_some(Change::Created(below)));
+        self.journal
+            .record((!made.is_dir()).then_some(NameChange::Created(below)));
         self.after("create", &[&path]);
         self.entry(parent, name)
     }
@@ -313,13 +313,13 @@ impl State {
             return Err(Errno::EEXIST);
         }
         self.before("rename", &[&to, &from]);
-        self.misbehaviour.of_write(|| false)?;
+        self.injector.on_write(|| false)?;
         let replaced = target.as_ref().and_then(|target| self.keep(&new, target));
         fs::rename(&old, &new).map_err(errno)?;
         self.nodes.remove(&to, target.as_ref().is_none_or(is_last_link));
         self.nodes.rename(&from, &to);
         let is_revertible = target.is_none() || replaced.is_some();
-        self.journal.record(is_revertible.then_some(Change::Renamed {
+        self.journal.record(is_revertible.then_some(NameChange::Renamed {
             from: old,
             to: new,
             replaced,
@@ -333,7 +333,7 @@ impl State {
         let below = self.nodes.below(&path);
         let metadata = fs::symlink_metadata(&below).map_err(errno)?;
         self.before("delete", &[&path]);
-        self.misbehaviour.of_write(|| false)?;
+        self.injector.on_write(|| false)?;
         let deleted = self.keep(&below, &metadata);
         let remove = if metadata.is_dir() {
             fs::remove_dir
@@ -342,7 +342,8 @@ impl State {
         };
         remove(below.clone()).map_err(errno)?;
         self.nodes.remove(&path, is_last_link(&metadata));
-        self.journal.record(deleted.map(|file| Change::Deleted(below, file)));
+        self.journal
+            .record(deleted.map(|file| NameChange::Deleted(below, file)));
         self.after("delete", &[&path]);
         Ok(())
     }

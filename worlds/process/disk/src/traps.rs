@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use glob::{MatchOptions, Pattern};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{Control, HELD, POINTS, TRAPS, Watched};
+use crate::control::{Control, HELD, POINTS, TRAPS, WatchedFile};
 
 /// Longest time for which an operation is held.
 const HOLD_MAX: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ pub struct Held {
 #[derive(Debug)]
 pub(crate) struct Traps {
     control: Control,
-    traps: Watched<Vec<Trap>>,
+    traps: WatchedFile<Vec<Trap>>,
     /// Number of operations that each trap has matched.
     matched: BTreeMap<u64, u32>,
     points: BTreeMap<String, u64>,
@@ -91,7 +91,7 @@ pub(crate) struct Traps {
 impl Traps {
     pub(crate) fn new(control: Control) -> Self {
         Self {
-            traps: Watched::new(&control, TRAPS),
+            traps: WatchedFile::new(&control, TRAPS),
             matched: BTreeMap::new(),
             points: control.points(),
             flushed: Instant::now(),
@@ -117,7 +117,7 @@ impl Traps {
         let is_new = !self.points.contains_key(&point);
         let is_counted = !is_new || self.points.len() < KINDS_MAX;
         self.matched.retain(|id, _| traps.iter().any(|trap| trap.id == *id));
-        let mut sprung = Vec::new();
+        let mut triggered = Vec::new();
         for trap in traps {
             let (matches, nth) = match &trap.matcher {
                 Matcher::Nth {
@@ -133,17 +133,17 @@ impl Traps {
             if matches {
                 let count = self.matched.entry(trap.id).or_default();
                 *count = count.saturating_add(1);
-                sprung.extend((*count == nth).then_some(trap.id));
+                triggered.extend((*count == nth).then_some(trap.id));
             }
         }
         if is_counted {
             *self.points.entry(point.clone()).or_default() += 1;
         }
-        if (is_new && is_counted) || !sprung.is_empty() || self.flushed.elapsed() >= FLUSH_INTERVAL {
+        if (is_new && is_counted) || !triggered.is_empty() || self.flushed.elapsed() >= FLUSH_INTERVAL {
             self.control.publish(POINTS, &self.points);
             self.flushed = Instant::now();
         }
-        for trap in sprung {
+        for trap in triggered {
             let mut held = Held {
                 trap,
                 point: point.clone(),

@@ -24,7 +24,7 @@ use super::supervisor::Supervisor;
 use crate::client::{failure, unpanicked};
 use crate::env::{ToolEnv, ToolRuntime};
 use tribunal_world::operator::{
-    ANSWER_WITHIN, AdminApi, Answer, Change, Departure, Membership, Operator, Order, Refusal,
+    ANSWER_WITHIN, AdminApi, AdminError, Change, ChangeHandle, Membership, Operator, PendingEffect, RemovalPermit,
 };
 
 /// Minimum number of members after a shrink, unless there were fewer at the start: with three, one may still fail.
@@ -38,7 +38,7 @@ const MEMBERS_STREAM: u64 = 1 << 32;
 pub(super) struct AdminRequests {
     pub(super) operator: Arc<Operator<ProcessAdmin>>,
     /// The result of each request, and its order if it changes the members.
-    active: ActiveFaults<(Answer, Option<Order>)>,
+    active: ActiveFaults<(PendingEffect, Option<ChangeHandle>)>,
 }
 
 impl AdminRequests {
@@ -64,9 +64,10 @@ impl AdminRequests {
         let order = change
             .zip(nodes.first())
             .map(|(change, node)| self.operator.order(change, *node));
-        let answer = order
-            .as_ref()
-            .map_or_else(|| self.operator.look_after(fault, nodes), |order| order.answer.clone());
+        let answer = order.as_ref().map_or_else(
+            || self.operator.start_maintenance(fault, nodes),
+            |order| order.answer.clone(),
+        );
         self.active.add(fault, nodes, (answer, order));
     }
 
@@ -83,7 +84,7 @@ impl AdminRequests {
     pub(super) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
         let mut active = self.active.lock();
         if let Some(latest) = active.iter().rposition(|active| active.is(fault, nodes)) {
-            active.remove(latest).state.1.iter().for_each(Order::end);
+            active.remove(latest).state.1.iter().for_each(ChangeHandle::end);
         }
     }
 
@@ -92,7 +93,7 @@ impl AdminRequests {
             .remove_all(None)
             .iter()
             .flat_map(|active| &active.state.1)
-            .for_each(Order::end);
+            .for_each(ChangeHandle::end);
     }
 }
 
@@ -117,21 +118,21 @@ impl AdminApi for ProcessAdmin {
         self.monitor.leader().await
     }
 
-    async fn ask<M, R>(&self, (node, _): (NodeId, MemberId), method: &'static str, request: R) -> Result<M, Refusal>
+    async fn ask<M, R>(&self, (node, _): (NodeId, MemberId), method: &'static str, request: R) -> Result<M, AdminError>
     where
         M: Message + Default + 'static,
         R: Message + 'static,
     {
         let Some(channel) = self.monitor.channels.get(&node).cloned() else {
-            return Err(Refusal::not_sent(format!("there is no {node}")));
+            return Err(AdminError::not_sent(format!("there is no {node}")));
         };
         let answer = unpanicked(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
         match answer {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Refusal::from(format!(
+            Ok(Err(_)) => Err(AdminError::from(format!(
                 "{node} did not respond within {ANSWER_WITHIN:?}"
             ))),
-            Err(_) => Err(Refusal::from("the gRPC library panicked on the response".to_owned())),
+            Err(_) => Err(AdminError::from("the gRPC library panicked on the response".to_owned())),
         }
     }
 
@@ -167,7 +168,7 @@ impl AdminApi for ProcessAdmin {
         usize::from(self.supervisor.layout.config.nodes.min(MEMBERS_MIN))
     }
 
-    fn may_leave(&self, node: NodeId) -> Departure {
+    fn may_leave(&self, node: NodeId) -> RemovalPermit {
         may_leave(&self.supervisor, node)
     }
 
@@ -192,7 +193,7 @@ impl AdminApi for ProcessAdmin {
 }
 
 /// Returns whether the members other than `node` have a reachable majority.
-pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> Departure {
+pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> RemovalPermit {
     let mut others = supervisor.layout.members();
     others.retain(|member| *member != node);
     drop(supervisor.reap());
@@ -204,39 +205,39 @@ pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> Departure {
 }
 
 /// Returns whether a member may be removed if `present` of the `others` are reachable.
-fn departure(node: NodeId, others: usize, present: usize) -> Departure {
+fn departure(node: NodeId, others: usize, present: usize) -> RemovalPermit {
     if others == 0 {
-        return Departure::Never(format!("{node} is the only member"));
+        return RemovalPermit::Never(format!("{node} is the only member"));
     }
     let majority = others / 2 + 1;
     if present < majority {
-        return Departure::Later(format!(
+        return RemovalPermit::Later(format!(
             "{present} of the {others} members other than {node} are up, but a majority needs {majority}"
         ));
     }
-    Departure::Now
+    RemovalPermit::Now
 }
 
 /// Sends a unary request over gRPC.
-async fn unary<M, R>(channel: Channel, method: &'static str, request: R) -> Result<M, Refusal>
+async fn unary<M, R>(channel: Channel, method: &'static str, request: R) -> Result<M, AdminError>
 where
     M: Message + Default + 'static,
     R: Message + 'static,
 {
     let mut grpc = Grpc::new(channel);
     let ready = grpc.ready().await;
-    ready.map_err(|error| Refusal::not_sent(error.to_string()))?;
-    let path = PathAndQuery::try_from(format!("/{method}")).map_err(|error| Refusal::not_sent(error.to_string()))?;
+    ready.map_err(|error| AdminError::not_sent(error.to_string()))?;
+    let path = PathAndQuery::try_from(format!("/{method}")).map_err(|error| AdminError::not_sent(error.to_string()))?;
     let mut request = Request::new(request);
     request.set_timeout(ANSWER_WITHIN);
     let answer = grpc.unary(request, path, ProstCodec::<R, M>::default()).await;
     match answer {
         Ok(answer) => Ok(answer.into_inner()),
         Err(status) => Err(match failure(&status) {
-            Failure::NotSent(why) => Refusal::not_sent(why),
-            Failure::Deadline => Refusal::from(format!("no response within {ANSWER_WITHIN:?}")),
-            Failure::Broken(why) => Refusal::from(why),
-            Failure::Status { message, .. } | Failure::Indefinite { text: message, .. } => Refusal::from(message),
+            Failure::NotSent(why) => AdminError::not_sent(why),
+            Failure::Deadline => AdminError::from(format!("no response within {ANSWER_WITHIN:?}")),
+            Failure::Broken(why) => AdminError::from(why),
+            Failure::Status { message, .. } | Failure::Indefinite { text: message, .. } => AdminError::from(message),
         }),
     }
 }
@@ -247,11 +248,11 @@ mod tests {
 
     #[test]
     fn a_member_leaves_when_a_majority_of_the_others_is_there() {
-        let now = |others, present| departure(NodeId(1), others, present) == Departure::Now;
+        let now = |others, present| departure(NodeId(1), others, present) == RemovalPermit::Now;
         assert!(now(1, 1) && now(2, 2) && now(4, 3));
         assert!(!now(2, 1) && !now(4, 2) && !now(1, 0));
-        assert!(matches!(departure(NodeId(1), 0, 0), Departure::Never(_)));
-        let Departure::Later(why) = departure(NodeId(3), 2, 1) else {
+        assert!(matches!(departure(NodeId(1), 0, 0), RemovalPermit::Never(_)));
+        let RemovalPermit::Later(why) = departure(NodeId(3), 2, 1) else {
             panic!("one of two is no majority");
         };
         assert_eq!(why, "1 of the 2 members other than n3 are up, but a majority needs 2");

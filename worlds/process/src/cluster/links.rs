@@ -16,7 +16,7 @@ use super::{fault_error, lock};
 use crate::children::Process;
 use crate::client::ClientCuts;
 use crate::harness::Harness;
-use crate::link::{Blocked, Links, Terms, bypass};
+use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
 use crate::network::{Dialer, LinkLayer, Rule, Site};
 
 /// The links of a cluster, with the faults in effect on them.
@@ -134,7 +134,7 @@ impl ClusterNetwork {
                 let routes = pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
                 Some(network.impair(routes, impairment(degradation(fault))))
             }
-            _ if degradation(fault).is_some_and(|effect| !Terms::default().add(effect)) => {
+            _ if degradation(fault).is_some_and(|effect| !LinkConfig::default().add(effect)) => {
                 let kind = fault.kind();
                 return Err(FaultError(format!(
                     "{kind} is not possible with proxies, which forward byte streams; use --network private"
@@ -187,18 +187,18 @@ impl ClusterNetwork {
 
     /// Applies the faults in effect to the proxies, but does not heal links whose cuts have ended.
     fn enforce(&self, proxies: &Links) {
-        let mut terms: BTreeMap<Pair, Terms> = BTreeMap::new();
+        let mut configs: BTreeMap<Pair, LinkConfig> = BTreeMap::new();
         for active in self.faults.lock().iter() {
             match degradation(&active.fault) {
                 None => proxies.cut(&active.state.pairs.iter().copied().collect::<Vec<_>>()),
                 Some(effect) => {
                     for pair in &active.state.pairs {
-                        terms.entry(*pair).or_default().add(effect);
+                        configs.entry(*pair).or_default().add(effect);
                     }
                 }
             }
         }
-        proxies.set_terms(terms);
+        proxies.set_configs(configs);
     }
 
     /// Returns whether a fault has affected traffic. A cut with a path around its proxies is never proved.
@@ -263,7 +263,7 @@ impl LinkFault {
             (Some(rule), _) => rule.affected((Site::Node(from), Site::Node(to))),
             (None, Some(links)) if effect.is_some() => links.touched(from, to),
             (None, Some(links)) => links.blocked(from, to),
-            (None, None) => Blocked::default(),
+            (None, None) => BlockedTraffic::default(),
         };
         let what = match (effect, rule.is_some()) {
             (None | Some(LinkEffect::Loss { .. }), true) => "dropped",
@@ -274,7 +274,7 @@ impl LinkFault {
         };
         let Fault::Isolate { direction, .. } = self.fault else {
             return match sum(pairs.iter().map(affected)) {
-                total if total.is_nothing() => Effect::NotYet(format!("no traffic on its links was {what}")),
+                total if total.is_empty() => Effect::NotYet(format!("no traffic on its links was {what}")),
                 total => Effect::Proved(format!("{what} {}", TrafficText(total))),
             };
         };
@@ -290,9 +290,9 @@ impl LinkFault {
                 Direction::Outbound => vec![outbound],
             };
             let is_described = layout.file().is_some();
-            let is_enough = is_described && ways.iter().any(|(_, blocked)| !blocked.is_nothing());
+            let is_enough = is_described && ways.iter().any(|(_, blocked)| !blocked.is_empty());
             for (way, blocked) in ways {
-                if blocked.is_nothing() && !is_enough {
+                if blocked.is_empty() && !is_enough {
                     return Effect::NotYet(format!("nothing was sent {way} {node} that could be {what}"));
                 }
                 proofs.push(format!("{} {way} {node}", TrafficText(blocked)));
@@ -302,19 +302,19 @@ impl LinkFault {
     }
 }
 
-fn sum(blocked: impl Iterator<Item = Blocked>) -> Blocked {
-    blocked.fold(Blocked::default(), |sum, next| Blocked {
+fn sum(blocked: impl Iterator<Item = BlockedTraffic>) -> BlockedTraffic {
+    blocked.fold(BlockedTraffic::default(), |sum, next| BlockedTraffic {
         bytes: sum.bytes + next.bytes,
         dials: sum.dials + next.dials,
     })
 }
 
 /// Displays blocked traffic: `512 bytes and 3 connection attempts`.
-struct TrafficText(Blocked);
+struct TrafficText(BlockedTraffic);
 
 impl fmt::Display for TrafficText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Blocked { bytes, dials } = self.0;
+        let BlockedTraffic { bytes, dials } = self.0;
         match dials {
             0 => write!(f, "{bytes} bytes"),
             1 => write!(f, "{bytes} bytes and 1 connection attempt"),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tribunal_history::{FaultKind, MemberId, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
-use tribunal_world::operator::Departure;
+use tribunal_world::operator::RemovalPermit;
 
 use super::admin::{MEMBERS_MIN, may_leave};
 use super::monitor::Monitor;
@@ -142,15 +142,15 @@ impl ChangeTask<'_> {
         // An addition needs a quorum of the same nodes as a removal does: the members other than this one.
         loop {
             match may_leave(self.supervisor, node) {
-                Departure::Never(reason) => return Err(FaultError(reason)),
-                Departure::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => {
+                RemovalPermit::Never(reason) => return Err(FaultError(reason)),
+                RemovalPermit::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(FaultError(reason));
                 }
-                Departure::Later(reason) => self.wait(reason).await?,
-                Departure::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
+                RemovalPermit::Later(reason) => self.wait(reason).await?,
+                RemovalPermit::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(fault_error("its time was over before it could begin"));
                 }
-                Departure::Now => break,
+                RemovalPermit::Now => break,
             }
         }
         Ok(match kind {

@@ -26,7 +26,7 @@ use crate::error::WorldError;
 use crate::harness::Harness;
 
 /// Time for an agent to reply to an order that takes milliseconds, on a machine that is overloaded.
-const REPLY_WITHIN: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval between the heartbeats that renew the lease of an agent on another machine.
 const HEARTBEAT: Duration = Duration::from_millis(200);
@@ -44,20 +44,20 @@ const FRAME_BYTES_MAX: usize = 1 << 16;
 const NAME: &str = "the connection to an agent";
 
 /// Receives the replies to one order, and returns whether more will follow.
-type Listener = Box<dyn FnMut(Reply) -> bool + Send>;
+type ReplyListener = Box<dyn FnMut(Reply) -> bool + Send>;
 
 /// A connection to an agent. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Connection {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ConnectionState>>,
     /// Number of packets that wait to be written.
     frames: Arc<AtomicUsize>,
 }
 
-struct State {
+struct ConnectionState {
     /// None once the connection is closed or lost.
     orders: Option<mpsc::Sender<(Id, Order)>>,
-    listeners: BTreeMap<Id, Listener>,
+    listeners: BTreeMap<Id, ReplyListener>,
     last_id: Id,
     /// The log with the agent's own errors.
     log: PathBuf,
@@ -66,7 +66,7 @@ struct State {
     /// The receiver of failures, and the name of the other side in their messages.
     harness: Option<(Harness, String)>,
     /// The time of the last reply.
-    heard: Instant,
+    last_reply: Instant,
     /// For an agent on another machine: the controls of its disk, and the socket for its packets.
     mirror: Option<Mirror>,
     tunnel: Option<UnixDatagram>,
@@ -87,14 +87,14 @@ impl Connection {
     ) -> io::Result<Self> {
         let (orders, outbox) = mpsc::channel();
         let connection = Self {
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(ConnectionState {
                 orders: Some(orders),
                 listeners: BTreeMap::new(),
                 last_id: 0,
                 log: log.to_owned(),
                 loss: None,
                 harness: None,
-                heard: Instant::now(),
+                last_reply: Instant::now(),
                 mirror: None,
                 tunnel: None,
             })),
@@ -131,7 +131,7 @@ impl Connection {
             let status = match reply {
                 Reply::Started { .. } => None,
                 Reply::Ended { status, .. } => status,
-                // An agent takes its node with it.
+                // When an agent dies, the kernel kills its node.
                 _ => Some(Signal::SIGKILL as i32),
             };
             if let Some(status) = status {
@@ -141,8 +141,8 @@ impl Connection {
             let _ = started.send(reply);
             status.is_none()
         });
-        match answer.recv_timeout(REPLY_WITHIN).ok() {
-            Some(Reply::Started { root, pid }) => Ok(Arc::new(Program {
+        match answer.recv_timeout(REPLY_TIMEOUT).ok() {
+            Some(Reply::Started { root, pid }) => Ok(Arc::new(AgentProgram {
                 connection: self.clone(),
                 id,
                 pid,
@@ -162,9 +162,9 @@ impl Connection {
                 within,
                 output_max,
             },
-            within.saturating_add(REPLY_WITHIN),
+            within.saturating_add(REPLY_TIMEOUT),
         );
-        let _killed_if_dropped = Guard(self, id);
+        let _killed_if_dropped = KillOnDrop(self, id);
         match reply.await {
             Some(Reply::Ended { status, output }) => Ok(Output {
                 ending: status.map(ExitStatus::from_raw),
@@ -176,7 +176,7 @@ impl Connection {
 
     /// Runs a short command and blocks until it has exited.
     pub(crate) fn run_blocking(&self, job: Job) -> io::Result<ExitStatus> {
-        let (within, output_max) = (REPLY_WITHIN, 0);
+        let (within, output_max) = (REPLY_TIMEOUT, 0);
         match self.call(Order::Run {
             job,
             within,
@@ -210,7 +210,7 @@ impl Connection {
     /// the connection is still open.
     pub(crate) fn exchange(&self, silence_max: Duration) -> bool {
         let mut state = self.lock();
-        if state.heard.elapsed() > silence_max {
+        if state.last_reply.elapsed() > silence_max {
             state.end(format!("no response for {} s", silence_max.as_secs()));
         }
         state.flush();
@@ -251,7 +251,7 @@ impl Connection {
             let _ = sender.send(reply);
             false
         });
-        reply.recv_timeout(REPLY_WITHIN).ok()
+        reply.recv_timeout(REPLY_TIMEOUT).ok()
     }
 
     /// Sends an order, and returns its id and its reply.
@@ -268,7 +268,7 @@ impl Connection {
 
     fn send(&self, order: Order, listener: impl FnMut(Reply) -> bool + Send + 'static) -> Id {
         let mut state = self.lock();
-        let mut listener: Listener = match &order {
+        let mut listener: ReplyListener = match &order {
             Order::Start(job) | Order::Run { job, .. } => {
                 state.flush();
                 Box::new(logging(
@@ -314,7 +314,7 @@ impl Connection {
         while greeted.is_some()
             && let Ok((id, reply)) = wire::read(&mut output)
         {
-            self.lock().take(id, reply);
+            self.lock().dispatch(id, reply);
         }
         let mut state = self.lock();
         let reason = match log_tail(&state.log, 1).trim() {
@@ -324,14 +324,14 @@ impl Connection {
         state.end(reason);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    fn take(&mut self, id: Id, reply: Reply) {
-        self.heard = Instant::now();
+impl ConnectionState {
+    fn dispatch(&mut self, id: Id, reply: Reply) {
+        self.last_reply = Instant::now();
         match (reply, &self.tunnel, &mut self.mirror) {
             (Reply::Frame(frame), Some(tunnel), _) => {
                 // A full buffer loses the packet, as a full link does.
@@ -433,9 +433,9 @@ fn logging(log: PathBuf, harness: Harness, mut listener: impl FnMut(Reply) -> bo
 }
 
 /// Kills a command when it is dropped. The agent ignores this if the command has exited.
-struct Guard<'a>(&'a Connection, Id);
+struct KillOnDrop<'a>(&'a Connection, Id);
 
-impl Drop for Guard<'_> {
+impl Drop for KillOnDrop<'_> {
     fn drop(&mut self) {
         self.0.signal(self.1, Signal::SIGKILL);
     }
@@ -443,7 +443,7 @@ impl Drop for Guard<'_> {
 
 /// A node's program that an agent runs.
 #[derive(Debug)]
-struct Program {
+struct AgentProgram {
     connection: Connection,
     id: Id,
     pid: u32,
@@ -451,7 +451,7 @@ struct Program {
     ending: Arc<OnceLock<ExitStatus>>,
 }
 
-impl Running for Program {
+impl Running for AgentProgram {
     fn pid(&self) -> u32 {
         self.pid
     }
@@ -470,7 +470,7 @@ impl Running for Program {
     }
 
     fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>> {
-        let (_, reply) = self.connection.ask(Order::Inspect(self.id), REPLY_WITHIN);
+        let (_, reply) = self.connection.ask(Order::Inspect(self.id), REPLY_TIMEOUT);
         Box::pin(async {
             match reply.await {
                 Some(Reply::Processes(processes)) => Ok(processes),
@@ -487,7 +487,7 @@ impl Running for Program {
             ClockChange::Restore => Order::RestoreClocks(self.id),
             ClockChange::Nothing => Order::InspectClocks(self.id),
         };
-        let (_, reply) = self.connection.ask(order, REPLY_WITHIN);
+        let (_, reply) = self.connection.ask(order, REPLY_TIMEOUT);
         Box::pin(async {
             match reply.await {
                 Some(Reply::Skewed(pids)) => Ok(pids),

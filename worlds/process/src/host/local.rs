@@ -19,7 +19,7 @@ use crate::helper;
 use crate::network::{NetworkMode, Site, Wiring};
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
-const EXIT_WITHIN: Duration = Duration::from_secs(12);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A node on this machine. Its agent starts with the first job.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ impl Host for LocalHost {
         match std::mem::replace(&mut *agent, Agent::Closed) {
             Agent::Process(connection, mut child) => {
                 connection.close();
-                let deadline = Instant::now() + EXIT_WITHIN;
+                let deadline = Instant::now() + EXIT_TIMEOUT;
                 while child.poll().is_none() && Instant::now() < deadline {
                     thread::sleep(Duration::from_millis(1));
                 }

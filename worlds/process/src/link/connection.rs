@@ -10,10 +10,10 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::dialler::Desk;
-use super::gate::{Gates, Route, Rules};
-use super::late::Late;
-use super::{LinkEnd, PROXY, Shared};
+use super::delayed::DelayedStream;
+use super::dialler::LookupHandle;
+use super::table::{LinkRules, LinkTable, Route};
+use super::{LinkEnd, PROXY, ProxyState};
 use crate::harness::Harness;
 use crate::network::accept;
 
@@ -22,31 +22,37 @@ use crate::network::accept;
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
 /// Accepts connections until it is aborted.
-pub(super) async fn serve(shared: Arc<Shared>, desk: Desk, end: LinkEnd, listener: TcpListener) {
+pub(super) async fn serve(state: Arc<ProxyState>, lookups: LookupHandle, end: LinkEnd, listener: TcpListener) {
     while let Some((stream, source)) = accept(&listener, PROXY).await {
-        Harness::current().spawn(PROXY, carry(Arc::clone(&shared), desk.clone(), end, stream, source));
+        Harness::current().spawn(PROXY, carry(Arc::clone(&state), lookups.clone(), end, stream, source));
     }
 }
 
 /// The connection has ended, and both sides are to see a reset.
-pub(super) struct Broken;
+pub(super) struct ConnectionReset;
 
 /// The rules for links, with notification of changes.
-pub(super) type Cuts = watch::Receiver<Rules>;
+pub(super) type RulesReceiver = watch::Receiver<LinkRules>;
 
-async fn carry(shared: Arc<Shared>, desk: Desk, end: LinkEnd, mut dialler: TcpStream, source: SocketAddr) {
-    let (out, back) = match desk.identify((source, end.listen)).await {
+async fn carry(
+    state: Arc<ProxyState>,
+    lookups: LookupHandle,
+    end: LinkEnd,
+    mut dialler: TcpStream,
+    source: SocketAddr,
+) {
+    let (out, back) = match lookups.identify((source, end.listen)).await {
         Some(from) => (Route::Link((from, end.node)), Route::Link((end.node, from))),
         None => (Route::Unknown(end.node), Route::Unknown(end.node)),
     };
-    let gates = &shared.gates;
-    let mut cuts = gates.watch();
-    if is_cut(&mut cuts, out) || is_cut(&mut cuts, back) {
-        hang(gates, cuts, out, back, dialler).await;
+    let table = &state.table;
+    let mut rules = table.watch();
+    if is_cut(&mut rules, out) || is_cut(&mut rules, back) {
+        hang(table, rules, out, back, dialler).await;
         return;
     }
-    if [out, back].iter().any(|route| route.terms(&cuts.borrow()).refuses) {
-        gates.touch(out, |refused| refused.dials += 1);
+    if [out, back].iter().any(|route| route.config(&rules.borrow()).refuses) {
+        table.count_degraded(out, |refused| refused.dials += 1);
         reset(dialler);
         return;
     }
@@ -60,11 +66,11 @@ async fn carry(shared: Arc<Shared>, desk: Desk, end: LinkEnd, mut dialler: TcpSt
         let _ = dialler.set_nodelay(true);
         let (from_dialler, to_dialler) = dialler.split();
         let (from_owner, to_owner) = owner.split();
-        let there = pump(gates, cuts.clone(), out, back, from_dialler, to_owner);
-        let here = pump(gates, cuts, back, out, from_owner, to_dialler);
+        let there = pump(table, rules.clone(), out, back, from_dialler, to_owner);
+        let here = pump(table, rules, back, out, from_owner, to_dialler);
         tokio::try_join!(there, here)
     };
-    if let Err(Broken) = carried {
+    if let Err(ConnectionReset) = carried {
         reset(dialler);
         reset(owner);
     }
@@ -77,27 +83,27 @@ async fn connect(forward: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// Leaves a new connection hanging, neither forwarded nor refused, until both directions are healed.
-async fn hang(gates: &Gates, mut cuts: Cuts, out: Route, back: Route, mut dialler: TcpStream) {
+async fn hang(table: &LinkTable, mut rules: RulesReceiver, out: Route, back: Route, mut dialler: TcpStream) {
     let routes: BTreeSet<Route> = [out, back].into();
     for route in routes {
-        if is_cut(&mut cuts, route) {
-            gates.count(route, |blocked| blocked.dials += 1);
+        if is_cut(&mut rules, route) {
+            table.count(route, |blocked| blocked.dials += 1);
         }
     }
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut taken = 0;
-    let mut of_reads = cuts.clone();
+    let mut for_reads = rules.clone();
     loop {
         tokio::select! {
             biased;
-            () = healed(&mut cuts, [out, back]) => break,
+            () = healed(&mut rules, [out, back]) => break,
             read = dialler.read(&mut buffer), if taken < BUFFER_BYTES => match read {
                 // The dialler has given up.
                 Ok(0) | Err(_) => return,
                 Ok(length) => {
                     taken += length;
-                    if is_cut(&mut of_reads, out) {
-                        gates.count(out, |blocked| blocked.bytes += length as u64);
+                    if is_cut(&mut for_reads, out) {
+                        table.count(out, |blocked| blocked.bytes += length as u64);
                     }
                 }
             },
@@ -108,27 +114,27 @@ async fn hang(gates: &Gates, mut cuts: Cuts, out: Route, back: Route, mut dialle
 
 /// Forwards one direction until its end. Bytes follow `route`; the receiver's reset follows `reverse`.
 async fn pump(
-    gates: &Gates,
-    mut cuts: Cuts,
+    table: &LinkTable,
+    mut rules: RulesReceiver,
     route: Route,
     reverse: Route,
     mut reader: ReadHalf<'_>,
     mut writer: WriteHalf<'_>,
-) -> Result<(), Broken> {
+) -> Result<(), ConnectionReset> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let read = reader.read(&mut buffer).await;
-        if is_cut(&mut cuts, route) {
+        if is_cut(&mut rules, route) {
             // The end of the stream, or a reset, is held like bytes.
             let length = read.as_ref().map_or(1, |length| (*length).max(1));
-            return hold(gates, cuts, route, length).await;
+            return hold(table, rules, route, length).await;
         }
-        let terms = route.terms(&cuts.borrow());
-        if !terms.is_usual()
+        let config = route.config(&rules.borrow());
+        if !config.is_healthy()
             && let Ok(length) = read
         {
-            let late = Late::new(gates, &mut cuts, route);
-            if late.carry(&buffer[..length], &mut reader, &mut writer).await? {
+            let delayed = DelayedStream::new(table, &mut rules, route);
+            if delayed.carry(&buffer[..length], &mut reader, &mut writer).await? {
                 return Ok(());
             }
             continue;
@@ -140,23 +146,23 @@ async fn pump(
                 return Ok(());
             }
             Ok(length) => &buffer[..length],
-            Err(_) => return Err(Broken),
+            Err(_) => return Err(ConnectionReset),
         };
         if let Route::Link((_, to)) = route {
-            *gates.received().entry(to).or_default() += rest.len() as u64;
+            *table.received().entry(to).or_default() += rest.len() as u64;
         }
         while !rest.is_empty() {
             let written = tokio::select! {
                 biased;
-                () = cut(&mut cuts, route) => return hold(gates, cuts, route, rest.len()).await,
+                () = cut(&mut rules, route) => return hold(table, rules, route, rest.len()).await,
                 written = writer.write(rest) => written,
             };
             match written {
                 Ok(length) if length > 0 => rest = &rest[length..],
                 // The receiver is gone; the sender may only learn that once the reverse link is healed.
                 _ => {
-                    healed(&mut cuts, [reverse, reverse]).await;
-                    return Err(Broken);
+                    healed(&mut rules, [reverse, reverse]).await;
+                    return Err(ConnectionReset);
                 }
             }
         }
@@ -164,26 +170,32 @@ async fn pump(
 }
 
 /// Holds received data until the link is healed, which then breaks the connection.
-pub(super) async fn hold(gates: &Gates, mut cuts: Cuts, route: Route, length: usize) -> Result<(), Broken> {
-    gates.count(route, |blocked| blocked.bytes += length as u64);
-    healed(&mut cuts, [route, route]).await;
-    Err(Broken)
+pub(super) async fn hold(
+    table: &LinkTable,
+    mut rules: RulesReceiver,
+    route: Route,
+    length: usize,
+) -> Result<(), ConnectionReset> {
+    table.count(route, |blocked| blocked.bytes += length as u64);
+    healed(&mut rules, [route, route]).await;
+    Err(ConnectionReset)
 }
 
-pub(super) fn is_cut(cuts: &mut Cuts, route: Route) -> bool {
-    route.is_cut(&cuts.borrow_and_update())
+pub(super) fn is_cut(rules: &mut RulesReceiver, route: Route) -> bool {
+    route.is_cut(&rules.borrow_and_update())
 }
 
 /// Waits until `route` is cut. Never returns if the rules can no longer change; the runtime then ends soon.
-async fn cut(cuts: &mut Cuts, route: Route) {
-    if cuts.wait_for(|rules| route.is_cut(rules)).await.is_err() {
+async fn cut(rules: &mut RulesReceiver, route: Route) {
+    if rules.wait_for(|rules| route.is_cut(rules)).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
 /// Waits until neither route is cut, or the rules can no longer change.
-async fn healed(cuts: &mut Cuts, routes: [Route; 2]) {
-    let _ = cuts
+async fn healed(rules: &mut RulesReceiver, routes: [Route; 2]) {
+    // If the rules can no longer change, the proxy is stopping, and the caller resets the connection.
+    let _ = rules
         .wait_for(|rules| !routes.iter().any(|route| route.is_cut(rules)))
         .await;
 }

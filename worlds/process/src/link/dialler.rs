@@ -19,53 +19,53 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tribunal_history::NodeId;
 
-use super::{PROXY, Shared};
+use super::{PROXY, ProxyState};
 use crate::harness::Harness;
 use crate::procfs::{Process, followers, socket_inodes};
 
 /// The two ends of a connection: the dialler's address, and the dialled one.
-pub(super) type Ends = (SocketAddr, SocketAddr);
+pub(super) type AddressPair = (SocketAddr, SocketAddr);
 
 /// A request to identify a dialler.
 #[derive(Debug)]
-pub(super) struct Question {
-    ends: Ends,
+pub(super) struct Lookup {
+    ends: AddressPair,
     answer: oneshot::Sender<Option<NodeId>>,
 }
 
-/// A handle for such requests.
+/// A handle through which connections ask for their diallers.
 #[derive(Clone, Debug)]
-pub(super) struct Desk(mpsc::UnboundedSender<Question>);
+pub(super) struct LookupHandle(mpsc::UnboundedSender<Lookup>);
 
-impl Desk {
+impl LookupHandle {
     /// Returns a handle, and the receiver of its requests.
-    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Question>) {
-        let (sender, questions) = mpsc::unbounded_channel();
-        (Self(sender), questions)
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Lookup>) {
+        let (sender, requests) = mpsc::unbounded_channel();
+        (Self(sender), requests)
     }
 
     /// Returns the node that dialled; none if no node's process has that socket, or no longer has it.
-    pub(super) async fn identify(&self, ends: Ends) -> Option<NodeId> {
+    pub(super) async fn identify(&self, ends: AddressPair) -> Option<NodeId> {
         let (answer, answered) = oneshot::channel();
-        self.0.send(Question { ends, answer }).ok()?;
+        self.0.send(Lookup { ends, answer }).ok()?;
         answered.await.ok().flatten()
     }
 }
 
 /// Answers requests until all handles are dropped; one scan serves all that are pending.
-pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedReceiver<Question>) {
+pub(super) async fn serve_lookups(state: Arc<ProxyState>, mut requests: mpsc::UnboundedReceiver<Lookup>) {
     let (mut waiting, mut known) = (Vec::new(), Vec::new());
-    while questions.recv_many(&mut waiting, usize::MAX).await > 0 {
-        let ends: BTreeSet<Ends> = waiting.iter().map(|question| question.ends).collect();
-        let of_look = Arc::clone(&shared);
-        let look = Harness::current().spawn_blocking(PROXY, move || {
-            let processes = of_look.processes().clone();
+    while requests.recv_many(&mut waiting, usize::MAX).await > 0 {
+        let ends: BTreeSet<AddressPair> = waiting.iter().map(|request| request.ends).collect();
+        let for_scan = Arc::clone(&state);
+        let scan = Harness::current().spawn_blocking(PROXY, move || {
+            let processes = for_scan.processes().clone();
             (diallers(&ends, &processes, &mut known), known)
         });
         // A panic of the scan has been reported.
         let found;
-        (found, known) = look.await.unwrap_or_default();
-        for Question { ends, answer } in waiting.drain(..) {
+        (found, known) = scan.await.unwrap_or_default();
+        for Lookup { ends, answer } in waiting.drain(..) {
             // The requester may be gone.
             let _ = answer.send(found.get(&ends).copied());
         }
@@ -75,10 +75,10 @@ pub(super) async fn answer(shared: Arc<Shared>, mut questions: mpsc::UnboundedRe
 /// Returns the diallers of these connections, as far as they are known. `known` has the descendants
 /// of nodes; it is renewed only if a socket belongs to none of them.
 fn diallers(
-    ends: &BTreeSet<Ends>,
+    ends: &BTreeSet<AddressPair>,
     processes: &BTreeMap<NodeId, Process>,
     known: &mut Vec<(u32, Process)>,
-) -> BTreeMap<Ends, NodeId> {
+) -> BTreeMap<AddressPair, NodeId> {
     let inodes = socket_inodes(ends);
     let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
     let scan = |known: &[(u32, Process)]| {
@@ -100,7 +100,7 @@ fn diallers(
         *known = followers(&nodes.keys().copied().collect());
         holders = scan(known);
     }
-    let holder = |(ends, inode): (Ends, u64)| holders.get(&inode).map(|node| (ends, *node));
+    let holder = |(ends, inode): (AddressPair, u64)| holders.get(&inode).map(|node| (ends, *node));
     inodes.into_iter().filter_map(holder).collect()
 }
 
@@ -109,26 +109,26 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::link::Gates;
+    use crate::link::LinkTable;
 
     /// Goal: all concurrent requests are answered, including those whose dialler is unknown. Method: connections of
     /// this process to itself, with the process registered as a node.
     #[tokio::test]
-    async fn all_who_ask_at_once_are_answered() {
+    async fn concurrent_lookups_all_get_a_result() {
         let own = Process::with_pid(std::process::id()).expect("we run");
-        let shared = Arc::new(Shared {
-            gates: Gates::default(),
+        let state = Arc::new(ProxyState {
+            table: LinkTable::default(),
             processes: std::sync::Mutex::new(BTreeMap::from([(NodeId(7), own)])),
         });
-        let (desk, questions) = Desk::new();
-        tokio::spawn(answer(shared, questions));
+        let (lookups, requests) = LookupHandle::new();
+        tokio::spawn(serve_lookups(state, requests));
 
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let to = listener.local_addr().expect("bound");
         let streams: Vec<TcpStream> = (0..40).map(|_| TcpStream::connect(to).expect("it listens")).collect();
         let ask = |source| {
-            let desk = desk.clone();
-            tokio::spawn(async move { desk.identify((source, to)).await })
+            let lookups = lookups.clone();
+            tokio::spawn(async move { lookups.identify((source, to)).await })
         };
         let sources = streams.iter().map(|stream| stream.local_addr().expect("connected"));
         let requests: Vec<_> = sources.map(ask).collect();

@@ -18,7 +18,7 @@ use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step,
 use crate::addresses::{private_address, private_client};
 use crate::harness::Harness;
 use crate::helper;
-use crate::link::Blocked;
+use crate::link::BlockedTraffic;
 
 /// Time for a connection across the switch when the network is tried; it takes less than a millisecond.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -220,11 +220,11 @@ pub(crate) struct Rule {
 
 impl Rule {
     /// Returns the traffic that the rule has affected on a route.
-    pub(crate) fn affected(&self, (from, to): Route) -> Blocked {
+    pub(crate) fn affected(&self, (from, to): Route) -> BlockedTraffic {
         let network = self.network.upgrade();
         let traffic = network.map(|it| it.switch.affected(self.id, (it.address(from), it.address(to))));
         let traffic = traffic.unwrap_or_default();
-        Blocked {
+        BlockedTraffic {
             bytes: traffic.bytes,
             dials: traffic.dials,
         }

@@ -92,9 +92,9 @@ impl Rule {
 
 /// A packet that waits.
 #[derive(Debug)]
-struct Stored(Framing, Vec<u8>);
+struct StoredPacket(Framing, Vec<u8>);
 
-impl Stored {
+impl StoredPacket {
     fn of(packet: Packet<'_>) -> Self {
         Self(packet.framing, packet.bytes.to_vec())
     }
@@ -112,23 +112,23 @@ pub(crate) type Deliver<'a> = &'a mut dyn FnMut(Link, &[u8]);
 
 /// A link with at least one rule.
 #[derive(Debug, Default)]
-struct Impaired {
+struct ImpairedLink {
     rules: BTreeMap<RuleId, Rule>,
     /// Delayed packets, by their time of delivery and their order of arrival.
-    delayed: BTreeMap<(Duration, u64), Stored>,
+    delayed: BTreeMap<(Duration, u64), StoredPacket>,
     arrivals: u64,
-    held: Vec<Stored>,
+    held: Vec<StoredPacket>,
     /// Size of the delayed and the held packets.
     queued_bytes: usize,
     /// The last dropped segments, by their ports and whether they are plain acknowledgments.
-    kept: BTreeMap<(u16, u16, bool), Stored>,
+    kept: BTreeMap<(u16, u16, bool), StoredPacket>,
     /// The time at which a throttled link has sent all earlier packets.
     busy_until: Duration,
     /// The time of delivery of the last packet that keeps its place in the order.
     last_due: Duration,
 }
 
-impl Impaired {
+impl ImpairedLink {
     /// Counts the packet for each rule that `applies` to it. Returns true if there is one.
     fn matches(&mut self, packet: Packet<'_>, applies: impl Fn(&mut Rule) -> bool) -> bool {
         let mut any = false;
@@ -145,18 +145,18 @@ impl Impaired {
         let Some(segment) = packet.tcp() else { return };
         let key = (segment.from.1, segment.to.1, segment.length() == 0);
         if self.kept.len() < KEPT_MAX || self.kept.contains_key(&key) {
-            self.kept.insert(key, Stored::of(packet));
+            self.kept.insert(key, StoredPacket::of(packet));
         }
     }
 
     /// Returns a copy of the packet if the link has room for it, and otherwise drops it.
-    fn store(&mut self, packet: Packet<'_>) -> Option<Stored> {
+    fn store(&mut self, packet: Packet<'_>) -> Option<StoredPacket> {
         if self.queued_bytes + packet.bytes.len() > QUEUE_BYTES_MAX {
             self.discard(packet);
             return None;
         }
         self.queued_bytes += packet.bytes.len();
-        Some(Stored::of(packet))
+        Some(StoredPacket::of(packet))
     }
 
     /// Applies the rules that let nothing through. Returns true if one of them took the packet.
@@ -259,7 +259,7 @@ impl Impaired {
 pub(crate) struct Fabric {
     seed: u64,
     rules_added: u64,
-    links: BTreeMap<Link, Impaired>,
+    links: BTreeMap<Link, ImpairedLink>,
 }
 
 impl Fabric {

@@ -167,8 +167,8 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        let _ = self.helper.kill();
-        let _ = self.helper.wait();
+        // The helper may have exited, and the run directory may have been removed.
+        let _ = self.helper.kill().and_then(|()| self.helper.wait());
         let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -28,20 +28,20 @@ type Counters = BTreeMap<Link, u64>;
 /// A packet switch with its own thread. Dropping it removes its devices.
 #[derive(Debug)]
 pub struct Switch {
-    shared: Arc<Shared>,
+    shared: Arc<SwitchCore>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct SwitchCore {
+    state: Mutex<SwitchState>,
     /// An eventfd that makes the thread read the state again.
     wake: OwnedFd,
     started: Instant,
 }
 
 #[derive(Debug)]
-struct State {
+struct SwitchState {
     fabric: Fabric,
     ports: Ports,
     delivered_bytes: Counters,
@@ -63,8 +63,8 @@ impl Switch {
     /// # Errors
     /// Returns the errors of [`Switch::new`].
     pub fn with_error_handler(seed: u64, on_error: impl Fn(io::Error) + Send + 'static) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            state: Mutex::new(State {
+        let shared = Arc::new(SwitchCore {
+            state: Mutex::new(SwitchState {
                 fabric: Fabric::new(seed),
                 ports: Ports::new(),
                 delivered_bytes: Counters::new(),
@@ -111,7 +111,7 @@ impl Switch {
         self.shared.lock().delivered_bytes.get(&link).copied().unwrap_or(0)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) {
+    fn change<T>(&self, change: impl FnOnce(&mut SwitchState) -> T) {
         change(&mut self.shared.lock());
         // It fails only if the counter is full, and then the thread wakes anyway.
         let _ = write(&self.shared.wake, &1_u64.to_ne_bytes());
@@ -128,8 +128,8 @@ impl Drop for Switch {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SwitchCore {
+    fn lock(&self) -> MutexGuard<'_, SwitchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -177,7 +177,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl SwitchState {
     /// Reads the packets that a host has sent, and passes them to the fabric.
     fn receive(&mut self, from: Ipv4Addr, hosts: &Ports, buffer: &mut [u8], now: Duration) -> Result<(), Errno> {
         let device = &hosts[&from];

@@ -14,7 +14,7 @@ use crate::audit::Audit;
 use crate::lifecycle::Lifecycles;
 use crate::wire::{self, Request};
 use crate::{SimulatedCluster, peer};
-use tribunal_world::operator::{ANSWER_WITHIN, AdminApi, Departure, Membership, Refusal};
+use tribunal_world::operator::{ANSWER_WITHIN, AdminApi, AdminError, Membership, RemovalPermit};
 
 /// Minimum number of members after a shrink, unless there were fewer at the start: with three, one may still fail.
 const MEMBERS_MIN: usize = 3;
@@ -51,7 +51,12 @@ impl AdminApi for SimAdmin {
         self.lifecycles.leader()
     }
 
-    async fn ask<M, R>(&self, (_, member): (NodeId, MemberId), method: &'static str, request: R) -> Result<M, Refusal>
+    async fn ask<M, R>(
+        &self,
+        (_, member): (NodeId, MemberId),
+        method: &'static str,
+        request: R,
+    ) -> Result<M, AdminError>
     where
         M: Message + Default + 'static,
         R: Message + 'static,
@@ -67,13 +72,13 @@ impl AdminApi for SimAdmin {
             .call(member, method, request.encode(), ANSWER_WITHIN)
             .await;
         let answer = answer.map_err(|error| match error {
-            CallError::Refused(_) => Refusal::not_sent(error.to_string()),
-            CallError::TimedOut(_) => Refusal::from(error.to_string()),
+            CallError::Refused(_) => AdminError::not_sent(error.to_string()),
+            CallError::TimedOut(_) => AdminError::from(error.to_string()),
         })?;
         match wire::decode_answer(answer) {
-            Some(Ok(message)) => M::decode(message).map_err(|error| Refusal::from(error.to_string())),
-            Some(Err(error)) => Err(Refusal::from(error.text)),
-            None => Err(Refusal::from("cannot read the response".to_owned())),
+            Some(Ok(message)) => M::decode(message).map_err(|error| AdminError::from(error.to_string())),
+            Some(Err(error)) => Err(AdminError::from(error.text)),
+            None => Err(AdminError::from("cannot read the response".to_owned())),
         }
     }
 
@@ -110,17 +115,17 @@ impl AdminApi for SimAdmin {
     }
 
     /// Fewer than half of the remaining members may be lost.
-    fn may_leave(&self, node: NodeId) -> Departure {
+    fn may_leave(&self, node: NodeId) -> RemovalPermit {
         let mut members = self.membership.members();
         members.remove(&node);
         let lost = members.keys().filter(|node| self.lifecycles.is_lost(**node)).count();
         if members.is_empty() || lost * 2 >= members.len() {
-            return Departure::Never(format!(
+            return RemovalPermit::Never(format!(
                 "without {node} there would be {} members, {lost} of which have lost their data",
                 members.len()
             ));
         }
-        Departure::Now
+        RemovalPermit::Now
     }
 
     fn is_lost(&self, node: NodeId) -> bool {

@@ -5,7 +5,7 @@ use tribunal_nemesis::{Effect, FaultError};
 use tribunal_simulation::Crash;
 use tribunal_store::points;
 
-use super::{InForce, SimTarget, names, reached_some};
+use super::{ActiveFault, SimTarget, names, reached_some};
 
 fn of(outage: Outage) -> Crash {
     match outage {
@@ -82,7 +82,7 @@ impl SimTarget {
 
     /// Proved if all affected nodes are down; for an armed crash one is enough. A node that another fault has brought
     /// down does not count while its own crash at a point is still armed.
-    pub(super) fn crash_effect(&self, active: &InForce) -> Effect {
+    pub(super) fn crash_effect(&self, active: &ActiveFault) -> Effect {
         let is_at_point = matches!(
             active.fault,
             Fault::Crash {

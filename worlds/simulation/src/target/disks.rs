@@ -10,7 +10,7 @@ use tribunal_history::{DiskEffect, Fault, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_simulation::{Crash, Delay, DiskCounters, DiskSettings, World as Simulator};
 
-use super::{InForce, SimTarget};
+use super::{ActiveFault, SimTarget};
 
 /// Returns whether a node may exit by itself because of this fault; it is then started again when the fault ends.
 pub(super) fn may_end_a_node(effect: DiskEffect) -> bool {
@@ -26,7 +26,7 @@ pub(super) fn may_end_a_node(effect: DiskEffect) -> bool {
 }
 
 /// Returns the disk settings of a node under the faults in force.
-pub(super) fn wanted(usual: DiskSettings, node: NodeId, in_force: &[InForce]) -> DiskSettings {
+pub(super) fn wanted(usual: DiskSettings, node: NodeId, in_force: &[ActiveFault]) -> DiskSettings {
     let mut settings = usual;
     for active in in_force.iter().filter(|active| active.nodes.contains(&node)) {
         let Fault::Disk { effect, .. } = active.fault else {
@@ -54,7 +54,7 @@ fn share(percent: u32) -> f64 {
 }
 
 /// Returns the effect of a disk fault, from the counters of the disks.
-pub(super) fn effect(simulator: &Simulator, active: &InForce, effect: DiskEffect) -> Effect {
+pub(super) fn effect(simulator: &Simulator, active: &ActiveFault, effect: DiskEffect) -> Effect {
     let (count, what): (fn(&DiskCounters) -> u64, &str) = match effect {
         DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "slow sync"),
         DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "failed sync"),
@@ -137,7 +137,7 @@ impl SimTarget {
             if let DiskEffect::BitRot { .. } | DiskEffect::LatentSector { .. } = effect {
                 self.simulator.mend(node);
             }
-            let fails = |active: &InForce| match active.fault {
+            let fails = |active: &ActiveFault| match active.fault {
                 Fault::Disk { effect, .. } => may_end_a_node(effect) && active.nodes.contains(&node),
                 _ => false,
             };

@@ -16,7 +16,7 @@ use super::SimTarget;
 const COPY_AGE: Duration = Duration::from_secs(4);
 
 /// A copy of a node's disk.
-pub(super) struct OldDisk {
+pub(super) struct DiskCopy {
     /// The member that wrote the data.
     member: MemberId,
     made: Duration,
@@ -55,11 +55,11 @@ impl SimTarget {
     pub(super) fn copy_disks(&mut self) {
         let now = self.simulator.now();
         for (node, member) in self.membership.members() {
-            let is_fresh = |copy: &OldDisk| copy.member == member && now < copy.made + COPY_AGE;
+            let is_fresh = |copy: &DiskCopy| copy.member == member && now < copy.made + COPY_AGE;
             if !self.copies.get(&node).is_some_and(is_fresh) {
                 let image = self.simulator.seen_image(node);
                 let made = now;
-                self.copies.insert(node, OldDisk { member, made, image });
+                self.copies.insert(node, DiskCopy { member, made, image });
             }
         }
     }

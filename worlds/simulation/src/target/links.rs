@@ -8,7 +8,7 @@ use tribunal_nemesis::Effect;
 use tribunal_nemesis::links::Pair;
 use tribunal_simulation::{Cut, Delay, Host, LinkCounters, LinkSettings, World as Simulator};
 
-use super::InForce;
+use super::ActiveFault;
 
 /// The faults of one link.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -23,7 +23,7 @@ pub(super) fn counters(simulator: &Simulator, (from, to): Pair) -> LinkCounters 
 }
 
 /// Applies the faults in force to all links.
-pub(super) fn enforce(simulator: &Simulator, in_force: &[InForce], now: &mut BTreeMap<Pair, LinkState>) {
+pub(super) fn enforce(simulator: &Simulator, in_force: &[ActiveFault], now: &mut BTreeMap<Pair, LinkState>) {
     let usual = simulator.links();
     let mut wanted: BTreeMap<Pair, LinkState> = BTreeMap::new();
     for active in in_force {
@@ -95,7 +95,7 @@ fn share(percent: u32) -> f64 {
 }
 
 /// Returns the effect of a link fault, from the counters of its links.
-pub(super) fn effect(simulator: &Simulator, active: &InForce) -> Effect {
+pub(super) fn effect(simulator: &Simulator, active: &ActiveFault) -> Effect {
     let sum = |ours: &dyn Fn(&Pair) -> bool, count: fn(&LinkCounters) -> u64| -> u64 {
         let pairs = active.links.iter().filter(|(pair, _)| ours(pair));
         pairs

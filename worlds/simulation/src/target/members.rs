@@ -8,7 +8,7 @@ use tribunal_history::{DiskEffect, Fault, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_simulation::Crash;
 
-use super::{InForce, SimTarget};
+use super::{ActiveFault, SimTarget};
 use tribunal_world::operator::Change;
 
 impl SimTarget {
@@ -32,7 +32,7 @@ impl SimTarget {
     /// changes during that time: the store adds no member while a voter is gone for good, so two changes would wait for
     /// each other.
     fn is_one_lost(&self) -> bool {
-        let loses = |active: &InForce| may_lose_durable_data(&active.fault);
+        let loses = |active: &ActiveFault| may_lose_durable_data(&active.fault);
         let members = self.membership.members();
         self.in_force.iter().any(loses) || members.keys().any(|node| self.lifecycles.is_lost(*node))
     }

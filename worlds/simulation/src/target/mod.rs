@@ -32,7 +32,7 @@ pub type SimHands = SimAdmin;
 
 use links::LinkState;
 use members::may_lose_durable_data;
-use tribunal_world::operator::{Answer, Change, Membership, Operator, Order};
+use tribunal_world::operator::{Change, ChangeHandle, Membership, Operator, PendingEffect};
 
 /// The nemesis' access to a simulated cluster.
 pub struct SimTarget {
@@ -42,9 +42,9 @@ pub struct SimTarget {
     operator: Arc<Operator<SimAdmin>>,
     audit: Audit,
     /// Copies of the disks from some time ago.
-    copies: BTreeMap<NodeId, folders::OldDisk>,
+    copies: BTreeMap<NodeId, folders::DiskCopy>,
     /// The faults in force, in order of their start.
-    in_force: Vec<InForce>,
+    in_force: Vec<ActiveFault>,
     /// The state of each link that a fault affects.
     links: BTreeMap<Pair, LinkState>,
     /// The disk settings without faults.
@@ -56,7 +56,7 @@ pub struct SimTarget {
 }
 
 /// A fault in force, with the counters and clocks at its start.
-struct InForce {
+struct ActiveFault {
     fault: Fault,
     nodes: Vec<NodeId>,
     /// The start, in true time.
@@ -68,12 +68,12 @@ struct InForce {
     /// The effect, if it is known from the start.
     done: Option<Effect>,
     /// The store's response, for a fault that is a request.
-    answer: Option<Answer>,
+    answer: Option<PendingEffect>,
     /// The requested change, for a fault that changes members.
-    order: Option<Order>,
+    order: Option<ChangeHandle>,
 }
 
-impl InForce {
+impl ActiveFault {
     /// Returns whether a node that goes down stays down while the fault lasts. A crash that is still armed at a point
     /// may need the next incarnation.
     fn keeps_down(&self, node: NodeId, lifecycles: &Lifecycles) -> bool {
@@ -123,7 +123,7 @@ impl SimTarget {
         let counters = |pair: &Pair| (*pair, links::counters(&self.simulator, *pair));
         let disk = |node: &NodeId| (*node, self.simulator.disk_counters(*node));
         let clocks = |node: &NodeId| (*node, self.simulator.clocks(Host::Node(*node)));
-        self.in_force.push(InForce {
+        self.in_force.push(ActiveFault {
             fault: fault.clone(),
             nodes: nodes.to_vec(),
             since: self.simulator.now(),
@@ -168,7 +168,7 @@ impl SimTarget {
     fn resume(&self, nodes: &[NodeId]) {
         for &node in nodes {
             let is_stopped =
-                |active: &InForce| matches!(active.fault, Fault::Pause { .. }) && active.nodes.contains(&node);
+                |active: &ActiveFault| matches!(active.fault, Fault::Pause { .. }) && active.nodes.contains(&node);
             if !self.in_force.iter().any(is_stopped) {
                 self.lifecycles.resume(node);
             }
@@ -240,7 +240,7 @@ impl SimTarget {
         }
     }
 
-    fn clock_effect(&self, active: &InForce, effect: ClockEffect) -> Effect {
+    fn clock_effect(&self, active: &ActiveFault, effect: ClockEffect) -> Effect {
         let passed = self.simulator.now().saturating_sub(active.since);
         let mut proofs = Vec::new();
         for (node, (monotonic, wall)) in &active.clocks {
@@ -314,7 +314,7 @@ impl Target for SimTarget {
             | Fault::CutClients { .. }
             | Fault::Recorded { .. } => {}
             Fault::TransferLeader { .. } | Fault::Compact { .. } | Fault::Snapshot { .. } => {
-                let answer = self.operator.look_after(fault, nodes);
+                let answer = self.operator.start_maintenance(fault, nodes);
                 if let Some(active) = self.in_force.last_mut() {
                     active.answer = Some(answer);
                 }

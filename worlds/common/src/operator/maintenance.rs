@@ -14,21 +14,26 @@ use tribunal_proto::etcdserverpb::{
 };
 use tribunal_proto::method;
 
-use super::requests::{Answer, Refusal};
-use super::{AdminApi, Operator, PAUSE, names};
+use super::requests::{AdminError, PendingEffect};
+use super::{AdminApi, Operator, RETRY_INTERVAL, names};
 
 /// Maximum number of attempts; together they take about as long as a fault.
-const TRIES: u32 = 20;
+const ATTEMPTS_MAX: u32 = 20;
 
 impl<H: AdminApi> Operator<H> {
+    #[doc(hidden)]
+    pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
+        self.start_maintenance(fault, nodes)
+    }
+
     /// Starts the task for a fault that is a compaction, a snapshot or a transfer of leadership.
-    pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> Answer {
-        let answer = Answer::default();
+    pub fn start_maintenance(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
+        let answer = PendingEffect::default();
         let wanted = nodes.to_vec();
         let (operator, fault, reported) = (Arc::clone(self), fault.clone(), answer.clone());
         let task = async move {
             let admin = operator.admin();
-            for _ in 0..TRIES {
+            for _ in 0..ATTEMPTS_MAX {
                 if admin.is_closed() {
                     return;
                 }
@@ -40,7 +45,7 @@ impl<H: AdminApi> Operator<H> {
                     .collect();
                 let Some(first) = nodes.first().copied() else {
                     reported.set(Effect::NotYet(format!("none of {} is a member", names(&wanted))));
-                    admin.sleep(PAUSE).await;
+                    admin.sleep(RETRY_INTERVAL).await;
                     continue;
                 };
                 let tried = match &fault {
@@ -52,7 +57,7 @@ impl<H: AdminApi> Operator<H> {
                     Ok(proof) => return reported.set(Effect::Proved(proof)),
                     Err(why) => reported.set(Effect::NotYet(why.to_string())),
                 }
-                admin.sleep(PAUSE).await;
+                admin.sleep(RETRY_INTERVAL).await;
             }
         };
         self.admin().spawn(task);
@@ -60,7 +65,7 @@ impl<H: AdminApi> Operator<H> {
     }
 }
 
-async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -> Result<String, Refusal> {
+async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -> Result<String, AdminError> {
     let probe = RangeRequest {
         key: Bytes::from_static(b"k"),
         serializable: true,
@@ -70,7 +75,7 @@ async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -
     let now = seen.header.map_or(0, |header| header.revision);
     let revision = now.saturating_sub(i64::try_from(keep).unwrap_or(i64::MAX));
     if revision < 1 {
-        return Err(Refusal::from(format!("{now} revisions are too few to compact")));
+        return Err(AdminError::from(format!("{now} revisions are too few to compact")));
     }
     let request = CompactionRequest {
         revision,
@@ -83,7 +88,7 @@ async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -
     ))
 }
 
-async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result<String, Refusal> {
+async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result<String, AdminError> {
     for member in nodes {
         let _: DefragmentResponse = admin.ask(*member, method::DEFRAGMENT, DefragmentRequest {}).await?;
     }
@@ -91,18 +96,18 @@ async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result
     Ok(format!("{} took a snapshot", names(&nodes)))
 }
 
-async fn transfer(admin: &impl AdminApi, wanted: NodeId, members: &[(NodeId, MemberId)]) -> Result<String, Refusal> {
+async fn transfer(admin: &impl AdminApi, wanted: NodeId, members: &[(NodeId, MemberId)]) -> Result<String, AdminError> {
     let leader = admin.leader().await;
-    let leader = leader.ok_or_else(|| Refusal::from("there is no leader".to_owned()))?;
+    let leader = leader.ok_or_else(|| AdminError::from("there is no leader".to_owned()))?;
     let index = |node| members.iter().position(|(known, _)| *known == node);
     let (Some(from), Some(mut to)) = (index(leader), index(wanted)) else {
-        return Err(Refusal::from("the leader is not a member".to_owned()));
+        return Err(AdminError::from("the leader is not a member".to_owned()));
     };
     if from == to {
         to = (to + 1) % members.len();
     }
     if from == to {
-        return Err(Refusal::from("there is only one member".to_owned()));
+        return Err(AdminError::from("there is only one member".to_owned()));
     }
     let request = MoveLeaderRequest {
         target_id: members[to].1.0,

@@ -1,4 +1,4 @@
-//! The terms of a degraded link.
+//! The settings of a degraded link.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// Maximum number of successive losses of one segment; with more, TCP might give up the connection.
 const LOSSES_MAX: u32 = 5;
 
-/// The terms on which a link carries bytes. By default, it forwards them at once.
+/// The delay, loss and bandwidth of a link. By default, it forwards bytes at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct LinkConfig {
     /// Minimum and maximum delay.
     pub delay: Option<(Duration, Duration)>,
     /// Percentage of segments that are lost and retransmitted.
@@ -27,10 +27,15 @@ pub struct Terms {
     pub refuses: bool,
 }
 
-impl Terms {
+impl LinkConfig {
     /// Returns whether bytes are forwarded at once.
-    pub fn is_usual(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         *self == Self::default()
+    }
+
+    #[doc(hidden)]
+    pub fn is_usual(&self) -> bool {
+        self.is_healthy()
     }
 
     /// Adds an effect; of two effects on the same property the worse one counts. Returns false if a byte stream cannot
@@ -55,15 +60,15 @@ impl Terms {
         true
     }
 
-    /// Returns the delay of `length` bytes, without the time for the bytes before them.
+    /// Draws the delay of one segment, without its wait for earlier segments.
     pub(super) fn latency(&self, rng: &mut ChaCha8Rng) -> Duration {
         let mut latency = Duration::ZERO;
         if let Some((least, most)) = self.delay {
-            latency += least + most.saturating_sub(least).mul_f64(share(rng));
+            latency += least + most.saturating_sub(least).mul_f64(random_fraction(rng));
         }
         let mut wait = RETRANSMISSION;
         for _ in 0..LOSSES_MAX {
-            if share(rng) * 100.0 >= f64::from(self.loss_percent) {
+            if random_fraction(rng) * 100.0 >= f64::from(self.loss_percent) {
                 break;
             }
             latency += wait;
@@ -73,7 +78,7 @@ impl Terms {
     }
 
     /// Returns how long `length` bytes occupy the link.
-    pub(super) fn occupied(&self, length: usize) -> Duration {
+    pub(super) fn transmission_time(&self, length: usize) -> Duration {
         self.bytes_per_second.map_or(Duration::ZERO, |rate| {
             Duration::from_secs_f64(length as f64 / rate as f64)
         })
@@ -81,7 +86,7 @@ impl Terms {
 }
 
 /// Returns a random number in [0, 1).
-fn share(rng: &mut ChaCha8Rng) -> f64 {
+fn random_fraction(rng: &mut ChaCha8Rng) -> f64 {
     f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0)
 }
 
@@ -93,20 +98,20 @@ mod tests {
 
     #[test]
     fn of_two_effects_on_one_link_the_worse_counts() {
-        let mut terms = Terms::default();
+        let mut config = LinkConfig::default();
         for percent in [20, 5] {
-            assert!(terms.add(LinkEffect::Loss { percent }));
+            assert!(config.add(LinkEffect::Loss { percent }));
         }
         for bytes_per_second in [9, 90] {
-            assert!(terms.add(LinkEffect::Slow { bytes_per_second }));
+            assert!(config.add(LinkEffect::Slow { bytes_per_second }));
         }
         for max_ms in [50, 7] {
-            assert!(terms.add(LinkEffect::Delay { min_ms: 1, max_ms }));
+            assert!(config.add(LinkEffect::Delay { min_ms: 1, max_ms }));
         }
-        assert_eq!((terms.loss_percent, terms.bytes_per_second), (20, Some(9)));
-        assert_eq!(terms.delay.map(|(_, most)| most.as_millis()), Some(50));
+        assert_eq!((config.loss_percent, config.bytes_per_second), (20, Some(9)));
+        assert_eq!(config.delay.map(|(_, most)| most.as_millis()), Some(50));
         assert!(
-            !terms.add(LinkEffect::Duplicate { percent: 1 }),
+            !config.add(LinkEffect::Duplicate { percent: 1 }),
             "a stream has no copies"
         );
     }
@@ -114,17 +119,17 @@ mod tests {
     #[test]
     fn latencies_lie_within_their_bounds_and_losses_add_retransmissions() {
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
-        let mut terms = Terms::default();
-        assert_eq!(terms.latency(rng), Duration::ZERO);
-        terms.add(LinkEffect::Delay { min_ms: 20, max_ms: 30 });
+        let mut config = LinkConfig::default();
+        assert_eq!(config.latency(rng), Duration::ZERO);
+        config.add(LinkEffect::Delay { min_ms: 20, max_ms: 30 });
         for _ in 0..100 {
-            let millis = terms.latency(rng).as_secs_f64() * 1_000.0;
+            let millis = config.latency(rng).as_secs_f64() * 1_000.0;
             assert!((20.0..30.0).contains(&millis), "{millis}");
         }
-        terms.add(LinkEffect::Loss { percent: 50 });
-        let lost = (0..1_000).filter(|_| terms.latency(rng) >= RETRANSMISSION).count();
+        config.add(LinkEffect::Loss { percent: 50 });
+        let lost = (0..1_000).filter(|_| config.latency(rng) >= RETRANSMISSION).count();
         assert!((400..600).contains(&lost), "{lost} of 1000");
-        terms.add(LinkEffect::Loss { percent: 100 });
-        assert!(terms.latency(rng) < Duration::from_secs(7), "no loss is for ever");
+        config.add(LinkEffect::Loss { percent: 100 });
+        assert!(config.latency(rng) < Duration::from_secs(7), "no loss is for ever");
     }
 }

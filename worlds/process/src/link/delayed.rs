@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::Instant;
 
-use super::connection::{BUFFER_BYTES, Broken, Cuts, hold, is_cut};
-use super::gate::{Gates, Route};
-use super::terms::Terms;
+use super::config::LinkConfig;
+use super::connection::{BUFFER_BYTES, ConnectionReset, RulesReceiver, hold, is_cut};
+use super::table::{LinkTable, Route};
 
 /// Maximum number of bytes in transit: what 10 Mbit/s carries in a second and a half. Then the sender has to wait.
 const QUEUE_BYTES: usize = 2 << 20;
@@ -21,34 +21,34 @@ const QUEUE_BYTES: usize = 2 << 20;
 const SEGMENT_BYTES: usize = 1448;
 
 /// Bytes in transit, with their time of arrival.
-struct Parcel {
+struct Segment {
     due: Instant,
     bytes: Vec<u8>,
     sent: usize,
 }
 
 /// A direction that carries delayed bytes.
-pub(super) struct Late<'a> {
-    gates: &'a Gates,
-    rules: &'a mut Cuts,
+pub(super) struct DelayedStream<'a> {
+    table: &'a LinkTable,
+    rules: &'a mut RulesReceiver,
     route: Route,
     rng: ChaCha8Rng,
-    parcels: VecDeque<Parcel>,
+    segments: VecDeque<Segment>,
     length: usize,
     /// The time until which earlier bytes occupy the link.
     busy_until: Instant,
 }
 
-impl<'a> Late<'a> {
-    pub(super) fn new(gates: &'a Gates, rules: &'a mut Cuts, route: Route) -> Self {
+impl<'a> DelayedStream<'a> {
+    pub(super) fn new(table: &'a LinkTable, rules: &'a mut RulesReceiver, route: Route) -> Self {
         // Each connection has its own random numbers; otherwise all would be late at the same time, like one slow link.
         static DRAWS: AtomicU64 = AtomicU64::new(0);
         Self {
-            gates,
+            table,
             rules,
             route,
             rng: ChaCha8Rng::seed_from_u64(DRAWS.fetch_add(1, Ordering::Relaxed)),
-            parcels: VecDeque::new(),
+            segments: VecDeque::new(),
             length: 0,
             busy_until: Instant::now(),
         }
@@ -61,64 +61,65 @@ impl<'a> Late<'a> {
         first: &[u8],
         reader: &mut ReadHalf<'_>,
         writer: &mut WriteHalf<'_>,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, ConnectionReset> {
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut has_ended = first.is_empty();
-        let mut terms = self.terms();
-        self.take(first, terms);
+        let mut config = self.config();
+        self.take(first, config);
         loop {
             if is_cut(self.rules, self.route) {
-                return hold(self.gates, self.rules.clone(), self.route, self.length.max(1))
+                return hold(self.table, self.rules.clone(), self.route, self.length.max(1))
                     .await
                     .map(|()| true);
             }
-            terms = self.terms();
-            if terms.refuses {
-                self.gates.touch(self.route, |broken| broken.dials += 1);
-                return Err(Broken);
+            config = self.config();
+            if config.refuses {
+                self.table.count_degraded(self.route, |broken| broken.dials += 1);
+                return Err(ConnectionReset);
             }
-            if self.parcels.is_empty() && has_ended {
+            if self.segments.is_empty() && has_ended {
                 // An error means that the receiver is gone, which needs no handling.
                 let _ = writer.shutdown().await;
                 return Ok(true);
             }
-            if self.parcels.is_empty() && terms.is_usual() {
+            if self.segments.is_empty() && config.is_healthy() {
                 return Ok(false);
             }
-            let due = self.due(terms);
+            let due = self.due(config);
             tokio::select! {
                 biased;
                 changed = self.rules.changed() => if changed.is_err() {
                     // The rules can no longer change, since the runtime ends.
-                    return Err(Broken);
+                    return Err(ConnectionReset);
                 },
                 read = reader.read(&mut buffer), if !has_ended && self.length < QUEUE_BYTES => match read {
                     Ok(0) => has_ended = true,
-                    Ok(length) => self.take(&buffer[..length], terms),
-                    Err(_) => return Err(Broken),
+                    Ok(length) => self.take(&buffer[..length], config),
+                    Err(_) => return Err(ConnectionReset),
                 },
-                sent = deliver(self.parcels.front(), due, writer) => self.sent(sent?),
+                sent = deliver(self.segments.front(), due, writer) => self.sent(sent?),
             }
         }
     }
 
-    fn terms(&mut self) -> Terms {
-        self.route.terms(&self.rules.borrow_and_update())
+    fn config(&mut self) -> LinkConfig {
+        self.route.config(&self.rules.borrow_and_update())
     }
 
-    fn take(&mut self, bytes: &[u8], terms: Terms) {
+    fn take(&mut self, bytes: &[u8], config: LinkConfig) {
         if !bytes.is_empty() {
-            self.gates.touch(self.route, |late| late.bytes += bytes.len() as u64);
+            self.table
+                .count_degraded(self.route, |delayed| delayed.bytes += bytes.len() as u64);
         }
         self.length += bytes.len();
         let now = Instant::now();
-        let is_in_segments = terms.loss_percent > 0 || terms.bytes_per_second.is_some();
+        let is_in_segments = config.loss_percent > 0 || config.bytes_per_second.is_some();
         for part in bytes.chunks(if is_in_segments { SEGMENT_BYTES } else { BUFFER_BYTES }) {
-            self.busy_until = self.busy_until.max(now) + terms.occupied(part.len());
+            self.busy_until = self.busy_until.max(now) + config.transmission_time(part.len());
             // Nothing overtakes earlier bytes.
-            let before = self.parcels.back().map_or(now, |parcel| parcel.due);
-            self.parcels.push_back(Parcel {
-                due: (self.busy_until + terms.latency(&mut self.rng)).max(before),
+            let before = self.segments.back().map_or(now, |segment| segment.due);
+            self.segments.push_back(Segment {
+                due: (self.busy_until + config.latency(&mut self.rng)).max(before),
                 bytes: part.to_vec(),
                 sent: 0,
             });
@@ -127,33 +128,37 @@ impl<'a> Late<'a> {
 
     /// Returns when the first parcel arrives: at once if the link is no longer degraded, never while the link holds
     /// everything.
-    fn due(&self, terms: Terms) -> Option<Instant> {
-        let first = self.parcels.front().filter(|_| !terms.holds)?;
-        Some(if terms.is_usual() { Instant::now() } else { first.due })
+    fn due(&self, config: LinkConfig) -> Option<Instant> {
+        let first = self.segments.front().filter(|_| !config.holds)?;
+        Some(if config.is_healthy() { Instant::now() } else { first.due })
     }
 
     fn sent(&mut self, length: usize) {
         self.length -= length;
-        if let Some(first) = self.parcels.front_mut() {
+        if let Some(first) = self.segments.front_mut() {
             first.sent += length;
             if first.sent == first.bytes.len() {
-                self.parcels.pop_front();
+                self.segments.pop_front();
             }
         }
     }
 }
 
 /// Writes the rest of a parcel once it is due, and returns the number of bytes written. Never returns if there is none.
-async fn deliver(parcel: Option<&Parcel>, due: Option<Instant>, writer: &mut WriteHalf<'_>) -> Result<usize, Broken> {
-    let (Some(parcel), Some(due)) = (parcel, due) else {
+async fn deliver(
+    segment: Option<&Segment>,
+    due: Option<Instant>,
+    writer: &mut WriteHalf<'_>,
+) -> Result<usize, ConnectionReset> {
+    let (Some(segment), Some(due)) = (segment, due) else {
         std::future::pending::<()>().await;
-        return Err(Broken);
+        return Err(ConnectionReset);
     };
     if due.saturating_duration_since(Instant::now()) > Duration::ZERO {
         tokio::time::sleep_until(due).await;
     }
-    match writer.write(&parcel.bytes[parcel.sent..]).await {
+    match writer.write(&segment.bytes[segment.sent..]).await {
         Ok(length) if length > 0 => Ok(length),
-        _ => Err(Broken),
+        _ => Err(ConnectionReset),
     }
 }

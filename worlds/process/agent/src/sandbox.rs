@@ -29,7 +29,7 @@ type Request = (Command, mpsc::Sender<io::Result<Child>>);
 
 /// The thread that starts all jobs. They get their death signal when it ends, which is when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Enclosure {
+pub(crate) struct Sandbox {
     requests: mpsc::Sender<Request>,
     /// Process 1, if there are namespaces. It exits when its standard input closes.
     init: Option<Child>,
@@ -40,22 +40,21 @@ pub(crate) struct Enclosure {
 ///
 /// # Errors
 /// Returns the reason why nodes cannot have namespaces. The process is unchanged then.
-pub(crate) fn prepare() -> Result<Option<Ids>, String> {
+pub(crate) fn prepare() -> io::Result<Option<Ids>> {
     if std::env::var_os(NAMESPACES_VARIABLE).is_some_and(|value| value == "off") {
-        return Err(format!("{NAMESPACES_VARIABLE} is off"));
+        return Err(io::Error::other(format!("{NAMESPACES_VARIABLE} is off")));
     }
     let own = Ids::own();
     if own.user == 0 {
         return Ok(None);
     }
     // A process cannot leave a user namespace that turns out to be useless, as under Ubuntu's AppArmor rule.
-    let probe = stage("probe").stdin(Stdio::null()).output();
-    let probe = probe.map_err(|error| error.to_string())?;
+    let probe = stage("probe").stdin(Stdio::null()).output()?;
     if !probe.status.success() {
-        let said = String::from_utf8_lossy(&probe.stderr);
-        return Err(said.trim().trim_start_matches("tribunal: ").to_owned());
+        let stderr = String::from_utf8_lossy(&probe.stderr);
+        return Err(io::Error::other(stderr.trim().trim_start_matches("tribunal: ")));
     }
-    Ids::ROOT.appear().map_err(|error| error.to_string())?;
+    Ids::ROOT.appear()?;
     Ok(Some(own))
 }
 
@@ -74,14 +73,14 @@ pub(crate) fn probe() -> io::Result<u8> {
     }
 }
 
-impl Enclosure {
+impl Sandbox {
     /// Starts the thread without namespaces.
-    pub(crate) fn open() -> io::Result<Self> {
+    pub(crate) fn without_namespaces() -> io::Result<Self> {
         Self::start(|| Ok(None))
     }
 
     /// Starts the thread with namespaces. `needed` are paths that must stay reachable.
-    pub(crate) fn closed(needed: Vec<PathBuf>) -> io::Result<Self> {
+    pub(crate) fn with_namespaces(needed: Vec<PathBuf>) -> io::Result<Self> {
         Self::start(move || enter(&needed).map(Some))
     }
 
@@ -89,6 +88,7 @@ impl Enclosure {
         let (requests, inbox) = mpsc::channel::<Request>();
         let (report, reported) = mpsc::channel();
         thread::Builder::new().name("agent-spawner".to_owned()).spawn(move || {
+            // Each receiver waits for its result, unless the agent is exiting.
             let _ = report.send(set_up());
             for (mut command, answer) in inbox {
                 let _ = answer.send(command.spawn());
@@ -100,7 +100,9 @@ impl Enclosure {
 
     pub(crate) fn spawn(&self, command: Command) -> io::Result<Child> {
         let (answer, answers) = mpsc::channel();
-        let _ = self.requests.send((command, answer));
+        self.requests
+            .send((command, answer))
+            .map_err(|_| io::Error::other("the sandbox has ended"))?;
         answers.recv().map_err(io::Error::other)?
     }
 
@@ -145,6 +147,7 @@ pub(crate) fn init() -> io::Result<u8> {
         write!(io::stdout(), "{error}")?;
         return Ok(1);
     }
+    // Without this, the node still runs, and its pids start at 2.
     let _ = spread_pids(outer_pid.unwrap_or(0));
     let children = SigSet::from(Signal::SIGCHLD);
     children.thread_block()?;

@@ -7,11 +7,11 @@ use tokio::sync::watch;
 use tribunal_history::NodeId;
 
 use super::Pair;
-use super::terms::Terms;
+use super::config::LinkConfig;
 
 /// Data and connections that a link fault has held back, as proof of its effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Blocked {
+pub struct BlockedTraffic {
     /// Bytes that arrived and were not forwarded. Only one buffer per connection is read, so this is a lower bound. An
     /// end of stream that was held counts as one byte.
     pub bytes: u64,
@@ -19,31 +19,36 @@ pub struct Blocked {
     pub dials: u64,
 }
 
-impl Blocked {
+impl BlockedTraffic {
     /// Returns whether nothing was held back.
-    pub fn is_nothing(self) -> bool {
+    pub fn is_empty(self) -> bool {
         self == Self::default()
+    }
+
+    #[doc(hidden)]
+    pub fn is_nothing(self) -> bool {
+        self.is_empty()
     }
 }
 
 /// The state of all links, which connections watch.
 #[derive(Debug, Default)]
-pub(super) struct Gates {
-    rules: watch::Sender<Rules>,
-    blocked: Mutex<BTreeMap<Route, Blocked>>,
+pub(super) struct LinkTable {
+    rules: watch::Sender<LinkRules>,
+    blocked: Mutex<BTreeMap<Route, BlockedTraffic>>,
     /// Data and connections that degraded links have affected.
-    touched: Mutex<BTreeMap<Route, Blocked>>,
+    touched: Mutex<BTreeMap<Route, BlockedTraffic>>,
     /// Bytes that were forwarded to each node.
     received: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The links that are cut or degraded.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct LinkRules {
     /// Links that are cut.
     cuts: BTreeSet<Pair>,
-    /// Links that are degraded, with their terms.
-    terms: BTreeMap<Pair, Terms>,
+    /// Links that are degraded, with their settings.
+    config: BTreeMap<Pair, LinkConfig>,
 }
 
 /// A direction of a connection: the link that it belongs to, or all links of a node if its dialler is unknown.
@@ -57,15 +62,15 @@ pub(super) enum Route {
 
 impl Route {
     /// Returns whether its bytes are held.
-    pub(super) fn is_cut(self, rules: &Rules) -> bool {
+    pub(super) fn is_cut(self, rules: &LinkRules) -> bool {
         rules.cuts.iter().any(|link| self.is_on(*link))
     }
 
     /// Returns how its bytes are carried; those of an unknown dialler are never degraded.
-    pub(super) fn terms(self, rules: &Rules) -> Terms {
+    pub(super) fn config(self, rules: &LinkRules) -> LinkConfig {
         match self {
-            Self::Link(link) => rules.terms.get(&link).copied().unwrap_or_default(),
-            Self::Unknown(_) => Terms::default(),
+            Self::Link(link) => rules.config.get(&link).copied().unwrap_or_default(),
+            Self::Unknown(_) => LinkConfig::default(),
         }
     }
 
@@ -77,7 +82,7 @@ impl Route {
     }
 }
 
-impl Gates {
+impl LinkTable {
     pub(super) fn cut(&self, links: &[Pair]) {
         let mut blocked = self.counts();
         self.rules.send_modify(|rules| {
@@ -95,51 +100,51 @@ impl Gates {
     }
 
     pub(super) fn heal_all(&self) {
-        self.rules.send_modify(|rules| *rules = Rules::default());
+        self.rules.send_modify(|rules| *rules = LinkRules::default());
     }
 
-    /// Sets the terms of links, and removes those of all others. The counters of a link that had no terms before start
+    /// Degrades these links, and restores all others. The counters of a link that was not degraded before start
     /// at 0.
-    pub(super) fn set_terms(&self, terms: BTreeMap<Pair, Terms>) {
-        let mut touched = self.touches();
+    pub(super) fn set_configs(&self, config: BTreeMap<Pair, LinkConfig>) {
+        let mut touched = self.degraded_counts();
         self.rules.send_modify(|rules| {
-            for link in terms.keys().filter(|link| !rules.terms.contains_key(link)) {
+            for link in config.keys().filter(|link| !rules.config.contains_key(link)) {
                 touched.remove(&Route::Link(*link));
             }
-            rules.terms = terms;
+            rules.config = config;
         });
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<Rules> {
+    pub(super) fn watch(&self) -> watch::Receiver<LinkRules> {
         self.rules.subscribe()
     }
 
-    pub(super) fn blocked(&self, route: Route) -> Blocked {
+    pub(super) fn blocked(&self, route: Route) -> BlockedTraffic {
         self.counts().get(&route).copied().unwrap_or_default()
     }
 
-    pub(super) fn touched(&self, route: Route) -> Blocked {
-        self.touches().get(&route).copied().unwrap_or_default()
+    pub(super) fn touched(&self, route: Route) -> BlockedTraffic {
+        self.degraded_counts().get(&route).copied().unwrap_or_default()
     }
 
     /// Updates the counters of a degraded link.
-    pub(super) fn touch(&self, route: Route, add: impl FnOnce(&mut Blocked)) {
-        add(self.touches().entry(route).or_default());
+    pub(super) fn count_degraded(&self, route: Route, add: impl FnOnce(&mut BlockedTraffic)) {
+        add(self.degraded_counts().entry(route).or_default());
     }
 
     pub(super) fn received(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn touches(&self) -> MutexGuard<'_, BTreeMap<Route, Blocked>> {
+    fn degraded_counts(&self) -> MutexGuard<'_, BTreeMap<Route, BlockedTraffic>> {
         self.touched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn count(&self, route: Route, add: impl FnOnce(&mut Blocked)) {
+    pub(super) fn count(&self, route: Route, add: impl FnOnce(&mut BlockedTraffic)) {
         add(self.counts().entry(route).or_default());
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<Route, Blocked>> {
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<Route, BlockedTraffic>> {
         self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -152,37 +157,37 @@ mod tests {
 
     #[test]
     fn a_cut_is_directed() {
-        let gates = Gates::default();
-        gates.cut(&[(N[0], N[1])]);
-        let rules = gates.watch();
+        let table = LinkTable::default();
+        table.cut(&[(N[0], N[1])]);
+        let rules = table.watch();
         assert!(Route::Link((N[0], N[1])).is_cut(&rules.borrow()));
         assert!(!Route::Link((N[1], N[0])).is_cut(&rules.borrow()));
     }
 
     #[test]
     fn an_unknown_dialler_is_held_while_any_link_of_the_node_is_cut() {
-        let gates = Gates::default();
-        gates.cut(&[(N[0], N[1])]);
-        let rules = gates.watch();
+        let table = LinkTable::default();
+        table.cut(&[(N[0], N[1])]);
+        let rules = table.watch();
         let held = N.map(|node| Route::Unknown(node).is_cut(&rules.borrow()));
         assert_eq!(held, [true, true, false]);
-        gates.heal(&[(N[0], N[1])]);
+        table.heal(&[(N[0], N[1])]);
         assert!(!Route::Unknown(N[0]).is_cut(&rules.borrow()));
     }
 
     #[test]
     fn counts_begin_anew_with_each_cut_and_stay_after_its_heal() {
-        let gates = Gates::default();
+        let table = LinkTable::default();
         let link = (N[0], N[1]);
         let route = Route::Link(link);
-        let bytes = |count| Blocked { bytes: count, dials: 0 };
-        gates.cut(&[link]);
-        gates.count(route, |blocked| blocked.bytes += 7);
-        gates.cut(&[link]);
-        assert_eq!(gates.blocked(route), bytes(7), "it was cut already");
-        gates.heal_all();
-        assert_eq!(gates.blocked(route), bytes(7));
-        gates.cut(&[link]);
-        assert!(gates.blocked(route).is_nothing());
+        let bytes = |count| BlockedTraffic { bytes: count, dials: 0 };
+        table.cut(&[link]);
+        table.count(route, |blocked| blocked.bytes += 7);
+        table.cut(&[link]);
+        assert_eq!(table.blocked(route), bytes(7), "it was cut already");
+        table.heal_all();
+        assert_eq!(table.blocked(route), bytes(7));
+        table.cut(&[link]);
+        assert!(table.blocked(route).is_empty());
     }
 }
