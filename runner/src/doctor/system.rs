@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow, bail};
 use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
@@ -125,6 +125,7 @@ pub fn check_system(
             check.problem(&exit.to_string());
         }
         let (problems, dir) = (check.problems, dir.path().to_owned());
+        cluster.lost_host().map_or(Ok(()), |error| Err(anyhow!(error)))?;
         cluster.shutdown().await?;
         Ok(Diagnosis { problems, dir })
     })?;
@@ -144,13 +145,13 @@ enum OpResult {
 }
 
 /// A client and its requests.
-struct Probe {
+struct TestClient {
     client: ProcessClient,
     messages: Messages,
     within: Duration,
 }
 
-impl Probe {
+impl TestClient {
     async fn perform(&mut self, op: &Op) -> OpResult {
         let deadline = Instant::now() + CLIENT_WITHIN;
         let mut failed = 0;
@@ -175,12 +176,12 @@ impl Probe {
     }
 
     /// Repeats an operation until it succeeds, for as long as a store may need to recover.
-    async fn eventually(&mut self, op: &Op) -> Result<Value, String> {
+    async fn eventually(&mut self, op: &Op) -> anyhow::Result<Value> {
         let deadline = Instant::now() + RECOVERS_WITHIN;
         loop {
             match self.perform(op).await {
                 OpResult::Done(output) => return Ok(output),
-                OpResult::Refused(why) | OpResult::Unknown(why) if Instant::now() > deadline => return Err(why),
+                OpResult::Refused(why) | OpResult::Unknown(why) if Instant::now() > deadline => bail!(why),
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
@@ -213,7 +214,7 @@ impl SystemCheck<'_> {
     }
 
     /// Reports the result of a step, and returns true if it succeeded.
-    fn report(&mut self, result: Result<(), String>, step: &str) -> bool {
+    fn report(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
         match &result {
             Ok(()) => (self.on_step)(Status::Ok, step),
             Err(problem) => self.problem(&format!("{step}: {problem}")),
@@ -221,13 +222,13 @@ impl SystemCheck<'_> {
         result.is_ok()
     }
 
-    fn probe(&mut self, workload: Workload, node: NodeId) -> Probe {
+    fn probe(&mut self, workload: Workload, node: NodeId) -> TestClient {
         let lane = Lane {
             index: self.clients,
             count: 1_000,
         };
         self.clients += 1;
-        Probe {
+        TestClient {
             client: self.world.honest_client(lane.index, node),
             messages: Messages::new(workload, MessageSettings::default(), lane),
             within: self.within,
@@ -273,7 +274,7 @@ impl SystemCheck<'_> {
     }
 
     /// Writes while each node is paused. A write that is refused must never be visible.
-    async fn refusals(&mut self, workload: Workload, nodes: &[NodeId]) -> Result<(), String> {
+    async fn refusals(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut refused = Vec::new();
         for paused in nodes {
             let pause = Fault::Pause {
@@ -291,24 +292,24 @@ impl SystemCheck<'_> {
                 }
             }
             let stopped = target.stop(&pause, &[*paused]).await;
-            started.and(stopped).map_err(|error| error.to_string())?;
+            started.and(stopped)?;
         }
         let mut probe = self.probe(workload, nodes[0]);
         for (key, write, why) in refused {
             let read = probe.messages.read(&key);
             let output = probe.eventually(&read).await?;
             if shows(&output, value_of(&write)) {
-                return Err(format!(
+                bail!(
                     "{} returned {why:?}, a definite error, but took effect; respond with code 0 unless \
                      the request certainly has no effect",
                     write.function
-                ));
+                );
             }
         }
         Ok(())
     }
 
-    async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> Result<(), String> {
+    async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut probe = self.probe(workload, nodes[0]);
         let write = probe.messages.write("restarted");
         probe.eventually(&write).await?;
@@ -318,20 +319,17 @@ impl SystemCheck<'_> {
         let mut target = self.cluster.target();
         let killed = target.start(&kill, nodes).await;
         let started = target.stop(&kill, nodes).await;
-        killed.and(started).map_err(|error| error.to_string())?;
-        let ready = target.wait_until_ready(RECOVERS_WITHIN).await;
-        ready.map_err(|error| error.to_string())?;
+        killed.and(started)?;
+        target.wait_until_ready(RECOVERS_WITHIN).await?;
         for node in nodes {
             let mut probe = self.probe(workload, *node);
             let read = probe.messages.read("restarted");
             let output = probe
                 .eventually(&read)
                 .await
-                .map_err(|why| format!("{node} does not serve: {why}"))?;
+                .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
             if !shows(&output, value_of(&write)) {
-                return Err(format!(
-                    "an acknowledged write is missing on {node}; does the store sync before it responds?"
-                ));
+                bail!("an acknowledged write is missing on {node}; does the store sync before it responds?");
             }
         }
         Ok(())
@@ -351,11 +349,11 @@ fn shows(output: &Value, value: &Value) -> bool {
 }
 
 /// Tests each function of a workload through one node, without concurrent requests.
-async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, node: NodeId) -> Result<(), String> {
+async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile, node: NodeId) -> anyhow::Result<()> {
     let key = format!("doctor-{node}");
     let done = |op: &Op, answer: OpResult| match answer {
         OpResult::Done(output) => Ok(output),
-        OpResult::Refused(why) | OpResult::Unknown(why) => Err(format!("{} failed: {why}", op.function)),
+        OpResult::Refused(why) | OpResult::Unknown(why) => Err(anyhow!("{} failed: {why}", op.function)),
     };
     let has = |name: &str| {
         file.functions()
@@ -365,9 +363,7 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
     let read = probe.messages.read(&key);
     let before = done(&read, probe.perform(&read).await)?;
     if workload == Workload::Register && !before.is_null() {
-        return Err(format!(
-            "a key that was never written returned {before}; respond with error 20 or the value null"
-        ));
+        bail!("a key that was never written returned {before}; respond with error 20 or the value null");
     }
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
@@ -386,10 +382,11 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
             }
             _ => "",
         };
-        return Err(format!(
+        bail!(
             "{} returned {after} after {} of {value}{hint}",
-            read.function, write.function
-        ));
+            read.function,
+            write.function
+        );
     }
     if !has("cas") {
         return Ok(());
@@ -402,14 +399,12 @@ async fn functions(probe: &mut Probe, workload: Workload, file: &SystemFile, nod
     match probe.perform(&again).await {
         OpResult::Refused(_) => {}
         answer => {
-            return Err(format!(
-                "a cas whose `from` is not the value must return error 22, not {answer:?}"
-            ));
+            bail!("a cas whose `from` is not the value must return error 22, not {answer:?}");
         }
     }
     let held = done(&read, probe.perform(&read).await)?;
     match held == *value_of(&swap) {
         true => Ok(()),
-        false => Err(format!("read returned {held} after a cas to {}", value_of(&swap))),
+        false => Err(anyhow!("read returned {held} after a cas to {}", value_of(&swap))),
     }
 }

@@ -127,7 +127,7 @@ async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow
     let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
     if quorum.recall {
         let property = recall::recall(&cluster, dir.path(), quorum.system.writes_evidence()).await?;
-        cluster.shutdown().await?;
+        shut_down(cluster).await?;
         return Ok(property);
     }
     let world = ProcessWorld::new(ToolEnv::new(0), &cluster);
@@ -157,7 +157,7 @@ async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow
         living.retain(|node| *node != next);
     }
     target.heal().await?;
-    cluster.shutdown().await?;
+    shut_down(cluster).await?;
     let (too_few, needed) = (living.len(), living.len() + 1);
     let silent = |time| format!("within {} with {too_few} running", humantime::format_duration(time));
     let (verdict, detail) = match needed.cmp(&usize::from(majority)) {
@@ -181,6 +181,13 @@ async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow
     };
     let title = format!("With {}, a write needs {majority}", plural(nodes.into(), "node"));
     Ok(safety(&format!("quorum-of-{nodes}"), &title, verdict, detail))
+}
+
+/// Stops a cluster. A failure of Tribunal's own parts is an error, because it would explain a missing quorum.
+async fn shut_down(cluster: Cluster) -> anyhow::Result<()> {
+    let failure = cluster.lost_host();
+    cluster.shutdown().await?;
+    failure.map_or(Ok(()), |error| Err(anyhow::Error::msg(error)))
 }
 
 /// Returns true if any of these nodes acknowledges a new write.

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tribunal_history::NodeId;
 use tribunal_world::{ClusterRecorder, TaskLost, World};
-use tribunal_world_process::ToolEnv;
+use tribunal_world_process::{Harness, ToolEnv};
 
 pub use self::client::NodeClient;
 pub use self::faults::{Faults, schedule};
@@ -86,7 +86,9 @@ impl Cluster {
         let network = Network::new(config, &env, origin, Journal::create(dir)?);
         let cluster = Self {
             nodes: Nodes::new(config, dir, clients, network.clone(), recorder)?,
-            delivery: tokio::spawn(network.deliver()).abort_handle(),
+            delivery: Harness::current()
+                .spawn("the network", network.deliver())
+                .abort_handle(),
             env,
         };
         cluster.nodes.start(&config.nodes)?;
@@ -150,7 +152,7 @@ impl World for Cluster {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        let handle = tokio::spawn(task);
+        let handle = Harness::current().spawn("a client", task);
         async move { handle.await.map_err(|_| TaskLost) }
     }
 }

@@ -18,7 +18,7 @@ use tribunal_history::{Incarnation, NodeId, NodeState};
 use tribunal_maelstrom::{BadLine, Body, Lines, Value, excerpt, json};
 use tribunal_world::ClusterRecorder;
 use tribunal_world_process::supervisor::{ChildError, ChildOutput, SupervisedChild};
-use tribunal_world_process::{Launch, Spawner, helper, log_tail};
+use tribunal_world_process::{Harness, Launch, Spawner, helper, log_tail};
 
 use crate::network::{Inbox, Network, Request};
 use crate::{Config, Printer, lock};
@@ -139,9 +139,13 @@ impl Nodes {
             };
             processes.insert(node, process);
             self.recorder.node(node, incarnation, NodeState::Started, "");
-            tokio::spawn(write(input, inbox));
-            tokio::spawn(Arc::clone(self).read(node, incarnation, output));
-            tokio::spawn(Arc::clone(self).initialize(client, node, incarnation, init));
+            let harness = Harness::current();
+            harness.spawn("the input of a node", write(input, inbox));
+            harness.spawn("the output of a node", Arc::clone(self).read(node, incarnation, output));
+            harness.spawn(
+                "the start of a node",
+                Arc::clone(self).initialize(client, node, incarnation, init),
+            );
         }
         Ok(())
     }
