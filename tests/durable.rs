@@ -17,7 +17,7 @@ use tribunal_checker::raft::{DurableLog, Location};
 use tribunal_env::{AsyncRuntime as _, Env as _, Purpose, Stream};
 use tribunal_history::evidence::{Ballot, Chain, Position};
 use tribunal_history::{LogIndex, MemberId, NodeId, Term};
-use tribunal_simulation::{Crash, Settings, SimEnv, SimRuntime, Simulation, Unsynced, World};
+use tribunal_simulation::{Crash, Settings, SimEnv, SimRuntime, Simulation, UnsyncedWeights, World};
 use tribunal_store::wal::{self, Entry, Image, SnapshotStore, Wal};
 
 const N1: NodeId = NodeId(1);
@@ -197,7 +197,7 @@ fn the_reader_agrees_with_the_stores_own_recovery() {
         });
         let world = simulation.world();
         let mut disk = world.disk(N1);
-        disk.unsynced = Unsynced {
+        disk.unsynced = UnsyncedWeights {
             lost: 1,
             prefix: 3,
             reordered: 0,

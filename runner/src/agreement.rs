@@ -19,7 +19,7 @@ use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_reports::plural;
-use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
+use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 
 use super::nanos;
 use super::verdict::safety;
@@ -106,7 +106,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Sends the same request to each member, and returns the answers of those that could be reached.
-    async fn serve(&mut self, service: &Service) -> BTreeMap<NodeId, Result<Served, Failure>> {
+    async fn serve(&mut self, service: &Service) -> BTreeMap<NodeId, Result<ServiceResponse, Failure>> {
         let within = self.within;
         let answers = self.clients.iter_mut().map(|(node, client)| async move {
             connect(client, *node, within).await?;
@@ -119,7 +119,7 @@ impl<C: Client> Members<C> {
     async fn statuses(&mut self) -> BTreeMap<NodeId, (i64, u64)> {
         let answers = self.serve(&Service::Status(pb::StatusRequest {})).await;
         let read = |(node, answer)| match answer {
-            Ok(Served::Status(status)) => {
+            Ok(ServiceResponse::Status(status)) => {
                 let revision = status.header.map_or(0, |header| header.revision);
                 Some((node, (revision, status.raft_applied_index)))
             }
@@ -135,7 +135,9 @@ impl<C: Client> Members<C> {
         for (node, answer) in answers {
             match answer {
                 // Before the first compaction, etcd returns -1.
-                Ok(Served::HashKv(hash)) => drop(hashes.insert(node, (hash.compact_revision.max(0), hash.hash))),
+                Ok(ServiceResponse::HashKv(hash)) => {
+                    hashes.insert(node, (hash.compact_revision.max(0), hash.hash));
+                }
                 Err(Failure::Status { code: 12, .. }) => self.has_hashes = false,
                 _ => {}
             }

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tribunal_history::NodeId;
 use tribunal_workload::classify::of_message;
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::{Call, Client, Failure, Response, Served, Service};
+use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 use tribunal_world_process::{Cluster, ProcessWorld};
 
 /// A node of the running cluster.
@@ -127,7 +127,11 @@ impl Client for BoxClient {
         }
     }
 
-    fn serve(&mut self, service: Service, within: Duration) -> impl Future<Output = Result<Served, Failure>> + Send {
+    fn serve(
+        &mut self,
+        service: Service,
+        within: Duration,
+    ) -> impl Future<Output = Result<ServiceResponse, Failure>> + Send {
         self.0.erased_serve(service, within)
     }
 }
@@ -137,7 +141,7 @@ trait ErasedClient: Send {
     fn erased_node(&self) -> NodeId;
     fn erased_connect(&mut self, within: Duration) -> BoxFuture<'_, Result<(), Failure>>;
     fn erased_call(&mut self, call: Call, within: Duration) -> BoxFuture<'_, Result<Response, Failure>>;
-    fn erased_serve(&mut self, service: Service, within: Duration) -> BoxFuture<'_, Result<Served, Failure>>;
+    fn erased_serve(&mut self, service: Service, within: Duration) -> BoxFuture<'_, Result<ServiceResponse, Failure>>;
 }
 
 impl<C: Client> ErasedClient for C {
@@ -153,7 +157,7 @@ impl<C: Client> ErasedClient for C {
         Box::pin(self.call(call, within))
     }
 
-    fn erased_serve(&mut self, service: Service, within: Duration) -> BoxFuture<'_, Result<Served, Failure>> {
+    fn erased_serve(&mut self, service: Service, within: Duration) -> BoxFuture<'_, Result<ServiceResponse, Failure>> {
         Box::pin(self.serve(service, within))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
-use tribunal_workload::{Client as _, Generator, Lane, Recorder as _, RegisterSettings, Settings, Worker};
+use tribunal_workload::{Client as _, ClientIndex, Generator, Recorder as _, RegisterSettings, Settings, Worker};
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::backend::{ActiveRun, ReplicaComparison};
@@ -224,7 +224,7 @@ impl<'a, W: World> Phases<'a, W> {
 
     /// Returns everything that client `number` of the run needs.
     fn client(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
-        let lane = Lane {
+        let lane = ClientIndex {
             index: number,
             count: self.spec.total_clients(),
         };
@@ -279,7 +279,7 @@ struct ClientState<E, C> {
     client: C,
     recorder: Recorder,
     process: ProcessId,
-    lane: Lane,
+    lane: ClientIndex,
     settings: Settings,
     stop: Arc<AtomicBool>,
     kept: Option<BTreeSet<u32>>,

@@ -10,7 +10,7 @@ use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::GeneratorContext;
-use tribunal_workload::{Generator, Lane, RegisterSettings};
+use tribunal_workload::{ClientIndex, Generator, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::backend::{DiskModel, SystemTraits};
@@ -186,7 +186,7 @@ impl RunSpec {
     }
 
     /// Returns the generator of a client's operations.
-    pub fn generator(&self, settings: RegisterSettings, client: Lane) -> Box<dyn Generator> {
+    pub fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.functions().cloned();
         context.is_simulated = self.system.has_virtual_time;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tribunal_history::{Evidence, MemberId, NodeId};
 use tribunal_simulation::{
-    Crash, DiskSettings, FindingKind, Host, Settings, SimEnv, Simulation, Unsynced, World as SimWorld,
+    Crash, DiskSettings, FindingKind, Host, Settings, SimEnv, Simulation, UnsyncedWeights, World as SimWorld,
 };
 
 use crate::conformance::other::{ON_PURPOSE, Script};
@@ -60,7 +60,7 @@ impl World for Simulated {
         world.set_disk(
             node(HERE),
             DiskSettings {
-                unsynced: Unsynced::LOST,
+                unsynced: UnsyncedWeights::LOST,
                 ..world.disk(node(HERE))
             },
         );

@@ -3,7 +3,7 @@
 //! After each step every node is compared with the model's: its term, its vote and its log as they are durable on its
 //! disk, whether it leads, and its commit index.
 
-use tribunal_exploration::{Settings, State, Step, Taken, follow, possible};
+use tribunal_exploration::{Settings, State, Step, TraceStep, follow, possible};
 use tribunal_history::{NodeId, Term};
 use tribunal_store::defect::Defects;
 use tribunal_world_simulation::scripted::{Scripted, Seen};
@@ -14,13 +14,13 @@ use super::report::name;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Difference {
     /// The steps up to the difference.
-    pub trace: Vec<Taken>,
+    pub trace: Vec<TraceStep>,
     /// The difference, for people.
     pub what: String,
 }
 
 /// Replays a trace on the store, up to the first difference.
-pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[Taken]) -> Option<Difference> {
+pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[TraceStep]) -> Option<Difference> {
     let mut steps = 0;
     let what = Scripted::found(u16::from(nodes), defects.clone()).and_then(|mut store| {
         let mut before = None;

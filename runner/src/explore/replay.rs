@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use tribunal_exploration::{Cover, Settings, Taken, cover};
+use tribunal_exploration::{Settings, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Outcome};
 use tribunal_store::defect::{Defect, Defects};
@@ -23,7 +23,7 @@ pub struct Replay {
     pub threads: usize,
     settings: Settings,
     defect: Option<Defect>,
-    cover: Cover,
+    cover: TransitionCover,
 }
 
 impl Replay {
@@ -43,7 +43,7 @@ impl Replay {
     }
 
     /// Returns all traces, with the numbers of states and transitions.
-    pub fn cover(&self) -> &Cover {
+    pub fn cover(&self) -> &TransitionCover {
         &self.cover
     }
 
@@ -53,7 +53,7 @@ impl Replay {
         &self,
         interrupted: &AtomicBool,
         on_trace: &(dyn Fn(usize) + Sync),
-    ) -> (ReportWithoutHistory, Vec<Taken>) {
+    ) -> (ReportWithoutHistory, Vec<TraceStep>) {
         let (settings, all, transitions) = (&self.settings, self.cover.ways.len(), self.cover.transitions);
         let wanted = self.traces.min(all);
         let traces: Vec<_> = (0..wanted)

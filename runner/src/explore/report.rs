@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_exploration::{
-    Counterexample, Defect, Explored, Invariant, Progress, Search, Settings, State, Step, Taken, explore, walk,
+    Counterexample, Defect, Invariant, Progress, Search, SearchResult, Settings, State, Step, TraceStep, explore, walk,
 };
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::text::plural;
@@ -40,7 +40,7 @@ struct LayerResult {
     /// Bounds of the exploration.
     settings: Settings,
     /// The states and violations that were found.
-    explored: Explored,
+    explored: SearchResult,
     /// Why the exploration ended early, if it did.
     stopped: Option<StopReason>,
     /// Number of random traces, if not every state was explored.
@@ -121,7 +121,7 @@ impl Exploration {
         self.parts.push(LayerResult {
             name: "walk",
             settings,
-            explored: Explored {
+            explored: SearchResult {
                 progress: Progress {
                     distinct: walked.steps,
                     generated: walked.steps,
@@ -301,8 +301,8 @@ fn finding(settings: &Settings, violation: &Counterexample) -> Finding {
 }
 
 /// Formats the steps of a trace in one line.
-pub(super) fn in_one_line(trace: &[Taken]) -> String {
-    let step = |(number, taken): (u32, &Taken)| format!("({number}) {}", taken.sentence);
+pub(super) fn in_one_line(trace: &[TraceStep]) -> String {
+    let step = |(number, taken): (u32, &TraceStep)| format!("({number}) {}", taken.sentence);
     (1..).zip(trace).map(step).join("; ")
 }
 
@@ -312,7 +312,7 @@ pub(super) fn name(index: u8) -> NodeId {
 }
 
 /// Returns a trace of the model as steps to draw.
-pub(super) fn sequence(settings: &Settings, trace: &[Taken]) -> Sequence {
+pub(super) fn sequence(settings: &Settings, trace: &[TraceStep]) -> Sequence {
     let steps = trace.iter().map(|taken| {
         // The arrow of a vote or of a later term is the response, which is what the step describes.
         let (from, to) = match (taken.step, taken.step.between()) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
-use tribunal_exploration::evidence::{Action, Unexplained, Validated, Validator, strangers, validate};
+use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, foreign_nodes, validate};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
@@ -21,7 +21,7 @@ use crate::verdict::{coverage, grouped, safety};
 use crate::{Registry, RunConfig, Test, nanos, record, simulated};
 
 /// The result for a run: its explained events, or why they could not be checked.
-type RunResult = Result<Validated, EvidenceError>;
+type RunResult = Result<ValidationResult, EvidenceError>;
 
 /// The reason why the evidence of a run could not be compared with the model.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ impl<'a> Validation<'a> {
     /// Returns the report of all runs. `defect` names the bug that was planted in them.
     pub fn report(&self, defect: Option<&str>) -> ReportWithoutHistory {
         let results = lock(&self.results);
-        let mut all = Validated::default();
+        let mut all = ValidationResult::default();
         for validated in results.values().flatten() {
             all.add(validated);
         }
@@ -192,7 +192,7 @@ fn of_files(dir: &Path) -> RunResult {
         .iter()
         .map(|log| (log.node, log.incarnation, log.events.as_slice()))
         .collect();
-    if let Some(node) = strangers(&lives).first() {
+    if let Some(node) = foreign_nodes(&lives).first() {
         return Err(EvidenceError::Foreign(*node));
     }
     let validated = validate(&lives);
@@ -203,7 +203,7 @@ fn of_files(dir: &Path) -> RunResult {
 }
 
 /// Describes how many actions of the model were taken, and which were not.
-fn describe_coverage(validated: &Validated) -> String {
+fn describe_coverage(validated: &ValidationResult) -> String {
     let never: Vec<&str> = Action::ALL
         .iter()
         .filter(|action| !validated.actions.contains_key(action))
@@ -252,7 +252,7 @@ fn of_run(name: &str, result: &RunResult) -> Property {
     safety(&id, &format!("Evidence of {name}"), verdict, line(result))
 }
 
-fn explained(results: &BTreeMap<String, RunResult>, all: &Validated, is_interrupted: bool) -> Property {
+fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_interrupted: bool) -> Property {
     let unknown = results
         .iter()
         .find_map(|(name, result)| Some((name, result.as_ref().err()?)));
@@ -293,7 +293,7 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &Validated, is_interrup
     )
 }
 
-fn taken(all: &Validated) -> Property {
+fn taken(all: &ValidationResult) -> Property {
     let is_all = Action::ALL.iter().all(|action| all.actions.contains_key(action));
     let counts: Vec<String> = all
         .actions

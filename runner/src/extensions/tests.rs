@@ -3,7 +3,7 @@ use std::fs;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Outcome, PropertyClass, Value};
-use tribunal_workload::{Completion, Lane, RegisterSettings, Reply};
+use tribunal_workload::{ClientIndex, Completion, RegisterSettings, Reply};
 
 use super::*;
 use crate::{GeneratorContext, Protocol};
@@ -39,7 +39,7 @@ fn a_table_generates_operations_by_weight_once_their_arguments_are_known() {
     parse(STREAM).expect("valid").register(&mut registry);
     let context = GeneratorContext::new(
         Protocol::Messages,
-        Lane { index: 0, count: 1 },
+        ClientIndex { index: 0, count: 1 },
         RegisterSettings::default(),
     );
     let mut generator = registry

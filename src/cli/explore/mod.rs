@@ -7,7 +7,7 @@ mod validate;
 mod walk;
 
 use clap::{Args, Subcommand};
-use tribunal_exploration::{Defect, Layer, Settings, Taken};
+use tribunal_exploration::{Defect, Layer, Settings, TraceStep};
 
 use super::bare::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
@@ -133,7 +133,7 @@ fn finish(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyh
 }
 
 /// Prints the steps of a trace, one per line.
-fn print_steps(trace: &[Taken]) {
+fn print_steps(trace: &[TraceStep]) {
     for (number, taken) in (1..).zip(trace) {
         answer!("  {number:>2}. {}", taken.sentence);
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tribunal_history::NodeId;
-use tribunal_workload::{Call, Client, Failure, Liar, Lie, Response, Served, Service};
+use tribunal_workload::{Call, Client, Failure, FaultyClient, Lie, Response, Service, ServiceResponse};
 
 use super::client::TonicClient;
 use super::cluster::{Cluster, ClusterTarget};
@@ -45,7 +45,7 @@ impl Client for ProcessClient {
         }
     }
 
-    async fn serve(&mut self, service: Service, within: Duration) -> Result<Served, Failure> {
+    async fn serve(&mut self, service: Service, within: Duration) -> Result<ServiceResponse, Failure> {
         match self {
             Self::Etcd(client) => client.serve(service, within).await,
             Self::Messages(client) => client.serve(service, within).await,
@@ -115,7 +115,7 @@ impl<'a> ProcessWorld<'a> {
 
 impl World for ProcessWorld<'_> {
     type Env = ToolEnv;
-    type Client = Liar<ProcessClient>;
+    type Client = FaultyClient<ProcessClient>;
     type Target = ClusterTarget;
 
     fn nodes(&self) -> Vec<NodeId> {
@@ -134,8 +134,11 @@ impl World for ProcessWorld<'_> {
         self.cluster.target()
     }
 
-    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Liar<ProcessClient>) {
-        (self.env.clone(), Liar::new(self.honest_client(number, node), self.lie))
+    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, FaultyClient<ProcessClient>) {
+        (
+            self.env.clone(),
+            FaultyClient::new(self.honest_client(number, node), self.lie),
+        )
     }
 
     fn spawn<T>(&self, _: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>

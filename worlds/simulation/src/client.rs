@@ -17,7 +17,9 @@ use tribunal_simulation::SimEnv;
 use tribunal_store::service::{ApiError, Code, method};
 use tribunal_workload::recorder::Completion;
 use tribunal_workload::watch::listen;
-use tribunal_workload::{Access, Call, Client, Failure, Response, Served, Service, Watched, Watching, classify};
+use tribunal_workload::{
+    Access, Call, Client, Failure, Response, Service, ServiceResponse, WatchRequests, WatchResult, classify,
+};
 
 use super::audit::Audit;
 use super::wire::{self, Request};
@@ -81,7 +83,7 @@ impl SimClient {
     }
 
     /// Watches keys on a stream of its own.
-    async fn watch(&self, mut watching: Watching, within: Duration) -> Result<Watched, Failure> {
+    async fn watch(&self, mut watching: WatchRequests, within: Duration) -> Result<WatchResult, Failure> {
         watching.listens = watching.listens.min(within);
         let stream = self.env.transport().stream(self.member, WATCH).await.map_err(broken)?;
         listen(&self.env, &mut SimWatches(stream), watching).await
@@ -191,40 +193,46 @@ impl Client for SimClient {
         answer
     }
 
-    async fn serve(&mut self, service: Service, within: Duration) -> Result<Served, Failure> {
+    async fn serve(&mut self, service: Service, within: Duration) -> Result<ServiceResponse, Failure> {
         self.is_connected = false;
         let answer = match &service {
-            Service::Compact(request) => self.write(method::COMPACT, request, within).await.map(Served::Compact),
+            Service::Compact(request) => self
+                .write(method::COMPACT, request, within)
+                .await
+                .map(ServiceResponse::Compact),
             Service::Defragment(request) => self
                 .ask(self.number(), method::DEFRAGMENT, request, within)
                 .await
-                .map(Served::Defragment),
+                .map(ServiceResponse::Defragment),
             Service::Status(request) => self
                 .ask(self.number(), method::STATUS, request, within)
                 .await
-                .map(Served::Status),
+                .map(ServiceResponse::Status),
             Service::HashKv(request) => self
                 .ask(self.number(), method::HASH_KV, request, within)
                 .await
-                .map(Served::HashKv),
+                .map(ServiceResponse::HashKv),
             Service::LeaseGrant(request) => self
                 .write(method::LEASE_GRANT, request, within)
                 .await
-                .map(Served::LeaseGrant),
+                .map(ServiceResponse::LeaseGrant),
             Service::LeaseRevoke(request) => self
                 .write(method::LEASE_REVOKE, request, within)
                 .await
-                .map(Served::LeaseRevoke),
+                .map(ServiceResponse::LeaseRevoke),
             Service::LeaseKeepAlive(request) => self
                 .ask(self.number(), method::LEASE_KEEP_ALIVE, request, within)
                 .await
-                .map(Served::LeaseKeepAlive),
+                .map(ServiceResponse::LeaseKeepAlive),
             Service::Lock(request) => self
                 .ask(self.number(), method::LOCK, request, within)
                 .await
-                .map(Served::Lock),
-            Service::Unlock(request) => self.write(method::UNLOCK, request, within).await.map(Served::Unlock),
-            Service::Watch(watching) => self.watch(watching.clone(), within).await.map(Served::Watch),
+                .map(ServiceResponse::Lock),
+            Service::Unlock(request) => self
+                .write(method::UNLOCK, request, within)
+                .await
+                .map(ServiceResponse::Unlock),
+            Service::Watch(watching) => self.watch(watching.clone(), within).await.map(ServiceResponse::Watch),
             _ => Err(refused(ApiError::unimplemented("this request"))),
         };
         self.is_connected = matches!(answer, Ok(_) | Err(Failure::Status { local: false, .. }));

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use tribunal_history::{FaultKind, NodeId, jsonl};
 use tribunal_nemesis::Target as _;
 use tribunal_nemesis::triggers::Triggers;
-use tribunal_workload::Liar;
+use tribunal_workload::FaultyClient;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, UnexpectedExit};
@@ -139,7 +139,7 @@ struct TestWorld<'a> {
 
 impl World for TestWorld<'_> {
     type Env = ToolEnv;
-    type Client = Liar<BoxClient>;
+    type Client = FaultyClient<BoxClient>;
     type Target = RegistryTarget<ClusterTarget>;
 
     fn nodes(&self) -> Vec<NodeId> {
@@ -162,7 +162,7 @@ impl World for TestWorld<'_> {
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
         let (world, node) = (&self.world, Node::of(self.cluster, node));
         let client = self.spec.clients.factory.client(&ClientContext { world, number, node });
-        (self.env().clone(), Liar::new(client, self.spec.config.lie))
+        (self.env().clone(), FaultyClient::new(client, self.spec.config.lie))
     }
 
     fn spawn<T>(&self, number: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tribunal_env::Env as _;
 use tribunal_history::{Event, Phase, Record as _, Report, Schedule, TraceSummary};
-use tribunal_simulation::{FindingKind, Host, Settings, SimClock, Simulation, Stopped};
+use tribunal_simulation::{FindingKind, Host, Settings, SimClock, Simulation, StopReason};
 
 use super::record;
 #[doc(hidden)]
@@ -252,11 +252,13 @@ fn simulate(
             };
         }
         let error = match stopped {
-            Stopped::NotInTime { .. } if simulator.now() < limit => match recorder.flush() {
+            StopReason::NotInTime { .. } if simulator.now() < limit => match recorder.flush() {
                 Ok(()) => continue,
                 Err(error) => format!("cannot write the history: {error}; is the disk full?"),
             },
-            Stopped::NotInTime { .. } => format!("the run did not finish within {} s of virtual time", limit.as_secs()),
+            StopReason::NotInTime { .. } => {
+                format!("the run did not finish within {} s of virtual time", limit.as_secs())
+            }
             other => format!("the simulation stopped: {other}"),
         };
         break Observations {
