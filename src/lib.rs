@@ -2,6 +2,7 @@
 //!
 //! This crate is the command line. To run tests from Rust, use [`runner`], which is also published on its own as
 //! `tribunal-runner`.
+#![doc(hidden)]
 
 pub mod cli;
 mod compat;

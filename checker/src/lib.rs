@@ -43,9 +43,9 @@
 //! moments, for each key separately. It knows no network, no store, and no clock but a time limit.
 //!
 //! - **valid** comes with a linearization for every key, replayed by a separate small function
-//!   ([`linearizability::certificate`]);
-//! - **invalid** comes with a few operations that already have no linearization ([`minimise`]), checked again by brute
-//!   force ([`linearizability::brute`]), with a name and a sentence ([`explain`]);
+//!   (`linearizability::certificate`);
+//! - **invalid** comes with a few operations that already have no linearization (`minimise`), checked again by brute
+//!   force (`linearizability::brute`), with a name and a sentence (`explain`);
 //! - **unknown** names the key, the hard spot, the steps spent and the limit to raise.
 //!
 //! An indeterminate operation (the client timed out) may have taken effect at any time after its invocation, or never.
@@ -72,43 +72,61 @@
 //! println!("{}", result.findings[0].sentence);
 //! ```
 //!
-//! [`online`] follows a history while it is recorded, and reports a violation with the event that completes it.
+//! `online` follows a history while it is recorded, and reports a violation with the event that completes it.
 //!
-//! A [`spec::Spec`] is the lower-level form of a model. It can describe the effects of its operations to the
+//! A `spec::Spec` is the lower-level form of a model. It can describe the effects of its operations to the
 //! specialized engines, which decide much longer histories; see `examples/own_specification.rs`. An engine is a type
-//! that implements [`linearizability::Search`].
+//! that implements `linearizability::Search`.
 
+#[doc(hidden)]
 pub mod budget;
+#[doc(hidden)]
 pub mod check;
+#[doc(hidden)]
 pub mod consistency;
 mod counters;
+#[doc(hidden)]
 pub mod durability;
 mod entries;
+#[doc(hidden)]
 pub mod explain;
 mod faults;
+#[doc(hidden)]
 pub mod generate;
 mod invariants;
+#[doc(hidden)]
 pub mod leases;
+#[doc(hidden)]
 pub mod linearizability;
+#[doc(hidden)]
 pub mod locks;
 mod maelstrom;
+#[doc(hidden)]
 pub mod minimise;
 pub mod model;
 mod objects;
+#[doc(hidden)]
 pub mod online;
+#[doc(hidden)]
 pub mod raft;
 mod random;
 mod registry;
+#[doc(hidden)]
 pub mod requests;
+#[doc(hidden)]
 pub mod revisions;
 mod running;
+#[doc(hidden)]
 pub mod sensitivity;
 mod sets;
 mod sort;
+#[doc(hidden)]
 pub mod spec;
 mod tokens;
+#[doc(hidden)]
 pub mod transactions;
 mod verdict;
+#[doc(hidden)]
 pub mod watches;
 mod weaker;
 
@@ -130,6 +148,7 @@ pub mod judge {
 
 /// Former name of [`raft`], with the former names of its items.
 #[deprecated(note = "it is called `raft`; see there for `IncarnationEvents`, `Location` and `LogReader`")]
+#[doc(hidden)]
 pub mod quorum {
     pub use crate::raft::*;
     pub use crate::raft::{

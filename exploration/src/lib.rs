@@ -1,7 +1,7 @@
 //! The protocol of the bundled store as a model that can be explored completely, within bounds.
 //!
 //! [`explore`] visits every state that a small cluster can reach, whatever the order of its messages, timeouts, syncs
-//! and crashes, and finds the shortest trace to a violated [`Invariant`]; [`walk`] goes further at random. The model is
+//! and crashes, and finds the shortest trace to a violated [`Invariant`]; `walk` goes further at random. The model is
 //! in three files: the state of a cluster (`state.rs`), the possible steps (`step.rs`), and their effects
 //! (`protocol.rs`).
 //!
@@ -12,6 +12,7 @@
 //! Exploration proves properties of the model. That the store behaves the same is checked in two ways: traces of the
 //! model are replayed on the store, and the evidence of the store's nodes is explained by steps of the model
 //! ([`evidence`]).
+#![doc(hidden)]
 
 mod browse;
 mod cover;

@@ -12,38 +12,53 @@
 )]
 
 pub mod binary;
+#[doc(hidden)]
 pub mod campaign;
 pub mod event;
 pub mod evidence;
 #[cfg(feature = "import")]
+#[doc(hidden)]
 pub mod export;
 pub mod fault;
 mod fields;
+#[doc(hidden)]
 pub mod file;
 pub mod finding;
 mod flat;
+#[doc(hidden)]
 pub mod follow;
 pub mod id;
 #[cfg(feature = "import")]
 pub mod import;
 pub mod jsonl;
+#[doc(hidden)]
 pub mod log;
 pub mod manifest;
 mod named;
+#[doc(hidden)]
 pub mod names;
 pub mod operation;
+#[doc(hidden)]
 pub mod output;
+#[doc(hidden)]
 pub mod picture;
+#[doc(hidden)]
 pub mod reason;
 pub mod record;
 pub mod report;
+#[doc(hidden)]
 pub mod sequence;
+#[doc(hidden)]
 pub mod simulated;
+#[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
 pub mod time;
 pub mod value;
+#[doc(hidden)]
 pub mod view;
 
+#[doc(hidden)]
 pub use campaign::{CampaignPlan, CampaignRun, CampaignSummary};
 pub use event::{
     Cause, CauseCode, Completion, Ending, Event, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent,
@@ -56,18 +71,24 @@ pub use fault::{
 };
 pub use fields::Fields;
 pub use finding::{AnomalyClass, Blocked, DrawnOperation, Finding, Minimised};
+#[doc(hidden)]
 pub use follow::{Declared, FollowedSummary};
 pub use id::{Incarnation, LogIndex, MemberId, NodeId, ProcessId, Revision, Seq, Term};
 pub use manifest::Manifest;
 pub use operation::Operation;
+#[doc(hidden)]
 pub use picture::Picture;
 pub use record::{Record, RecordError};
 pub use report::{Outcome, Property, PropertyClass, Report};
+#[doc(hidden)]
 pub use sequence::{Sequence, SequenceStep};
 #[expect(deprecated, reason = "kept for those who use it")]
+#[doc(hidden)]
 pub use simulated::Weather;
+#[doc(hidden)]
 pub use simulated::{Environment, FailingSeed, SeedOutcome, SimulatedPlan, SweepSummary, TraceSummary};
 pub use value::Value;
+#[doc(hidden)]
 pub use view::{CompletionView, EventView, InvocationView, ValueView};
 
 /// Runs the example in the README as a test.

@@ -8,6 +8,7 @@
 //!
 //! Shrinking a schedule to the steps that matter is not done here, but made possible: each step draws from streams of
 //! its own and resolves its own nodes, so that it can be removed without changing the others.
+#![doc(hidden)]
 
 mod aim;
 pub mod catalogue;

@@ -13,6 +13,7 @@
 //! each output format; the template engine escapes pages, and `svg` escapes drawings.
 //!
 //! A campaign of many runs has its own page, JUnit file and summary ([`campaign`]).
+#![doc(hidden)]
 
 pub mod campaign;
 mod collect;

@@ -4,62 +4,91 @@
     allow(dead_code, reason = "campaigns and simulations use the rest")
 )]
 
+#[doc(hidden)]
 pub mod again;
+#[doc(hidden)]
 pub mod agreement;
 mod backend;
+#[doc(hidden)]
 pub mod bench;
 mod builder;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod campaigns;
 mod check;
 mod client;
 #[cfg(feature = "bundled")]
 mod compat;
+#[doc(hidden)]
 pub mod control;
+#[doc(hidden)]
 pub mod doctor;
+#[doc(hidden)]
 pub mod evidence;
 mod exercised;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod explore;
 mod extensions;
 mod fail_fast;
 mod fault;
 mod files;
 mod headline;
+#[doc(hidden)]
 pub mod holdings;
 mod model;
+#[doc(hidden)]
 pub mod narrow;
 mod nemesis;
+#[doc(hidden)]
 pub mod outcome;
 mod pauses;
 mod phases;
 mod planted;
+#[doc(hidden)]
 pub mod program;
+#[doc(hidden)]
 pub mod quorum;
+#[doc(hidden)]
 pub mod recorder;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod rediscover;
 mod registry;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod reproduce;
+#[doc(hidden)]
 pub mod reseed;
 mod resolve;
+#[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
 pub mod run_dir;
 mod schedule;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod schema;
+#[doc(hidden)]
 pub mod sensitivity;
+#[doc(hidden)]
 pub mod settings;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod shrink;
 mod spec;
+#[doc(hidden)]
 pub mod streamed;
 #[cfg(feature = "bundled")]
+#[doc(hidden)]
 pub mod sweep;
 mod test;
+#[doc(hidden)]
 pub mod threads;
+#[doc(hidden)]
 pub mod user_program;
+#[doc(hidden)]
 pub mod verdict;
 
 use std::fmt;
@@ -206,12 +235,14 @@ impl RunError {
 }
 
 /// Returns a time in nanoseconds, as records have it.
+#[doc(hidden)]
 pub fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Writes every file of the report into `dir`. The report lists the files that are there, its own among them.
 /// `traces` has the steps that led to each finding, as far as they are known.
+#[doc(hidden)]
 pub fn write_report(
     report: &mut Report,
     dir: &RunDir,

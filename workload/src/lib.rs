@@ -1,51 +1,73 @@
 //! Workloads: the operations that clients send, and how their responses are classified.
 //!
 //! A [`Generator`] is pure: from a stream of random numbers and the responses of its own client it makes the next
-//! [`Op`], and it checks the shape of a response. The drivers ([`drive`]) send operations through a [`Client`] and
+//! [`Op`], and it checks the shape of a response. The drivers (`drive`) send operations through a [`Client`] and
 //! record invocation and completion through a [`Recorder`]. One operation is one request, or a few of which only the
 //! last may have an effect. A request with an indeterminate result is never repeated, and [`classify()`] alone decides
 //! whether an operation without a response failed or is indeterminate.
 //!
 //! Everything is generic over [`tribunal_env::Env`], so the same clients work in real and in simulated time.
 
+#[doc(hidden)]
 pub mod append;
 mod builtin;
+#[doc(hidden)]
 pub mod classify;
 pub mod client;
 mod contended;
 mod custom;
 pub mod definition;
+#[doc(hidden)]
 pub mod drive;
 mod etcd;
 pub mod generator;
+#[doc(hidden)]
 pub mod kubernetes;
+#[doc(hidden)]
 pub mod lease;
+#[doc(hidden)]
 pub mod lie;
+#[doc(hidden)]
 pub mod lock;
+#[doc(hidden)]
 pub mod maelstrom;
+#[doc(hidden)]
 pub mod messages;
 pub mod recorder;
+#[doc(hidden)]
 pub mod register;
+#[doc(hidden)]
 pub mod requests;
 mod rpc;
 mod session;
+#[doc(hidden)]
 pub mod watch;
 
+#[doc(hidden)]
 pub use append::{Append, AppendSettings};
 pub use classify::{Access, classify};
 pub use client::{Call, Client, Failure, Response, Service, ServiceResponse};
 pub use custom::{Draw, MessageWorkload, Request};
+#[doc(hidden)]
 pub use drive::{ClientReport, NodeProgress, NodeReads, final_reads, liveness, progress_property, work};
 pub use generator::{BadReply, ClientIndex, Generator, Next, Op, ParseWorkload, Workload};
+#[doc(hidden)]
 pub use kubernetes::Kubernetes;
+#[doc(hidden)]
 pub use lease::Leases;
+#[doc(hidden)]
 pub use lie::{FaultyClient, Lie};
+#[doc(hidden)]
 pub use lock::Locks;
+#[doc(hidden)]
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
 pub use register::{Mix, Register, RegisterSettings};
+#[doc(hidden)]
 pub use requests::Requests;
+#[doc(hidden)]
 pub use session::{Counts, Settings, Worker};
+#[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
 
 // Released names.

@@ -3,6 +3,7 @@
 //! A [`Canvas`] writes the few elements that the drawings need. Colors come from `style.css`, so that a drawing
 //! follows the reader's light or dark mode. Text is escaped here and nowhere else. A coordinate that is not finite is a
 //! bug and causes a panic instead of a wrong drawing.
+#![doc(hidden)]
 
 use std::fmt::Write as _;
 

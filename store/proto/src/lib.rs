@@ -5,6 +5,7 @@
 //! message was decoded. `store/proto/generate` generates the code in `generated/`.
 //!
 //! Not included: the options of etcd's HTTP gateway and of its version checks.
+#![doc(hidden)]
 
 pub mod error;
 pub mod method;

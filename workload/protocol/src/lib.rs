@@ -6,6 +6,7 @@
 //! message becomes a [`BadLine`] with the reason and an excerpt.
 //!
 //! Source: `doc/protocol.md` of <https://github.com/jepsen-io/maelstrom>.
+#![doc(hidden)]
 
 mod code;
 mod lines;
@@ -14,4 +15,5 @@ mod message;
 pub use code::ErrorCode;
 pub use lines::{BadLine, LINE_BYTES_MAX, Lines, excerpt};
 pub use message::{Body, Message};
+#[doc(hidden)]
 pub use serde_json::{Map, Value, from_value, json};

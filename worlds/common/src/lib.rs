@@ -2,6 +2,7 @@
 //!
 //! A world starts the nodes, injects faults into them, and reports their states. Workloads, nemesis, checks and reports
 //! are the same in all worlds; they use a world through [`World`].
+#![doc(hidden)]
 
 pub mod operator;
 pub mod recorder;

@@ -3,6 +3,7 @@
 //! Each node is a child process that reads messages from standard input and writes messages to standard output. All
 //! messages go through a network in Tribunal's own process, which delays and drops them, records them in a [`journal`],
 //! and provides Maelstrom's key-value services. A [`Cluster`] is a [`World`], and its [`Faults`] are the nemesis' target.
+#![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,
     reason = "nodes are real processes; no simulated code is in this crate"

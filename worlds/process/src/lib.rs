@@ -7,7 +7,7 @@
 //!
 //! Nodes may also run on other machines ([`ssh`]). Time is the machine's own, so a run can be repeated with the same schedule but not
 //! replayed exactly.
-
+#![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,
     reason = "processes, sockets and their timeouts are this world's own; no code under simulation is here"

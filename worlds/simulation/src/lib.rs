@@ -9,6 +9,7 @@
 //!
 //! Not covered: gRPC and TCP themselves, which runs on processes cover. Connecting is a call too, and a client that got
 //! no response first checks that its node is reachable before it continues.
+#![doc(hidden)]
 
 pub mod audit;
 pub mod client;

@@ -18,6 +18,7 @@
 //! The same agent runs on an SSH host. There it also holds a [lease](wire::LEASE), and sends output and packets back.
 //!
 //! Not covered: processes that a program has another service start for it, such as systemd or a container engine.
+#![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,
     reason = "a process of its own, with real time and threads: it supervises other programs"

@@ -14,6 +14,7 @@
 //!
 //! The kernel does not forward `sync(2)` and `syncfs(2)` to such a file system, so they make nothing durable. Extended
 //! attributes, device files, `O_TMPFILE` and `RENAME_EXCHANGE` are not supported.
+#![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,
     reason = "a process of its own, with real time and threads: it serves other programs"

@@ -2,6 +2,7 @@
 //!
 //! An image comes from a `docker save` archive, an OCI archive or an OCI layout directory. For the name of an image,
 //! the user's Docker, Podman or skopeo produces such an archive. This crate never contacts a registry itself.
+#![doc(hidden)]
 
 mod archive;
 mod fetch;

@@ -7,7 +7,7 @@
 //! such namespaces, with or without root. A TUN device diverts the traffic for some peers from a network that already
 //! exists, such as a container's. The kernel removes a device and its routes when the switch exits, so no fault
 //! outlives it.
-
+#![doc(hidden)]
 #![expect(clippy::disallowed_methods, reason = "the switch forwards real packets in real time")]
 
 mod device;
