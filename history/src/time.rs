@@ -33,7 +33,7 @@ impl Label {
     }
 
     /// Returns the noun before the number of a substitute, and the unit of a difference between two.
-    fn nouns(time_ns: u64) -> (&'static str, &'static str) {
+    pub fn nouns(time_ns: u64) -> (&'static str, &'static str) {
         match time_ns % STEP_NS {
             label if label == Self::Line as u64 => ("line", "line"),
             label if label == Self::Time as u64 => ("time", "time unit"),

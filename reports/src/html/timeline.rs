@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
-use tribunal_history::time::{UNTIMED_NS, is_time};
+use tribunal_history::time::{Label, UNTIMED_NS, is_time};
 use tribunal_history::{Ending, Event, Finding, NodeId, NodeState, Operation, Phase, Report, Value};
 
 use super::context::{FindingContext, RunData};
@@ -325,6 +325,7 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
     json!({
         "end": clock.micros(u64::MAX),
         "timed": clock.origin_ns == 0,
+        "nouns": Label::nouns(run.events.first().map_or(0, Event::time_ns)),
         "faults": faults.collect::<Json>(),
         "leaders": leaders.collect::<Json>(),
         "nodes": nodes.collect::<Json>(),

@@ -28,6 +28,7 @@ import { duration, plural, query } from "./dom.js";
  * @typedef {object} Run
  * @property {number} end
  * @property {boolean} timed False if the history only has an order. Then events are 1,000 units apart.
+ * @property {[string, string]} nouns If it is not timed: the word before a number, such as "line", and its unit.
  * @property {Operation[]} operations In order of invocation.
  * @property {Line[]} lines
  * @property {string[]} keys
@@ -88,7 +89,7 @@ export function loadDetails() {
 
 /** @type {(run: Run, micros: number, digits?: number) => string} */
 export const moment = (run, micros, digits = 3) =>
-  run.timed ? `${(micros / 1e6).toFixed(digits)} s` : `event ${Math.round(micros / 1e3)}`;
+  run.timed ? `${(micros / 1e6).toFixed(digits)} s` : `${run.nouns[0]} ${Math.round(micros / 1e3)}`;
 
 /** @type {(run: Run, micros: number) => string} */
-export const length = (run, micros) => (run.timed ? duration(micros) : plural(Math.round(micros / 1e3), "event"));
+export const length = (run, micros) => (run.timed ? duration(micros) : plural(Math.round(micros / 1e3), run.nouns[1]));
