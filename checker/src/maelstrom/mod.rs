@@ -182,6 +182,11 @@ impl<'a> History<'a> {
             (Outcome::Vacuous, NO_WRITES.to_owned())
         } else if let Some(reason) = self.missing_final_reads("read") {
             (Outcome::Vacuous, reason)
+        } else if self.final_reads(|_, _| true).is_empty() {
+            (
+                Outcome::Vacuous,
+                "the last final read of every client was indeterminate".to_owned(),
+            )
         } else if behind.is_empty() {
             (Outcome::Pass, passed)
         } else {

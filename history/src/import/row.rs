@@ -67,8 +67,8 @@ pub(super) struct RowParser<'a> {
     pairs: PairValues,
 }
 
-/// Values of whole operations. Among separate rows, a read of `[key nil]` shows that values contain keys; the row of a
-/// whole operation has only the result.
+/// The values of a file without invocations. The invocation of a read, `[key nil]`, would show that values contain keys;
+/// a completion or a whole operation has only the result.
 #[derive(Debug, Default)]
 struct PairValues {
     /// True if there is a value that is not a pair.
@@ -274,6 +274,7 @@ impl<'a> RowParser<'a> {
             self.ask_for_value(row, cells);
         }
         row.value = with_whole_steps(value.unwrap_or(Edn::Nil));
+        self.look_at_pair(row);
         Ok(())
     }
 
@@ -598,10 +599,12 @@ impl<'a> RowParser<'a> {
         Ok(())
     }
 
-    /// Records the value of a whole operation.
+    /// Records whether the value of a row is a pair.
     fn look_at_pair(&mut self, row: &Row) {
         match &row.value {
-            _ if row.function == "cas" || self.options.is_for_model => {}
+            // Invocations show whether values have keys.
+            _ if row.ending.is_none() => self.pairs.has_others = true,
+            _ if row.who == Who::Nemesis || row.function == "cas" || self.options.is_for_model => {}
             Edn::Nil => {}
             Edn::List(pair) if pair.len() == 2 && row.key.is_none() && !is_transaction(&row.value) => {
                 let first = self.pairs.first.get_or_insert_with(|| pair[0].clone());
@@ -616,7 +619,7 @@ impl<'a> RowParser<'a> {
     /// Returns the ambiguity of values that may be pairs of a key and a value, if nothing in the file settles it.
     fn pair_ambiguity(&self) -> Option<Ambiguity> {
         let (at, guess) = match self.pairs.other.filter(|_| !self.pairs.has_others) {
-            Some(at) => (at, None),
+            Some(at) => (at, self.first_part.map(|_| Role::Value.name())),
             None => (
                 self.pairs.first_lock.filter(|_| !self.has_keys)?,
                 Some(Role::Value.name()),
@@ -677,7 +680,7 @@ impl<'a> RowParser<'a> {
 
     /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
     pub fn allows_direct_rows(&self) -> bool {
-        self.first_part.is_some() && self.options.mapping.is_empty()
+        self.first_part.is_some() && self.pairs.has_others && self.options.mapping.is_empty()
     }
 
     /// Returns a function that occurred before under this name.
