@@ -466,7 +466,9 @@ impl OutcomeTable {
                 .cases
                 .iter()
                 .filter(|other| !is_write || other.function.name == case.function.name);
-            let mut signals = others.flat_map(|other| &other.signals);
+            // If the mapping declares the other value a failure, this one is success.
+            let successful = others.filter(|other| other.meaning() == Meaning::Ok);
+            let mut signals = successful.flat_map(|other| &other.signals);
             signals.any(|other| other.field == flag.field && other.word != flag.word)
         };
         // A read that returned a value did succeed.
