@@ -13,11 +13,11 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::entries::read;
 use crate::explain::{Anomaly, capital, client, draw, seconds};
-use crate::objects::{judge_by, judge_paired};
+use crate::objects::{check_by, check_paired};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, reader, restore};
 use crate::spec::{Counter, Entry, Recorded as _};
-use crate::verdict::{JudgeError, Judgement, Options, keys};
+use crate::verdict::{CheckError, HistoryVerdict, Options, keys};
 
 /// Steps of the search unless linearizability was requested by name: in all, and for each operation.
 const STEPS: [u64; 2] = [1 << 21, 33];
@@ -32,18 +32,18 @@ const SHORT_MAX: usize = 500;
 const SHOWN_MAX: usize = 6;
 
 /// Checks the bounds, and linearizability as far as the options ask for it.
-pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     if options
         .consistency
         .is_some_and(|model| model != Consistency::Linearizable)
     {
-        return judge_by(reader::<Counter>(), events, options);
+        return check_by(reader::<Counter>(), events, options);
     }
     let operations = pair(events)?;
     let mut bounded = within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
     let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
     let search = |steps| {
-        judge_paired(
+        check_paired(
             reader::<Counter>(),
             events,
             &operations,
@@ -86,7 +86,7 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
 }
 
 /// Checks only the bounds.
-pub(crate) fn judge_bounds(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub(crate) fn check_bounds(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     Ok(
         within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
             .under(ConsistencyModel::CounterBounds),
@@ -98,11 +98,11 @@ fn within_bounds(
     operations: &[Operation],
     model: ConsistencyModel,
     options: &Options,
-) -> Result<Judgement, JudgeError> {
+) -> Result<HistoryVerdict, CheckError> {
     let reader = reader::<Counter>();
     let entries = read(reader, operations)?;
     let partitions = entries.partitions();
-    let mut judgement = Judgement {
+    let mut verdict = HistoryVerdict {
         partitions: partitions.len(),
         reads: entries
             .done
@@ -110,9 +110,9 @@ fn within_bounds(
             .filter(|entry| entry.class().observed().is_some())
             .count(),
         engine: "bounds".to_owned(),
-        ..Judgement::counted(Counter::NAME, model.nearest(), operations)
+        ..HistoryVerdict::counted(Counter::NAME, model.nearest(), operations)
     };
-    judgement.detail = judgement.counts();
+    verdict.detail = verdict.counts();
     let violations = partitions
         .iter()
         .filter_map(|partition| Some((partition, violation(partition, operations)?)));
@@ -122,17 +122,17 @@ fn within_bounds(
         let finding = anomaly.finding(model.name(), events, partition.entries.len(), |id| {
             draw(reader, &operations[id])
         });
-        judgement.findings.push(finding);
+        verdict.findings.push(finding);
     }
     match count {
-        0 if judgement.reads == 0 => judgement.conclude(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
-        0 => judgement.conclude(
+        0 if verdict.reads == 0 => verdict.conclude(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
+        0 => verdict.conclude(
             Outcome::Pass,
             "every read is within the bounds that the increments allow",
         ),
-        _ => judgement.conclude(Outcome::Fail, &format!("a read is out of bounds on {}", keys(count))),
+        _ => verdict.conclude(Outcome::Fail, &format!("a read is out of bounds on {}", keys(count))),
     }
-    Ok(judgement)
+    Ok(verdict)
 }
 
 /// The least value that a read may return.

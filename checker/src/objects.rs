@@ -23,16 +23,16 @@ use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, keys
 use crate::weaker;
 
 /// Checks a history of objects against linearizability or a weaker model.
-pub(crate) fn judge_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
         return weaker::check(reader, model, events, options);
     }
     only(&Consistency::OF_OBJECTS, reader.name(), options)?;
-    judge_paired(reader, events, &pair(events)?, options)
+    check_paired(reader, events, &pair(events)?, options)
 }
 
 /// Checks linearizability, given the `operations` that were paired from `events`.
-pub(crate) fn judge_paired(
+pub(crate) fn check_paired(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],

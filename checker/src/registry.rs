@@ -9,7 +9,7 @@ use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
-use crate::objects::judge_by;
+use crate::objects::check_by;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
 use crate::spec::erased::reader;
@@ -100,7 +100,7 @@ static ALL: &[Specification] = &[
     },
     invariant::<CausalReverse>(),
     Specification {
-        check: counters::judge,
+        check: counters::check,
         ..specification::<Counter>()
     },
     guarantee::<Echo>(),
@@ -174,7 +174,7 @@ static ALL: &[Specification] = &[
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
     },
     Specification {
-        check: sets::judge,
+        check: sets::check,
         follow: Some(online::set),
         ..specification::<Set>()
     },
@@ -211,7 +211,7 @@ pub fn check(specification: &str, events: &[Event], options: &Options) -> Result
 
 /// Checks `events` by the specification `S`, which may be your own.
 pub fn check_as<S: Recorded>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    judge_by(reader::<S>(), events, options)
+    check_by(reader::<S>(), events, options)
 }
 
 /// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].
@@ -233,7 +233,7 @@ pub fn check_under(
                 },
             );
         }
-        (Counter::NAME, ConsistencyModel::CounterBounds) => return counters::judge_bounds(events, options),
+        (Counter::NAME, ConsistencyModel::CounterBounds) => return counters::check_bounds(events, options),
         (_, ConsistencyModel::CounterBounds) => None,
         (transactions::LIST_APPEND, _) => Some(Kind::Lists),
         (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(Kind::Registers),

@@ -20,7 +20,7 @@ use crate::explain::{Anomaly, circumstances, client, draw, seconds};
 use crate::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Entry, HardSpot, Partition, brute};
-use crate::objects::judge_paired;
+use crate::objects::check_paired;
 use crate::spec::Recorded;
 use crate::spec::erased::{self, reader, restore};
 use crate::spec::etcd_kv::{EtcdKv, Op, Values, erasable};
@@ -179,8 +179,8 @@ impl RevisionCheck<'_> {
     fn values(&self) -> Option<Result<HistoryVerdict, CheckError>> {
         let parsed = self.operations.iter().filter_map(|one| EtcdKv::parse(one).ok());
         let checked = match erasable(parsed)? {
-            true => judge_paired(reader::<Values<true>>(), self.events, self.operations, self.options),
-            false => judge_paired(reader::<Values<false>>(), self.events, self.operations, self.options),
+            true => check_paired(reader::<Values<true>>(), self.events, self.operations, self.options),
+            false => check_paired(reader::<Values<false>>(), self.events, self.operations, self.options),
         };
         Some(checked.map(|mut verdict| {
             verdict.engine = format!("revisions, {}", verdict.engine);
@@ -217,7 +217,7 @@ impl RevisionCheck<'_> {
 
     /// Searches for an order, because the revisions do not give one.
     fn without_order(&self) -> Result<HistoryVerdict, CheckError> {
-        let mut checked = judge_paired(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
+        let mut checked = check_paired(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
         if checked.outcome == Outcome::Fail {
             if let Some(values) = self.values().transpose()?
                 && values.outcome == Outcome::Fail

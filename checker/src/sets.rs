@@ -7,16 +7,16 @@ use tribunal_history::{AnomalyClass, Event, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, capital, client, draw, seconds};
-use crate::objects::judge_by;
+use crate::objects::check_by;
 use crate::spec::Set;
 use crate::spec::erased::reader;
-use crate::verdict::{JudgeError, Judgement, Options};
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 /// Checks a history of sets. A duplicate violates every model, and comes first among the findings.
-pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
-    let mut judgement = judge_by(reader::<Set>(), events, options)?;
-    if judgement.outcome == Outcome::Pass {
-        return Ok(judgement);
+pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    let mut verdict = check_by(reader::<Set>(), events, options)?;
+    if verdict.outcome == Outcome::Pass {
+        return Ok(verdict);
     }
     let operations = pair(events)?;
     let duplicate = operations.iter().enumerate().find_map(|(index, operation)| {
@@ -25,7 +25,7 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
         Some((index, operation, elements.find(|element| !seen.insert(*element))?))
     });
     let Some((index, operation, element)) = duplicate else {
-        return Ok(judgement);
+        return Ok(verdict);
     };
     let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
     let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
@@ -38,12 +38,12 @@ pub(crate) fn judge(events: &[Event], options: &Options) -> Result<Judgement, Ju
         draw(reader::<Set>(), &operations[id])
     });
     // The engines see the duplicate as an element that was never added.
-    judgement
+    verdict
         .findings
         .retain(|other| other.key != finding.key || other.class != AnomalyClass::PhantomValue);
-    judgement.findings.insert(0, finding);
-    judgement.findings.truncate(options.findings_max);
-    judgement.detail = judgement.counts();
-    judgement.conclude(Outcome::Fail, "a read returned an element more than once");
-    Ok(judgement)
+    verdict.findings.insert(0, finding);
+    verdict.findings.truncate(options.findings_max);
+    verdict.detail = verdict.counts();
+    verdict.conclude(Outcome::Fail, "a read returned an element more than once");
+    Ok(verdict)
 }

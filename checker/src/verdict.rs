@@ -10,8 +10,6 @@ use tribunal_history::{Ending, Finding, Operation, Outcome, Seq};
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::spec::ParseOperation;
 
-pub(crate) use {CheckError as JudgeError, HistoryVerdict as Judgement};
-
 /// Limits and options of a verdict.
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -27,7 +27,7 @@ use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcom
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, if_any, labelled, seconds};
 use crate::faults::{self, Periods};
-use crate::objects::judge_paired;
+use crate::objects::check_paired;
 use crate::requests::parse::Call;
 use crate::requests::{Format, History};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
@@ -220,7 +220,7 @@ fn check_values(
         })
     };
     let registers: Vec<Operation> = operations.iter().filter_map(as_register).collect();
-    judge_paired(reader::<Register>(), events, &registers, options).map(Some)
+    check_paired(reader::<Register>(), events, &registers, options).map(Some)
 }
 
 /// Returns the changes of a history, by the index of their operation.

@@ -21,7 +21,7 @@ use crate::explain::{Anomaly, capital, client, labelled};
 use crate::sensitivity::{Caught, Mutation, Sensitivity};
 use crate::spec::ParseOperation;
 use crate::spec::fields::{key, key_in_sentence, label};
-use crate::verdict::{JudgeError, Judgement, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 
 mod counter;
 mod echo;
@@ -270,7 +270,7 @@ impl<'a> Violations<'a> {
 }
 
 /// Checks a history against the guarantee `G`.
-pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result<Judgement, JudgeError> {
+pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Invariant], G::NAME, options)?;
     let operations = pair(events)?;
     let mut found = Violations::default();
@@ -297,8 +297,8 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
         )
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
-    let counted = Judgement::counted(G::NAME, Consistency::Invariant, &operations);
-    Ok(Judgement {
+    let counted = HistoryVerdict::counted(G::NAME, Consistency::Invariant, &operations);
+    Ok(HistoryVerdict {
         outcome,
         detail,
         reads: operations.iter().filter(has_result).count(),
@@ -319,7 +319,7 @@ pub(crate) fn sensitivity<G: Guarantee>(
     events: &[Event],
     each: usize,
     options: &Options,
-) -> Result<Option<Sensitivity>, JudgeError> {
+) -> Result<Option<Sensitivity>, CheckError> {
     let budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
     let objects = History::split(events, &operations, G::IS_PER_KEY).into_iter();

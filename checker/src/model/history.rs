@@ -4,9 +4,9 @@ use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation};
 
 use crate::spec::ParseOperation;
-use crate::verdict::JudgeError;
+use crate::verdict::CheckError;
 
-/// The name of every model in judgements and errors.
+/// The name of every model in verdicts and errors.
 pub(super) const NAME: &str = "model";
 
 /// Operations with their results, from a [`Recorder`](super::Recorder) or from [recorded events](Self::parse).
@@ -30,7 +30,7 @@ impl<Op, Ret> History<Op, Ret> {
     pub fn parse(
         events: Vec<Event>,
         mut parse: impl FnMut(&Operation) -> Option<(Op, Option<Ret>)>,
-    ) -> Result<Self, JudgeError> {
+    ) -> Result<Self, CheckError> {
         let operations = pair(&events)?;
         let calls = operations.iter().map(|operation| {
             let unknown = |expected, found: &dyn ToString| ParseOperation {

@@ -30,7 +30,7 @@ impl Verdict {
              <meta name=\"color-scheme\" content=\"light dark\">\n<title>{headline}</title>\n\
              <style>{PAGE_STYLE}{STYLE}</style>\n<h1>{headline}</h1>\n<p><small>{detail}</small></p>\n"
         );
-        let findings = &self.judgement.findings;
+        let findings = &self.result.findings;
         let drawn = if self.is_linearizable() {
             &self.samples
         } else {

@@ -302,7 +302,7 @@ fn a_specification_with_only_its_required_methods_passes() {
         let recorder = Recorder::new();
         recorder.record((), || 1);
         recorder.record((), || second);
-        let judgement = crate::registry::check_as::<Tickets>(recorder.history().events(), &Options::default());
-        assert_eq!(judgement.unwrap().outcome, expected);
+        let result = crate::registry::check_as::<Tickets>(recorder.history().events(), &Options::default());
+        assert_eq!(result.unwrap().outcome, expected);
     }
 }

@@ -21,7 +21,7 @@ use crate::minimise::minimise_erased;
 use crate::objects::{ObjectDecisions, explained};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Erased, Spec};
-use crate::verdict::{Judgement, Options};
+use crate::verdict::{HistoryVerdict, Options};
 
 /// Maximum number of linearizable objects that are drawn, and of operations for each.
 const SAMPLES_MAX: usize = 4;
@@ -31,7 +31,7 @@ const SAMPLE_OPERATIONS_MAX: usize = 16;
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_linearizable`, or inspect the outcome"]
 pub struct Verdict {
-    pub(super) judgement: Judgement,
+    pub(super) result: HistoryVerdict,
     /// The beginnings of linearizations, in the form that can be drawn.
     #[cfg_attr(not(feature = "page"), expect(dead_code, reason = "only the page shows them"))]
     pub(super) samples: Vec<Finding>,
@@ -67,7 +67,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         }
         decided
     };
-    let judged = ObjectDecisions::new(&entries, |_, _| true, decide_and_sample, budget.clone());
+    let checked = ObjectDecisions::new(&entries, |_, _| true, decide_and_sample, budget.clone());
 
     // By key: the state that an excerpt starts from.
     let starts = RefCell::new(BTreeMap::new());
@@ -81,24 +81,24 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         starts.borrow_mut().insert(key, excerpt.start.value());
         excerpt
     };
-    let mut judgement = explained(reader, events, operations, options, &judged, budget, &minimise);
-    for finding in &mut judgement.findings {
+    let mut result = explained(reader, events, operations, options, &checked, budget, &minimise);
+    for finding in &mut result.findings {
         if let Some(start) = starts.borrow_mut().remove(&finding.key) {
             finding.sentence += " This is an excerpt. It starts from the state after one legal order of the earlier operations; \
                  no other order of them avoids the violation.";
             finding.state_before = start;
         }
     }
-    if let Some((finding, hint)) = judgement.findings.first_mut().zip(hint) {
+    if let Some((finding, hint)) = result.findings.first_mut().zip(hint) {
         finding.sentence += &hint;
     }
-    if judgement.outcome == Outcome::Vacuous {
-        judgement.detail = format!(
+    if result.outcome == Outcome::Vacuous {
+        result.detail = format!(
             "no operation succeeded, so there is nothing to check; {}",
-            judgement.counts()
+            result.counts()
         );
     }
-    Verdict { judgement, samples }
+    Verdict { result, samples }
 }
 
 /// Returns a hint if no key has a successful operation that the model accepts as the first. A store is rarely that
@@ -162,7 +162,7 @@ fn sample<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, orde
 impl Verdict {
     /// Returns the outcome: `Pass`, `Fail`, `Unknown` if a limit was reached, or `Vacuous` if no operation succeeded.
     pub fn outcome(&self) -> Outcome {
-        self.judgement.outcome
+        self.result.outcome
     }
 
     /// Returns true if a linearization was found and replayed.
@@ -171,8 +171,8 @@ impl Verdict {
     }
 
     /// Returns the counts and the findings.
-    pub fn judgement(&self) -> &Judgement {
-        &self.judgement
+    pub fn judgement(&self) -> &HistoryVerdict {
+        &self.result
     }
 
     /// Asserts that the history is linearizable.
@@ -202,30 +202,28 @@ impl Verdict {
         }
     }
 
-    /// Returns the judgement's detail, with the limits named as fields of [`Options`] instead of as flags.
+    /// Returns the verdict's detail, with the limits named as fields of [`Options`] instead of as flags.
     pub(super) fn detail(&self) -> String {
         let limits = [("time", "time"), ("steps", "steps"), ("memory", "memory_bytes")];
-        limits
-            .iter()
-            .fold(self.judgement.detail.clone(), |detail, (flag, field)| {
-                detail.replace(&format!("raise --check-{flag}"), &format!("raise `Options::{field}`"))
-            })
+        limits.iter().fold(self.result.detail.clone(), |detail, (flag, field)| {
+            detail.replace(&format!("raise --check-{flag}"), &format!("raise `Options::{field}`"))
+        })
     }
 }
 
-impl From<Verdict> for Judgement {
+impl From<Verdict> for HistoryVerdict {
     fn from(verdict: Verdict) -> Self {
-        verdict.judgement
+        verdict.result
     }
 }
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.judgement.findings.is_empty() {
+        if self.result.findings.is_empty() {
             return write!(f, "{}: {}", self.headline(), self.detail());
         }
         write!(f, "{}.", self.headline())?;
-        for finding in &self.judgement.findings {
+        for finding in &self.result.findings {
             write!(
                 f,
                 "\n\n{}\n\n     initial state: {}",

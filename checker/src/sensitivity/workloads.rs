@@ -13,7 +13,7 @@ use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::durability;
 use crate::invariants::{self, Bank, Invariant as _, TotalQueue};
-use crate::objects::judge_paired;
+use crate::objects::check_paired;
 use crate::spec::UniqueIds;
 use crate::spec::erased::reader;
 use crate::verdict::{CheckError, Options};
@@ -63,7 +63,7 @@ pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measur
         let Some(repeated) = repeated else { return Ok(false) };
         let same = operations.iter().filter(|one| one.output == repeated.output);
         let same: Vec<Operation> = same.cloned().collect();
-        Ok(!judge_paired(reader::<UniqueIds>(), &[], &same, options)?
+        Ok(!check_paired(reader::<UniqueIds>(), &[], &same, options)?
             .findings
             .is_empty())
     })

@@ -11,11 +11,11 @@ use tribunal_history::{Operation, Value};
 use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, bounds};
 use crate::spec::{Class, Fields, ParseOperation, Recorded, Spec};
 
-/// Values under keys. If `LOCAL`, each operation concerns one key, and each key is judged by itself.
+/// Values under keys. If `LOCAL`, each operation concerns one key, and each key is checked by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Values<const LOCAL: bool>(BTreeMap<Key, Value>);
 
-/// Returns whether an operation can be judged without revisions. An operation on a lease cannot, nor an indeterminate
+/// Returns whether an operation can be checked without revisions. An operation on a lease cannot, nor an indeterminate
 /// txn that compares revisions.
 fn can_be_erased(op: &Op, ret: Option<&Ret>) -> bool {
     let Op::Txn(txn) = op else { return false };
@@ -44,7 +44,7 @@ fn is_about_values(compare: &Compare) -> bool {
     }
 }
 
-/// Returns whether operations can be judged by [`Values`], and if so, whether each of them concerns one key.
+/// Returns whether operations can be checked by [`Values`], and if so, whether each of them concerns one key.
 pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Option<bool> {
     let mut is_local = true;
     for (op, ret) in operations {
