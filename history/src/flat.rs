@@ -91,6 +91,26 @@ pub struct Flat<'a> {
     index: u32,
 }
 
+/// The remaining elements of a list in flat memory.
+#[derive(Clone, Debug)]
+pub(crate) struct FlatList<'a> {
+    store: &'a Store,
+    next: u32,
+    pub left: u32,
+}
+
+impl<'a> Iterator for FlatList<'a> {
+    type Item = ValueView<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.left = self.left.checked_sub(1)?;
+        let index = self.next;
+        self.next = self.store.end(index);
+        Some(self.store.view(index))
+    }
+}
+
 impl<'a> Flat<'a> {
     /// Returns the value of `name`, if this is a map that has it.
     #[inline(always)]
@@ -110,6 +130,20 @@ impl<'a> Flat<'a> {
             index = store.end(index + 1);
         }
         None
+    }
+
+    /// Returns the elements, if this is a list.
+    #[inline]
+    pub(crate) fn list(self) -> Option<FlatList<'a>> {
+        let Self { store, index } = self;
+        let Node::List { count, .. } = store.nodes[index as usize] else {
+            return None;
+        };
+        Some(FlatList {
+            store,
+            next: index + 1,
+            left: count,
+        })
     }
 
     /// Returns an owned copy.

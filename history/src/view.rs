@@ -4,6 +4,7 @@
 
 use crate::event::{Completion, Ending, Event};
 pub use crate::flat::Flat;
+use crate::flat::FlatList;
 use crate::id::{ProcessId, Revision, Seq};
 use crate::value::Value;
 
@@ -132,6 +133,37 @@ impl<'a> ValueView<'a> {
         }
     }
 
+    /// Returns the name, if this is a string or a keyword; see [`Value::as_name`].
+    #[inline]
+    pub fn as_name(self) -> Option<&'a str> {
+        match self {
+            Self::Text(name) => Some(name.strip_prefix(':').unwrap_or(name)),
+            Self::Literal(name) => name.strip_prefix(':'),
+            _ => None,
+        }
+    }
+
+    /// Returns the elements, if this is a list.
+    #[inline]
+    pub fn as_list(self) -> Option<impl ExactSizeIterator<Item = Self>> {
+        match self {
+            Self::Tree(Value::List(list)) => Some(Elements::Tree(list.iter())),
+            Self::Flat(flat) => flat.list().map(Elements::Flat),
+            _ => None,
+        }
+    }
+
+    /// Returns true if this is the same value as `other`.
+    #[inline(always)]
+    pub fn equals(self, other: &Value) -> bool {
+        match (self, other) {
+            (Self::Int(one), Value::Int(other)) => one == *other,
+            (Self::Text(one), Value::Text(other)) | (Self::Literal(one), Value::Literal(other)) => one == other,
+            (Self::Tree(one), _) => one == other,
+            _ => self.to_value() == *other,
+        }
+    }
+
     /// Returns true if there is no value.
     #[inline]
     pub fn is_null(self) -> bool {
@@ -139,6 +171,7 @@ impl<'a> ValueView<'a> {
     }
 
     /// Returns an owned copy.
+    #[inline]
     pub fn to_value(self) -> Value {
         match self {
             Self::Null => Value::Null,
@@ -152,7 +185,37 @@ impl<'a> ValueView<'a> {
     }
 }
 
+/// The elements of a borrowed list.
+enum Elements<'a> {
+    Tree(std::slice::Iter<'a, Value>),
+    Flat(FlatList<'a>),
+}
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = ValueView<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Tree(elements) => elements.next().map(ValueView::from),
+            Self::Flat(elements) => elements.next(),
+        }
+    }
+
+    #[inline]
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let left = match self {
+            Self::Tree(elements) => elements.len(),
+            Self::Flat(elements) => elements.left as usize,
+        };
+        (left, Some(left))
+    }
+}
+
+impl ExactSizeIterator for Elements<'_> {}
+
 impl<'a> From<&'a Value> for ValueView<'a> {
+    #[inline]
     fn from(value: &'a Value) -> Self {
         match value {
             Value::Null => Self::Null,

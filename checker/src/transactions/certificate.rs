@@ -5,7 +5,6 @@ use tribunal_history::Value;
 use super::cycles::Times;
 use super::nodes::Nodes;
 use super::parse::{Kind, Step, Transactions};
-use crate::linearizability::QuickMap;
 
 /// Replays transactions in the given order. If `is_split`, each begins (`2 * node`) with a snapshot and
 /// commits (`2 * node + 1`) later; otherwise it is atomic. Every read must return what it returned, no transaction may
@@ -20,8 +19,7 @@ pub(super) fn replay(
 ) -> Result<(), String> {
     // All values written to each key, and the moment of the last write.
     let mut written: Vec<(Vec<&Value>, usize)> = vec![(Vec::new(), 0); parsed.keys.len()];
-    let mut begun: QuickMap<u32, usize> = QuickMap::default();
-    let mut own: QuickMap<u32, Vec<&Value>> = QuickMap::default();
+    let mut begun: Vec<Option<usize>> = vec![None; nodes.operations.len()];
     let mut began_last = 0;
     let mut done = 0;
     for (moment, &state) in order.iter().enumerate() {
@@ -38,13 +36,11 @@ pub(super) fn replay(
             ))
         };
         if !is_split || !commits {
-            own.clear();
             for step in parsed.steps(index) {
                 match *step {
-                    Step::Write { key, value } => own.entry(key).or_default().push(value),
+                    Step::Write { key, value } => written[key as usize].0.push(value),
                     Step::Read { key, value: Some(read) } => {
-                        let own = own.get(&key).into_iter().flatten();
-                        let mut values = written[key as usize].0.iter().chain(own).copied();
+                        let mut values = written[key as usize].0.iter().copied();
                         let fits = match parsed.kind {
                             Kind::Lists => values.eq(read.elements),
                             Kind::Registers => values.next_back().unwrap_or(&Value::Null) == read.value(),
@@ -56,7 +52,11 @@ pub(super) fn replay(
                     Step::Read { .. } => {}
                 }
             }
-            begun.insert(node, moment);
+            // Others see its writes only once it commits.
+            for (key, _) in parsed.writes(index as u32) {
+                written[key as usize].0.pop();
+            }
+            begun[node as usize] = Some(moment);
             if let Some(times) = times {
                 began_last = began_last.max(times.began[node as usize]);
             }
@@ -65,7 +65,7 @@ pub(super) fn replay(
             if times.is_some_and(|times| times.ended[node as usize] < began_last) {
                 return wrong("follows one that started after it had completed");
             }
-            let Some(begun) = begun.remove(&node) else {
+            let Some(begun) = begun[node as usize].take() else {
                 return wrong("commits before it starts");
             };
             for (key, value) in parsed.writes(index as u32) {
@@ -79,7 +79,7 @@ pub(super) fn replay(
             done += 1;
         }
     }
-    match done == nodes.operations.len() && begun.is_empty() {
+    match done == nodes.operations.len() && begun.iter().all(Option::is_none) {
         true => Ok(()),
         false => Err("the order omits transactions".to_owned()),
     }

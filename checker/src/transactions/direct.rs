@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Value};
+use tribunal_history::{AnomalyClass, Operation, Value};
 
 use super::parse::{Kind, Transactions};
 use crate::consistency::Consistency;
@@ -146,8 +146,25 @@ fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -
 /// Describes a transaction for people.
 pub(super) fn describe(parsed: &Transactions<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
-    let at = seconds(operation.invoked_ns);
-    format!("the transaction by {} at {at}", client(operation))
+    match number_in_file(operation) {
+        Some(number) => format!("{number} by {}", client(operation)),
+        None => format!("the transaction by {} {}", client(operation), place(operation)),
+    }
+}
+
+/// Returns `transaction 17`, if the history has such numbers in place of times.
+fn number_in_file(operation: &Operation) -> Option<String> {
+    Some(seconds(operation.invoked_ns)).filter(|moment| moment.starts_with("transaction"))
+}
+
+/// Says when a transaction began or, if the history has no times, where its file has it.
+pub(super) fn place(operation: &Operation) -> String {
+    let moment = seconds(operation.invoked_ns);
+    match moment.split(' ').next() {
+        Some("transaction") => format!("in {moment}"),
+        Some("line") => format!("on {moment}"),
+        _ => format!("at {moment}"),
+    }
 }
 
 /// Like [`describe`], for the beginning of a sentence.

@@ -3,11 +3,12 @@
 use itertools::Itertools;
 use tribunal_history::reason::Dependency;
 use tribunal_history::text::{grouped, listed};
+use tribunal_history::time::is_time;
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, Value};
 
 use super::cycles::{self, Cycle};
 use super::decide::TransactionCheck;
-use super::direct::{DirectAnomaly, describe, describe_first};
+use super::direct::{DirectAnomaly, describe, describe_first, place};
 use super::graph::{NO_KEY, kind};
 use super::parse::Step;
 use super::versions::Counterexample;
@@ -118,7 +119,7 @@ impl TransactionCheck<'_, '_> {
         }
         let introduce = |(index, name): (u32, &String)| {
             let operation = &self.operations[index as usize];
-            format!("{name} ({} at {})", client(operation), seconds(operation.invoked_ns))
+            format!("{name} ({} {})", client(operation), place(operation))
         };
         let sentence = self.stale_read(cycle).unwrap_or_else(|| {
             let consequence = match self.model.implies(Consistency::Serializable) {
@@ -167,13 +168,17 @@ impl TransactionCheck<'_, '_> {
             0 => client(early),
             _ => "the same client".to_owned(),
         };
+        // In a file that only lists sessions, a transaction has one place, and no separate completion.
+        let completed = match early.completed_ns? {
+            same if same == early.invoked_ns && !is_time(same) => format!("came earlier, {}", place(early)),
+            completed_ns => format!("had completed at {}", seconds(completed_ns)),
+        };
         Some(format!(
-            "{} read {} as {read} at {}, although the {what} of {} by {who} had completed at {}. This is a stale read.",
+            "{} read {} as {read} {}, although the {what} of {} by {who} {completed}. This is a stale read.",
             capital(&client(late)),
             self.parsed.keys[missed.key as usize],
-            seconds(late.invoked_ns),
+            place(late),
             explainer.writes(writer, missed.key).join(" and "),
-            seconds(early.completed_ns?),
         ))
     }
 
@@ -187,8 +192,7 @@ impl TransactionCheck<'_, '_> {
         let steps = indexes.iter().flat_map(|index| self.parsed.steps(*index as usize));
         let mut described = indexes.iter().take(DESCRIBED_MAX).map(|index| {
             let operation = &self.operations[*index as usize];
-            let at = seconds(operation.invoked_ns);
-            format!("{} ran {} at {at}", client(operation), self.label(*index))
+            format!("{} ran {} {}", client(operation), self.label(*index), place(operation))
         });
         let more = if_any(indexes.len().saturating_sub(DESCRIBED_MAX), |n| {
             format!("; and {} more", grouped(n))

@@ -35,6 +35,11 @@ impl<T: Copy + Default> Groups<T> {
         self.begins[group as usize] as usize
     }
 
+    /// Returns the items of a group, to change them.
+    pub(super) fn get_mut(&mut self, group: u32) -> &mut [T] {
+        &mut self.items[self.begins[group as usize] as usize..self.begins[group as usize + 1] as usize]
+    }
+
     /// Returns the items of a group.
     pub(super) fn get(&self, group: u32) -> &[T] {
         &self.items[self.begins[group as usize] as usize..self.begins[group as usize + 1] as usize]

@@ -7,8 +7,6 @@
 //!
 //! A key with contradictory reads has no version order. Only its wr dependencies are used.
 
-use std::collections::BTreeMap;
-
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Value};
 
@@ -94,11 +92,11 @@ impl<'a, 'p> Lists<'a, 'p> {
             }
             let writer = parsed.writer(number as u32, element);
             key.writers.push(writer.map(|writer| writer.operation));
-            match writer.map(|writer| parsed.ending(writer)) {
+            match writer.map(|writer| writer.has_failed) {
                 None => {
                     key.first_phantom.get_or_insert(at);
                 }
-                Some(Ending::Fail) => {
+                Some(true) => {
                     key.first_aborted.get_or_insert(at);
                 }
                 _ => {}
@@ -240,7 +238,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                     None => phantom = phantom.or(Some(at)),
                     Some(writer) => {
                         self.seen[writer.operation as usize] = true;
-                        if parsed.ending(writer) == Ending::Fail {
+                        if writer.has_failed {
                             aborted = aborted.or(Some(at));
                         }
                     }
@@ -278,7 +276,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         if !is_external {
             self.repeated.push((operation, number, writer.operation));
         }
-        if !writer.is_final && parsed.ending(writer) != Ending::Fail {
+        if !writer.is_final && !writer.has_failed {
             anomalies.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
                 let (read, writer) = (cut(list, list.len()), describe(parsed, writer.operation));
                 format!("as {read}, which includes only some of the elements appended by {writer}")
@@ -288,22 +286,23 @@ impl<'a, 'p> Lists<'a, 'p> {
 
     /// Finds transactions that read the same state of a key and then each appended to it.
     fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
-        let mut by_state: BTreeMap<(u32, usize), Vec<u32>> = BTreeMap::new();
-        for read in self
-            .external
-            .iter()
-            .filter(|read| !self.keys[read.key as usize].is_broken)
+        let is_update = |read: &&ExternalRead| {
+            !self.keys[read.key as usize].is_broken
+                && self.parsed.writes(read.operation).any(|(key, _)| key == read.key)
+        };
+        let updates = self.external.iter().filter(is_update);
+        let updates = updates
+            .map(|read| ((read.key, read.length), read.operation))
+            .sorted_unstable()
+            .collect_vec();
+        for same in updates
+            .chunk_by(|one, other| one.0 == other.0)
+            .filter(|same| same.len() > 1)
         {
-            if self.parsed.writes(read.operation).any(|(key, _)| key == read.key) {
-                by_state
-                    .entry((read.key, read.length))
-                    .or_default()
-                    .push(read.operation);
-            }
-        }
-        for ((number, length), operations) in by_state {
-            let list = &self.keys[number as usize].longest[..length];
-            anomalies.updates(number, &operations, || cut(list, length));
+            let ((key, length), operations) = (same[0].0, same.iter().map(|(_, operation)| *operation).collect_vec());
+            anomalies.updates(key, &operations, || {
+                cut(&self.keys[key as usize].longest[..length], length)
+            });
         }
     }
 

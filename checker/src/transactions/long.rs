@@ -1,7 +1,8 @@
 //! Checks transactions without holding their events.
 
-use tribunal_history::operation::{PairError, pair_without_values};
-use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq};
+use tribunal_history::operation::PairError;
+use tribunal_history::view::ValueView;
+use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq, Value};
 
 use super::parse::{Kind, Step};
 use super::recording::Recording;
@@ -11,11 +12,18 @@ use crate::linearizability::QuickMap;
 use crate::spec::{MultiRegister, Recorded as _};
 use crate::verdict::{CheckError, HistoryVerdict, Options};
 
+/// Maximum number of operations of a `multi-register` whose violation is left to the general search. Its findings show
+/// the states of the registers, but it rarely refutes a longer history.
+const SEARCHED_MAX: usize = 1_000;
+
+/// Number of operations from which the size of all steps is estimated.
+const SAMPLE_OPERATIONS: usize = 1 << 12;
+
 /// A history of transactions that is given event by event. It takes a fraction of the memory that the events would, and
 /// gets the same verdict.
 ///
-/// A history of `multi-register` can only be confirmed: it is linearizable if its values are all different and its
-/// transactions are strict serializable.
+/// A history of `multi-register` is checked as strict serializable transactions, if its values are all different. Its
+/// initial values are unknown, so this does not decide every history.
 pub struct LongHistory {
     is_multi_register: bool,
     model: ConsistencyModel,
@@ -59,6 +67,16 @@ impl LongHistory {
 
     /// Adds the next event.
     pub fn event(&mut self, event: &Event) -> Result<(), CheckError> {
+        let steps = match event {
+            Event::Invoke(invocation) => &invocation.input,
+            Event::Ok(completion) => &completion.output,
+            _ => &Value::Null,
+        };
+        self.event_with_steps(event, steps.into())
+    }
+
+    /// Adds the next event, with `steps` in place of its input or output. This saves copying them out of a binary history.
+    pub fn event_with_steps(&mut self, event: &Event, steps: ValueView<'_>) -> Result<(), CheckError> {
         let seq = event.seq();
         if let Some(previous) = self.previous.replace(seq).filter(|previous| *previous >= seq) {
             return Err(PairError::OutOfOrder { seq, previous }.into());
@@ -70,8 +88,26 @@ impl LongHistory {
                     let open = self.operations[open].invoked;
                     return Err(PairError::StillOpen { seq, process, open }.into());
                 }
-                self.operations.extend(pair_without_values([event])?);
-                return Ok(self.recording.invoke(&self.operations[index], &invocation.input)?);
+                self.operations.push(Operation {
+                    process,
+                    node: invocation.node,
+                    function: invocation.function.clone(),
+                    input: Value::Null,
+                    invoked: seq,
+                    invoked_ns: invocation.time_ns,
+                    ending: Ending::Info,
+                    completed: None,
+                    completed_ns: None,
+                    output: Value::Null,
+                    revision: None,
+                    term: None,
+                    member: None,
+                    cause: None,
+                });
+                if index == SAMPLE_OPERATIONS {
+                    self.recording.reserve(self.operations.capacity());
+                }
+                return Ok(self.recording.invoke(&self.operations[index], steps)?);
             }
             Event::Ok(completion) => (Ending::Ok, completion),
             Event::Fail(completion) => (Ending::Fail, completion),
@@ -88,35 +124,46 @@ impl LongHistory {
         (operation.completed, operation.completed_ns) = (Some(seq), Some(completion.time_ns));
         (operation.revision, operation.term) = (completion.revision, completion.term);
         if ending == Ending::Ok {
-            self.recording.complete(index, operation, &completion.output)?;
+            self.recording.complete(index, operation, steps)?;
         }
         Ok(())
     }
 
     /// Checks the history. `marks` are its events that are not part of operations, from which findings take the faults
     /// and leaders of their time. Returns `None` if the events are needed after all.
-    pub fn finish(self, marks: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
-        let check =
-            |options: &Options| check_recording(&self.recording, marks, (&self.operations, &[]), self.model, options);
+    pub fn finish(mut self, marks: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
+        let check = |recording: &Recording, options: &Options| {
+            check_recording(recording, marks, (&self.operations, &[]), self.model, options)
+        };
         if !self.is_multi_register {
-            return check(options).map(Some);
+            return check(&self.recording, options).map(Some);
         }
-        let verdict = check(&Options {
+        let with = |outcome| move |verdict: &HistoryVerdict| verdict.outcome == outcome;
+        let unexplained = Options {
             findings_max: 0,
             ..options.clone()
-        })
-        .ok();
+        };
         // A read of null says nothing about such a register.
         let has_values = self
             .recording
             .steps()
             .any(|step| matches!(step, Step::Read { value: Some(read), .. } if !read.elements.is_empty()));
-        let passed = verdict.filter(|verdict| verdict.outcome == Outcome::Pass && has_values);
-        Ok(passed.map(|verdict| HistoryVerdict {
-            specification: MultiRegister::NAME.to_owned(),
-            consistency: Consistency::Linearizable,
-            partitions: self.recording.objects(),
-            ..verdict
+        let passed = check(&self.recording, &unexplained).ok().filter(with(Outcome::Pass));
+        let mut verdict = passed.filter(|_| has_values);
+        if verdict.is_none() && self.operations.len() > SEARCHED_MAX {
+            self.recording.forget_initial_reads(&self.operations);
+            verdict = check(&self.recording, options).ok().filter(with(Outcome::Fail));
+        }
+        Ok(verdict.map(|mut verdict| {
+            for finding in &mut verdict.findings {
+                Consistency::Linearizable.name().clone_into(&mut finding.property);
+            }
+            HistoryVerdict {
+                specification: MultiRegister::NAME.to_owned(),
+                consistency: Consistency::Linearizable,
+                partitions: self.recording.objects(),
+                ..verdict
+            }
         }))
     }
 }

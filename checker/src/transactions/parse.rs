@@ -1,13 +1,15 @@
 //! Transactions as the checks see them: steps on numbered keys, and the writer of each value.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::fmt;
+use std::hash::BuildHasher as _;
 
 use tribunal_history::{Ending, Event, Operation, Seq, Value};
 
 use super::direct::{shown, shown_list};
+use super::groups::Groups;
 use super::recording::{Reader, Recording};
-use crate::linearizability::QuickMap;
 use crate::spec::ParseOperation;
 
 /// The type of the objects.
@@ -146,6 +148,8 @@ pub(super) struct Writer {
     pub operation: u32,
     /// True if this is the last value that the transaction wrote to the key.
     pub is_final: bool,
+    /// True if the transaction definitely failed.
+    pub has_failed: bool,
 }
 
 /// All transactions of a history, with the writer of each value.
@@ -159,59 +163,152 @@ pub(super) struct Transactions<'a> {
     steps: Vec<Step<'a>>,
     /// The index of the first step of each operation, and the number of all steps.
     begins: &'a [u32],
-    /// By key, so that the values of the keys in use stay in the cache.
-    writers: Vec<QuickMap<&'a Value, Origin>>,
+    /// By key: its writes, sorted by the codes of their values.
+    writes: Groups<IndexedWrite>,
+    /// For lists, in the order of `writes`: the position of each value in the reads of its key, or [`NOWHERE`].
+    positions: Vec<Cell<u32>>,
 }
 
-/// The writer and the position of a value.
-struct Origin {
-    writer: Writer,
-    /// The position of the value in the reads of its key; [`NOWHERE`] if it was not seen.
-    position: Cell<u32>,
+/// A step that writes, with all that a lookup of its value needs.
+#[derive(Clone, Copy, Default)]
+struct IndexedWrite {
+    code: u64,
+    /// True if the value is an integer, so that its code identifies it.
+    is_int: bool,
+    step: u32,
+    operation: u32,
+    is_final: bool,
+    has_failed: bool,
 }
 
 const NOWHERE: u32 = u32::MAX;
 
+/// Returns a number that equal values share: an integer itself, or a hash. Comparing these instead of values saves a
+/// cache miss per lookup.
+fn code_of(value: &Value) -> u64 {
+    match value {
+        Value::Int(number) => number.cast_unsigned(),
+        other => foldhash::fast::FixedState::default().hash_one(other),
+    }
+}
+
 impl<'a> Transactions<'a> {
     /// Finds the writer of each value, which must be the only one.
     pub(super) fn new(recording: &'a Recording, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
-        let mut parsed = Self {
+        let (steps, begins): (Vec<Step<'a>>, _) = (recording.steps().collect(), &recording.begins[..]);
+        let all_writes = || {
+            let steps = &steps;
+            (0..).zip(operations).flat_map(move |(operation, recorded)| {
+                let has_failed = recorded.ending == Ending::Fail;
+                (begins[operation as usize]..begins[operation as usize + 1]).filter_map(move |step| {
+                    let Step::Write { key, value } = steps[step as usize] else {
+                        return None;
+                    };
+                    let (code, is_int) = (code_of(value), value.as_int().is_some());
+                    Some((
+                        key,
+                        IndexedWrite {
+                            code,
+                            is_int,
+                            step,
+                            operation,
+                            is_final: true,
+                            has_failed,
+                        },
+                    ))
+                })
+            })
+        };
+        let mut writes = Groups::new(recording.keys.len(), all_writes);
+        for key in 0..writes.len() as u32 {
+            let of_key = writes.get_mut(key);
+            for at in 1..of_key.len() {
+                of_key[at - 1].is_final = of_key[at - 1].operation != of_key[at].operation;
+            }
+            of_key.sort_by_key(|write| write.code);
+        }
+        let positions = match recording.kind {
+            Kind::Lists => vec![Cell::new(NOWHERE); writes.offset(writes.len() as u32)],
+            Kind::Registers => Vec::new(),
+        };
+        let parsed = Self {
             kind: recording.kind,
             operations,
             keys: recording.keys.iter().map(|key| &key.name).collect(),
-            steps: recording.steps().collect(),
-            begins: &recording.begins,
-            writers: Vec::new(),
+            steps,
+            begins,
+            writes,
+            positions,
         };
-        let mut counts = vec![0; parsed.keys.len()];
-        for step in &parsed.steps {
-            counts[step.key() as usize] += usize::from(matches!(step, Step::Write { .. }));
+        let Some(repeated) = parsed.first_repeated_write() else {
+            return Ok(parsed);
+        };
+        let reader = Reader {
+            kind: parsed.kind,
+            operation: &operations[repeated.operation as usize],
+        };
+        let expected = "a value that is written to this key only once (use multi-register if values repeat)";
+        let step = parsed.recorded(&parsed.steps[repeated.step as usize], false);
+        Err(reader.wrong(false, expected, (&step).into()))
+    }
+
+    fn first_repeated_write(&self) -> Option<&IndexedWrite> {
+        let same_code = (0..self.writes.len() as u32)
+            .flat_map(|key| self.writes.get(key).chunk_by(|one, other| one.code == other.code));
+        let repeated = same_code.filter(|same| same.len() > 1).filter_map(|same| {
+            let mut values = HashSet::new();
+            same.iter().find(|write| !values.insert(self.written(write)))
+        });
+        repeated.min_by_key(|write| write.step)
+    }
+
+    fn written(&self, write: &IndexedWrite) -> &'a Value {
+        match self.steps[write.step as usize] {
+            Step::Write { value, .. } => value,
+            Step::Read { .. } => unreachable!("only writes are indexed"),
         }
-        let with_capacity = |count| QuickMap::with_capacity_and_hasher(count, Default::default());
-        let mut writers: Vec<_> = counts.into_iter().map(with_capacity).collect();
-        // The last operation that wrote each key. Steps are visited backwards, so its first write is the final one.
-        let mut last = vec![u32::MAX; parsed.keys.len()];
-        for operation in 0..operations.len() as u32 {
-            for step in parsed.steps(operation as usize).iter().rev() {
-                let Step::Write { key, value } = *step else { continue };
-                let is_final = std::mem::replace(&mut last[key as usize], operation) != operation;
-                let origin = Origin {
-                    writer: Writer { operation, is_final },
-                    position: Cell::new(NOWHERE),
-                };
-                if writers[key as usize].insert(value, origin).is_some() {
-                    let reader = Reader {
-                        kind: parsed.kind,
-                        operation: &operations[operation as usize],
-                    };
-                    let expected =
-                        "a value that is written to this key only once (use multi-register if values repeat)";
-                    return Err(reader.wrong(false, expected, &parsed.recorded(step, false)));
-                }
+    }
+
+    /// Returns the write of a value with its index among those of all keys.
+    fn find(&self, key: u32, value: &Value) -> Option<(usize, &IndexedWrite)> {
+        self.find_code(key, (code_of(value), value.as_int().is_some()), || value)
+    }
+
+    fn find_code<'v>(
+        &self,
+        key: u32,
+        (code, is_int): (u64, bool),
+        value: impl Fn() -> &'v Value,
+    ) -> Option<(usize, &IndexedWrite)> {
+        let writes = self.writes.get(key);
+        let first = writes.partition_point(|write| write.code < code);
+        let candidates = (self.writes.offset(key) + first..).zip(&writes[first..]);
+        let mut candidates = candidates.take_while(|(_, write)| write.code == code);
+        candidates.find(|(_, write)| write.is_int && is_int || self.written(write) == value())
+    }
+
+    /// Returns an item for each step of each operation: the writer of the value, if the step read one from a register.
+    ///
+    /// The reads are looked up key by key. In the order of the history, nearly every lookup would miss the cache.
+    pub(super) fn sources(&self) -> impl Iterator<Item = Option<Writer>> + use<> {
+        let value = |step: u32| match self.steps[step as usize] {
+            Step::Read { value, .. } => value?.elements.first(),
+            Step::Write { .. } => None,
+        };
+        let reads = Groups::new(self.keys.len(), || {
+            (0..).zip(&self.steps).filter_map(|(index, step)| {
+                let value = value(index)?;
+                Some((step.key(), (code_of(value), value.as_int().is_some(), index)))
+            })
+        });
+        let mut sources = vec![None; self.steps.len()];
+        for key in 0..reads.len() as u32 {
+            for &(code, is_int, step) in reads.get(key) {
+                let found = self.find_code(key, (code, is_int), || value(step).unwrap_or(&Value::Null));
+                sources[step as usize] = found.map(|(_, write)| write.into());
             }
         }
-        parsed.writers = writers;
-        Ok(parsed)
+        sources.into_iter()
     }
 
     /// Returns a step as it is recorded in an input or an output.
@@ -250,24 +347,28 @@ impl<'a> Transactions<'a> {
 
     /// Returns the writer of `value` to `key`.
     pub(super) fn writer(&self, key: u32, value: &Value) -> Option<Writer> {
-        self.writers[key as usize].get(value).map(|known| known.writer)
+        self.find(key, value).map(|(_, write)| write.into())
     }
 
-    /// Records the position of a value in the reads of its key. Returns the previous position, if there is one.
+    /// Records the position of a value in the reads of its list. Returns the previous position, if there is one.
     pub(super) fn note(&self, key: u32, value: &Value, position: usize) -> Option<usize> {
-        let known = self.writers[key as usize].get(value)?;
-        let before = known.position.replace(position as u32);
+        let before = self.positions[self.find(key, value)?.0].replace(position as u32);
         (before != NOWHERE).then_some(before as usize)
     }
 
-    /// Returns the position of a value in the reads of its key.
+    /// Returns the position of a value in the reads of its list.
     pub(super) fn position(&self, key: u32, value: &Value) -> Option<usize> {
-        let position = self.writers[key as usize].get(value)?.position.get();
+        let position = self.positions[self.find(key, value)?.0].get();
         (position != NOWHERE).then_some(position as usize)
     }
+}
 
-    /// Returns how the writer's transaction ended.
-    pub(super) fn ending(&self, writer: Writer) -> Ending {
-        self.operations[writer.operation as usize].ending
+impl From<&IndexedWrite> for Writer {
+    fn from(write: &IndexedWrite) -> Self {
+        Self {
+            operation: write.operation,
+            is_final: write.is_final,
+            has_failed: write.has_failed,
+        }
     }
 }

@@ -7,11 +7,15 @@
 //! Nearly every read of a list is a prefix of the longest one, so only its length is stored. Memory then grows with the
 //! number of steps, and not with the number of elements read.
 
+use std::num::NonZeroU32;
+
+use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Operation, Value};
 
+use super::nodes::ended;
 use super::parse::{Kind, Read, Step, Values};
 use crate::linearizability::QuickMap;
-use crate::spec::{Fields, ParseOperation, fields};
+use crate::spec::{Fields, ParseOperation};
 
 /// The steps of all transactions of a history.
 pub(super) struct Recording {
@@ -26,6 +30,19 @@ pub(super) struct Recording {
     /// The number of each key. Transactions with different `"key"` fields concern different objects, whatever the keys
     /// in their steps.
     numbers: QuickMap<Option<Value>, QuickMap<Value, u32>>,
+    /// A cache of `numbers` for keys that are small integers, in transactions without a `"key"` field. It is a tenth of
+    /// the size of the map, and is used twice for every step.
+    small_numbers: Vec<Option<NonZeroU32>>,
+}
+
+/// Largest integer key in [`Recording::small_numbers`], which holds each number plus one.
+const SMALL_KEY_MAX: i64 = 1 << 20;
+
+fn small_index(name: ValueView<'_>) -> Option<usize> {
+    match name {
+        ValueView::Int(number @ 0..=SMALL_KEY_MAX) => Some(number as usize),
+        _ => None,
+    }
 }
 
 /// A key of a step.
@@ -63,6 +80,7 @@ impl Recording {
             steps: Vec::new(),
             values: Vec::new(),
             numbers: QuickMap::default(),
+            small_numbers: Vec::new(),
         }
     }
 
@@ -70,35 +88,54 @@ impl Recording {
     pub fn of(kind: Kind, operations: &[Operation], values: &[Values<'_>]) -> Result<Self, ParseOperation> {
         let mut recording = Self::new(kind);
         for (index, (operation, values)) in operations.iter().zip(values).enumerate() {
-            recording.invoke(operation, values.input)?;
+            recording.invoke(operation, values.input.into())?;
             if operation.ending == Ending::Ok {
-                recording.complete(index, operation, values.output)?;
+                recording.complete(index, operation, values.output.into())?;
             }
         }
         Ok(recording)
     }
 
+    /// Makes room for this many operations, if the others are like those so far.
+    pub fn reserve(&mut self, operations: usize) {
+        let done = self.begins.len();
+        let more = |length: usize| (length + length / 8).saturating_mul(operations.saturating_sub(done)) / done;
+        // The estimate may be far too high, and the vectors can still grow without it.
+        self.steps.try_reserve(more(self.steps.len())).ok();
+        self.values.try_reserve(more(self.values.len())).ok();
+    }
+
     /// Adds the next operation, with the steps that it requested.
-    pub fn invoke(&mut self, operation: &Operation, input: &Value) -> Result<(), ParseOperation> {
+    pub fn invoke(&mut self, operation: &Operation, input: ValueView<'_>) -> Result<(), ParseOperation> {
         let reader = Reader {
             kind: self.kind,
             operation,
         };
-        let numbers = self.numbers.entry(input.get("key").cloned()).or_default();
+        let object = input.get("key").map(ValueView::to_value);
+        let is_cached = object.is_none();
+        let numbers = self.numbers.entry(object).or_default();
         for step in reader.steps(input, false)? {
             let (writes, name, value) = reader.step(step, false)?;
-            let key = numbers.get(name).copied().unwrap_or_else(|| {
-                numbers.insert(name.clone(), self.keys.len() as u32);
-                self.keys.push(Key {
-                    name: name.clone(),
-                    longest: Vec::new(),
+            let index = small_index(name).filter(|_| is_cached);
+            let cached = index.and_then(|index| *self.small_numbers.get(index)?);
+            let key = cached.map(|number| number.get() - 1).unwrap_or_else(|| {
+                let key = *numbers.entry(name.to_value()).or_insert_with_key(|name| {
+                    self.keys.push(Key {
+                        name: name.clone(),
+                        longest: Vec::new(),
+                    });
+                    self.keys.len() as u32 - 1
                 });
-                self.keys.len() as u32 - 1
+                if let Some(index) = index {
+                    self.small_numbers.resize(self.small_numbers.len().max(index + 1), None);
+                    self.small_numbers[index] = NonZeroU32::new(key + 1);
+                }
+                key
             });
             let mut content = StepContent::Unknown;
             if writes {
                 content = StepContent::Write(self.values.len() as u32);
-                self.values.push(value.clone());
+                self.values.push(value.to_value());
             }
             self.steps.push(PackedStep { key, content });
         }
@@ -107,7 +144,12 @@ impl Recording {
     }
 
     /// Adds the results of the operation at `index`, which succeeded.
-    pub fn complete(&mut self, index: usize, operation: &Operation, output: &Value) -> Result<(), ParseOperation> {
+    pub fn complete(
+        &mut self,
+        index: usize,
+        operation: &Operation,
+        output: ValueView<'_>,
+    ) -> Result<(), ParseOperation> {
         let reader = Reader {
             kind: self.kind,
             operation,
@@ -120,30 +162,62 @@ impl Recording {
         for (packed, step) in requested.iter_mut().zip(returned) {
             let (writes, name, value) = reader.step(step, true)?;
             let key = &mut self.keys[packed.key as usize];
-            let written = match packed.content {
-                StepContent::Write(at) => Some(&self.values[at as usize]),
-                _ => None,
+            let is_requested = match packed.content {
+                StepContent::Write(at) => writes && value.equals(&self.values[at as usize]),
+                _ => !writes,
             };
-            if *name != key.name || written != writes.then_some(value) {
+            let cached = small_index(name).and_then(|index| *self.small_numbers.get(index)?);
+            if !is_requested || cached != NonZeroU32::new(packed.key + 1) && !name.equals(&key.name) {
                 return Err(reader.wrong(true, "the steps that were requested", output));
             }
-            let read = match (self.kind, value) {
+            let begin = self.values.len() as u32;
+            packed.content = match self.kind {
                 _ if writes => continue,
-                (_, Value::Null) => &[],
-                (Kind::Lists, Value::List(list)) => list.as_slice(),
-                (Kind::Lists, _) => return Err(reader.wrong(true, "a list, or null for an empty one", output)),
-                (Kind::Registers, value) => std::slice::from_ref(value),
-            };
-            let common = read.len().min(key.longest.len());
-            packed.content = if self.kind == Kind::Lists && read[..common] == key.longest[..common] {
-                key.longest.extend_from_slice(&read[common..]);
-                StepContent::Prefix(read.len() as u32)
-            } else {
-                self.values.extend_from_slice(read);
-                StepContent::Values((self.values.len() - read.len()) as u32, self.values.len() as u32)
+                _ if value.is_null() => StepContent::Prefix(0),
+                Kind::Registers => {
+                    self.values.push(value.to_value());
+                    StepContent::Values(begin, begin + 1)
+                }
+                Kind::Lists => {
+                    let Some(mut elements) = value.as_list() else {
+                        return Err(reader.wrong(true, "a list, or null for an empty one", output));
+                    };
+                    let length = elements.len() as u32;
+                    if key
+                        .longest
+                        .iter()
+                        .zip(&mut elements)
+                        .all(|(known, element)| element.equals(known))
+                    {
+                        key.longest.extend(elements.map(ValueView::to_value));
+                        StepContent::Prefix(length)
+                    } else {
+                        self.values
+                            .extend(value.as_list().into_iter().flatten().map(ValueView::to_value));
+                        StepContent::Values(begin, begin + length)
+                    }
+                }
             };
         }
         Ok(())
+    }
+
+    /// Forgets the reads of registers that returned null, or that began before any write of their key had succeeded.
+    /// No other read can have seen an initial value, so a violation among the rest holds whatever those values were.
+    pub fn forget_initial_reads(&mut self, operations: &[Operation]) {
+        let steps_of = |index: usize| self.begins[index] as usize..self.begins[index + 1] as usize;
+        let mut written_by = vec![u64::MAX; self.keys.len()];
+        // Operations are in order of invocation, so every write that precedes a read in real time is met before it.
+        for (index, operation) in operations.iter().enumerate() {
+            for step in &mut self.steps[steps_of(index)] {
+                let written_by = &mut written_by[step.key as usize];
+                match step.content {
+                    StepContent::Write(_) => *written_by = ended(operation).min(*written_by),
+                    StepContent::Values(..) if *written_by < operation.invoked.0 => {}
+                    _ => step.content = StepContent::Unknown,
+                }
+            }
+        }
     }
 
     /// Returns the number of different `"key"` fields.
@@ -182,34 +256,48 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Returns the error for a malformed input or output.
-    pub fn wrong(&self, is_output: bool, expected: &'static str, found: &Value) -> ParseOperation {
+    #[cold]
+    pub fn wrong(&self, is_output: bool, expected: &'static str, found: ValueView<'_>) -> ParseOperation {
         let fields = Fields::named(self.kind.name(), self.operation);
         let error = match is_output {
             true => fields.wrong_output(expected),
             false => fields.wrong_input(expected),
         };
-        let found = shortened(found);
+        let found = shortened(&found.to_value());
         ParseOperation { found, ..error }
     }
 
-    fn steps<'v>(&self, value: &'v Value, is_output: bool) -> Result<&'v [Value], ParseOperation> {
+    fn steps<'v>(
+        &self,
+        value: ValueView<'v>,
+        is_output: bool,
+    ) -> Result<impl ExactSizeIterator<Item = ValueView<'v>>, ParseOperation> {
         let expected = match is_output {
             false => "a list of steps such as [\"r\", \"x\", null] as input",
             true => "the list of steps with the values read as output",
         };
-        fields::steps(value).ok_or_else(|| self.wrong(is_output, expected, value.get("value").unwrap_or(value)))
+        let steps = value.get("value").unwrap_or(value);
+        steps.as_list().ok_or_else(|| self.wrong(is_output, expected, steps))
     }
 
     /// Returns whether a step writes, its key and its value.
-    fn step<'v>(&self, step: &'v Value, is_output: bool) -> Result<(bool, &'v Value, &'v Value), ParseOperation> {
+    #[inline(always)]
+    fn step<'v>(
+        &self,
+        step: ValueView<'v>,
+        is_output: bool,
+    ) -> Result<(bool, ValueView<'v>, ValueView<'v>), ParseOperation> {
         let expected = match self.kind {
             Kind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
             Kind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
         };
-        let parts = fields::step(step).and_then(|(function, key, value)| match (self.kind, function) {
-            (_, "r") | (Kind::Registers, "read") => Some((false, key, value)),
-            (Kind::Lists, "append") | (Kind::Registers, "w" | "write") => Some((true, key, value)),
-            _ => None,
+        let parts = step.as_list().filter(|parts| parts.len() == 3).and_then(|mut parts| {
+            let writes = match (self.kind, parts.next()?.as_name()?) {
+                (_, "r") | (Kind::Registers, "read") => false,
+                (Kind::Lists, "append") | (Kind::Registers, "w" | "write") => true,
+                _ => return None,
+            };
+            Some((writes, parts.next()?, parts.next()?))
         });
         let (writes, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
         if writes && value.is_null() {

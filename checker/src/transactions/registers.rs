@@ -22,7 +22,7 @@ use super::cycles::Times;
 use super::direct::{DirectAnomalies, describe, shown};
 use super::graph::{Builder, kind};
 use super::nodes::Nodes;
-use super::parse::{Read, Step, Transactions};
+use super::parse::{Step, Transactions, Writer};
 use crate::consistency::Consistency;
 
 /// A read of a key before the transaction itself wrote to it.
@@ -66,22 +66,32 @@ impl<'a, 'p> Registers<'a, 'p> {
             seen: vec![false; parsed.operations.len()],
         };
         let mut views = vec![KeyView::default(); parsed.keys.len()];
-        for operation in 0..parsed.operations.len() {
-            if parsed.operations[operation].ending == Ending::Ok {
-                registers.transaction(operation as u32, &mut views, anomalies);
+        let mut sources = parsed.sources();
+        for (index, operation) in (0..).zip(parsed.operations) {
+            let sources = sources.by_ref().take(parsed.steps(index as usize).len());
+            match operation.ending {
+                Ending::Ok => registers.transaction(index, sources, &mut views, anomalies),
+                Ending::Fail | Ending::Info => sources.for_each(drop),
             }
         }
         registers.lost_updates(anomalies);
         registers
     }
 
-    /// Checks the reads of one transaction. `views` are by key, and empty before and after.
-    fn transaction(&mut self, operation: u32, views: &mut [KeyView<'a>], anomalies: &mut DirectAnomalies) {
+    /// Checks the reads of one transaction, given the source of each step. `views` are by key, and empty before and after.
+    fn transaction(
+        &mut self,
+        operation: u32,
+        sources: impl Iterator<Item = Option<Writer>>,
+        views: &mut [KeyView<'a>],
+        anomalies: &mut DirectAnomalies,
+    ) {
         let parsed = self.parsed;
-        for step in parsed.steps(operation as usize) {
+        for (step, source) in parsed.steps(operation as usize).iter().zip(sources) {
             let (key, view) = (step.key(), &mut views[step.key() as usize]);
             let value = match *step {
-                Step::Read { value, .. } => value.map_or(&Value::Null, Read::value),
+                Step::Read { value: None, .. } => continue,
+                Step::Read { value: Some(read), .. } => read.value(),
                 Step::Write { value, .. } => {
                     (view.value, view.is_written) = (Some(value), true);
                     if let Some(read) = view.read {
@@ -92,7 +102,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             };
             let Some(known) = view.value.replace(value) else {
                 view.read = Some(self.external.len() as u32);
-                let writer = self.external_read(operation, key, value, anomalies);
+                let writer = self.external_read(operation, (key, value), source, anomalies);
                 self.external.push(ExternalRead {
                     operation,
                     key,
@@ -112,13 +122,9 @@ impl<'a, 'p> Registers<'a, 'p> {
             } else {
                 anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
             }
-            let is_own = || {
-                parsed
-                    .writer(key, value)
-                    .is_some_and(|writer| writer.operation == operation)
-            };
-            if !(view.is_written && is_own())
-                && let Some(writer) = self.external_read(operation, key, value, anomalies)
+            let is_own = source.is_some_and(|writer| writer.operation == operation);
+            if !(view.is_written && is_own)
+                && let Some(writer) = self.external_read(operation, (key, value), source, anomalies)
             {
                 self.repeated.push((operation, key, writer));
             }
@@ -132,15 +138,15 @@ impl<'a, 'p> Registers<'a, 'p> {
     fn external_read(
         &mut self,
         operation: u32,
-        key: u32,
-        value: &Value,
+        (key, value): (u32, &Value),
+        source: Option<Writer>,
         anomalies: &mut DirectAnomalies,
     ) -> Option<u32> {
         let parsed = self.parsed;
         if value.is_null() {
             return None;
         }
-        let Some(written) = parsed.writer(key, value) else {
+        let Some(written) = source else {
             let rest = || match value {
                 Value::Int(0) => {
                     "as 0, but no client wrote that value; an unwritten key must be read as null".to_owned()
@@ -157,8 +163,8 @@ impl<'a, 'p> Registers<'a, 'p> {
             anomalies.own_read(key, operation, rest);
             return None;
         }
-        let (class, what) = match parsed.ending(written) {
-            Ending::Fail => (AnomalyClass::G1a, "although that transaction had definitely failed"),
+        let (class, what) = match written.has_failed {
+            true => (AnomalyClass::G1a, "although that transaction had definitely failed"),
             _ if !written.is_final => (
                 AnomalyClass::G1b,
                 "although that transaction overwrote the value before it committed",

@@ -452,3 +452,22 @@ fn read_committed_forbids_a_read_that_contradicts_the_transactions_own_writes() 
     }
     assert!(holds(&at_once(&["ax=1", "rx= ax=2 rx=1,2"]), ReadCommitted));
 }
+
+#[test]
+fn a_completion_must_repeat_the_keys_of_its_invocation() {
+    let read = |key: i64| Value::List(vec!["r".into(), key.into(), Value::Null]);
+    for (keys, returned, is_accepted) in [
+        ([1, 2], [1, 2], true),
+        ([1, 2], [2, 1], false),
+        ([-1, 1 << 40], [-1, 1 << 40], true),
+    ] {
+        let mut history = crate::support::History::default();
+        let steps = |keys: [i64; 2]| Value::List(keys.map(read).into());
+        history.invoke(0, "txn", steps(keys)).ok(0, steps(returned));
+        assert_eq!(
+            check("rw-register", &history.events, &Options::default()).is_ok(),
+            is_accepted,
+            "{returned:?}"
+        );
+    }
+}

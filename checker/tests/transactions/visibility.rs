@@ -5,7 +5,7 @@ use tribunal_checker::generate::{Shape, Wrong, list_transactions};
 use tribunal_checker::sensitivity::sensitivity;
 use tribunal_checker::transactions::LongHistory;
 use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options, check, check_under};
-use tribunal_history::Outcome;
+use tribunal_history::{Outcome, binary};
 
 use super::history::{Txn, events};
 
@@ -127,6 +127,20 @@ fn a_history_gets_the_same_verdict_event_by_event() {
                 Some(model) => check_under("list-append", model, &events, &options),
                 None => check("list-append", &events, &options),
             };
+            let mut writer = binary::Writer::new(Vec::new(), binary::Compression::None).unwrap();
+            events.iter().for_each(|event| writer.write(event).unwrap());
+            let bytes = std::io::Cursor::new(writer.finish().unwrap());
+            let (mut reader, mut batch) = (
+                binary::Reader::new("memory".as_ref(), bytes).unwrap(),
+                binary::Batch::default(),
+            );
+            let mut viewed = LongHistory::new("list-append", model).unwrap();
+            while reader.next_batch(&mut batch).is_ok() && !batch.is_empty() {
+                for (event, steps) in batch.events_and_values() {
+                    viewed.event_with_steps(&event, steps).unwrap();
+                }
+            }
+            assert_eq!(viewed.finish(&[], &options).unwrap().as_ref(), whole.as_ref().ok());
             assert_eq!(long.finish(&[], &options).unwrap().as_ref(), whole.as_ref().ok());
             assert!(wrong != Wrong::Nothing || whole.unwrap().outcome == Outcome::Pass);
         }
@@ -160,5 +174,19 @@ fn a_long_multi_register_with_different_values_needs_no_search() {
         let verdict = check("multi-register", &events, &Options::default()).unwrap();
         assert_eq!(verdict.outcome, outcome);
         assert_eq!(verdict.engine == "dependencies", outcome == Outcome::Pass);
+    }
+}
+
+#[test]
+fn a_very_long_multi_register_is_refuted_whatever_its_initial_values_were() {
+    for (last, outcome) in [(1_100, Outcome::Pass), (1_099, Outcome::Fail)] {
+        // The first read shows an initial value that is also written later.
+        let mut texts = vec!["rx=7 ry=".to_owned()];
+        texts.extend((1..=1_100).map(|value| format!("wx={value} wy={value}")));
+        texts.push(format!("rx=1100 ry={last}"));
+        let txns = super::history::in_turn(&texts.iter().map(String::as_str).collect_vec());
+        let verdict = check("multi-register", &events(&txns), &Options::default()).unwrap();
+        assert_eq!(verdict.outcome, outcome, "{}", verdict.detail);
+        assert_eq!(verdict.engine == "dependencies", outcome == Outcome::Fail);
     }
 }

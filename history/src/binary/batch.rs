@@ -3,7 +3,8 @@
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
 use crate::flat::{Span, Store};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
-use crate::view::{CompletionView, EventView, InvocationView};
+use crate::value::Value;
+use crate::view::{CompletionView, EventView, InvocationView, ValueView};
 
 /// Some consecutive events of a history, with all that they refer to: see [`Reader::next_batch`].
 ///
@@ -108,10 +109,25 @@ impl Batch {
         }
     }
 
+    /// Returns the events in order, each with null as its input or output, and with a view of that value. This is for
+    /// checkers that need all fields of an event, but not a copy of a long list.
+    pub fn events_and_values(&self) -> impl Iterator<Item = (Event, ValueView<'_>)> {
+        self.heads.iter().map(|head| {
+            let value = match *head {
+                Head::Invoke { input: index, .. } | Head::End { output: index, .. } => self.store.view(index),
+                Head::Other(_) => ValueView::Null,
+            };
+            (self.event_with(head, |_| Value::Null), value)
+        })
+    }
+
     /// Returns an owned copy of an event.
     pub(super) fn event(&self, head: &Head) -> Event {
+        self.event_with(head, |index| self.store.view(index).to_value())
+    }
+
+    fn event_with(&self, head: &Head, value: impl Fn(u32) -> Value) -> Event {
         let text = |text: Span| text.of(&self.store.texts).to_owned();
-        let value = |index| self.store.view(index).to_value();
         match *head {
             Head::Invoke {
                 seq,
