@@ -233,6 +233,15 @@ fn printed(arguments: &[&str], content: &str) -> (i32, String) {
 }
 
 #[test]
+fn a_model_of_elle_that_is_not_checked_names_the_closest_ones() {
+    let (code, text) = printed(&["--consistency", "monotonic-atomic-view"], "[0 :invoke :read nil]");
+    assert!(
+        code == 64 && text.contains("read-committed, which is weaker, and read-atomic"),
+        "{text}"
+    );
+}
+
+#[test]
 fn values_that_may_name_locks_need_a_specification_if_it_matters() {
     let locks = |second: &str| {
         format!("[0 :invoke :acquire :a] [0 :ok :acquire :a] [1 :invoke :acquire {second}] [1 :ok :acquire {second}]")

@@ -39,6 +39,7 @@ mod foreign;
 mod initial;
 mod mapping;
 mod model;
+mod transactions;
 
 use foreign::Origin;
 use initial::{put_first, write_function};
@@ -133,6 +134,12 @@ impl CheckArgs {
 
 /// Parses the name of a consistency model.
 fn model(text: &str) -> Result<ConsistencyModel, String> {
+    if let Some([weaker, stronger]) = ConsistencyModel::closest_to(text) {
+        return Err(format!(
+            "Tribunal does not check this model of Elle. The closest ones are {weaker}, which is weaker, and {stronger}, \
+             which is stronger"
+        ));
+    }
     let known = ConsistencyModel::all().map(ConsistencyModel::name);
     let unknown = || UnknownName::new("consistency model", text, known).listed_as("models");
     ConsistencyModel::named(text).ok_or_else(|| unknown().to_string())
@@ -302,7 +309,8 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     let watch = |hint| watch(limits, &history, hint, policy, progress);
     // Further models and the check for lost writes need the operations again.
     let needs_events = !models.is_empty();
-    let (read, target, watched) = read(args, &history, manifest.as_ref(), needs_events, &watch).map_err(usage)?;
+    let (read, target, watched) =
+        read(args, &history, manifest.as_ref(), needs_events, &limits, &watch).map_err(usage)?;
     let CheckTarget {
         specification,
         model,
@@ -530,6 +538,7 @@ fn read<'a>(
     history: &'a Path,
     manifest: Option<&Manifest>,
     needs_events: bool,
+    limits: &Limits,
     watch: &dyn Fn(String) -> Watched,
 ) -> anyhow::Result<(ReadHistory, CheckTarget<'a>, Watched)> {
     let mut watched = watch(String::new());
@@ -588,7 +597,8 @@ fn read<'a>(
             let Some(specification) = specification else { continue };
             if let Some(mut long) = LongHistory::new(&specification, model) {
                 long.reserve(stream.length().unwrap_or(0) as usize);
-                if let Followed::Holds(streamed) = streamed::judge_transactions(long, &events, &mut stream)? {
+                let options = args.checker_options(limits, model);
+                if let Some(streamed) = transactions::check(long, &events, &mut stream, &options)?.map(Box::new) {
                     say_if_truncated(&stream, history);
                     return Ok((
                         ReadHistory::Checked(streamed, Some(events)),

@@ -1,0 +1,80 @@
+//! Checks a long history of transactions while it is read, within the limits of the command.
+
+use tribunal_checker::Options;
+use tribunal_checker::transactions::LongHistory;
+use tribunal_history::Event;
+use tribunal_history::binary::Batch;
+use tribunal_history::import::{ImportError, Stream};
+use tribunal_history::view::ValueView;
+use tribunal_reports::Counting;
+use tribunal_runner::streamed::{HistoryCounts, StreamedHistory};
+
+/// Checks the events `first`, and then the rest of `stream`. Returns `None` if the whole history must be loaded after
+/// all: it needs a search of its events, or one of them is malformed, which is then reported with its line.
+pub fn check(
+    long: LongHistory,
+    first: &[Event],
+    stream: &mut Stream,
+    options: &Options,
+) -> Result<Option<StreamedHistory>, ImportError> {
+    let mut feed = TransactionFeed {
+        long,
+        marks: Vec::new(),
+        counting: Counting::default(),
+        end_ns: 0,
+    };
+    let mut is_accepted = first.iter().all(|event| feed.add(event, None));
+    if let Some(reader) = stream.binary() {
+        // Copying the steps of each event into a tree of values would take longer than checking them.
+        let mut batch = Batch::default();
+        reader.next_batch(&mut batch)?;
+        while is_accepted && !batch.is_empty() {
+            is_accepted = batch
+                .events_and_values()
+                .all(|(event, steps)| feed.add(&event, Some(steps)));
+            reader.next_batch(&mut batch)?;
+        }
+    } else {
+        while is_accepted && let Some(event) = stream.next_event()? {
+            is_accepted = feed.add(&event, None);
+        }
+    }
+    Ok(is_accepted.then(|| feed.finish(options)).flatten())
+}
+
+/// A history that is being read, with what its report needs.
+struct TransactionFeed {
+    long: LongHistory,
+    /// The events that are not part of operations.
+    marks: Vec<Event>,
+    counting: Counting,
+    end_ns: u64,
+}
+
+impl TransactionFeed {
+    /// Adds an event, with its `steps` unless it holds them itself. Returns false if it is malformed or out of order.
+    fn add(&mut self, event: &Event, steps: Option<ValueView<'_>>) -> bool {
+        self.end_ns = event.time_ns();
+        self.counting.event(event);
+        if !matches!(event, Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_)) {
+            self.marks.push(event.clone());
+        }
+        match steps {
+            Some(steps) => self.long.event_with_steps(event, steps).is_ok(),
+            None => self.long.event(event).is_ok(),
+        }
+    }
+
+    fn finish(self, options: &Options) -> Option<StreamedHistory> {
+        Some(StreamedHistory {
+            judgement: self.long.finish(&self.marks, options).ok()??,
+            marks: self.marks,
+            counted: HistoryCounts {
+                clients: self.counting.clients(),
+                nodes: self.counting.nodes(),
+                functions: self.counting.finish(),
+                end_ns: self.end_ns,
+            },
+        })
+    }
+}
