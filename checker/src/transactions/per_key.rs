@@ -27,7 +27,8 @@ pub(super) fn check(
     let mut whole = check_parsed(kind, events, (operations, values), Consistency::Serializable, options)?;
     whole.consistency = MODEL;
     let mut broken = 0;
-    let by_key = if whole.outcome == Outcome::Pass {
+    // A list that is only read after the reader's own append can still show a stale state.
+    let by_key = if matches!(whole.outcome, Outcome::Pass | Outcome::Vacuous) {
         on_each(operations, values)
     } else {
         BTreeMap::new()
