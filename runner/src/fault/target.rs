@@ -9,6 +9,7 @@ use itertools::Itertools as _;
 use tribunal_history::{Fault as Scheduled, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
 use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target, fault_name};
+use tribunal_world_process::Harness;
 
 use super::injection::{Action, Injection};
 use crate::spec::{NemesisSpec, RunSpec};
@@ -178,6 +179,10 @@ impl<T: Target> Target for RegistryTarget<T> {
     async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
         let (fault, index) = (self.find(scheduled)?, self.active.len());
         let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
+        if let Scheduled::Recorded { name } = scheduled {
+            let targets = targets.iter().join(" ");
+            Harness::current().log(|| tracing::info!(name, targets, "starting a custom fault"));
+        }
         if actions.is_empty() {
             return Err(FaultError("it does nothing in this cluster".to_owned()));
         }

@@ -82,7 +82,7 @@ impl TriggerRecord {
         let idle = idle.iter().map(|count| match count.skipped {
             0 => format!("not tried: `{}` never fired", count.trigger),
             _ => format!(
-                "not tried: `{}` fired only while another fault was in the way",
+                "not tried: `{}` was skipped, because another fault was in the way each time",
                 count.trigger
             ),
         });
