@@ -547,7 +547,8 @@ impl Case {
             _ if weighted.is_stated => (false, false, false),
             (Weight::False, _) => {
                 // Go's `ok` has many meanings, and is false wherever it was not set.
-                let is_go = field.scope == Scope::Output || ["ok", "swapped"].contains(&field.normalized.as_str());
+                let is_go =
+                    field.scope == Scope::Output || ["ok", "swapped", "output"].contains(&field.normalized.as_str());
                 let mut weights = others.filter_map(|(_, weighted)| weighted.map(|weighted| weighted.weight));
                 let is_unexplained = is_go && !weights.clone().any(|weight| weight == Weight::Message);
                 let has_absent_flag = weights.any(|weight| weight == Weight::AbsentFlag);

@@ -65,6 +65,8 @@ pub(super) struct RowParser<'a> {
     first_part: Option<Position>,
     first_whole: Option<Position>,
     pairs: PairValues,
+    /// The first `add` that returned a number, which no built-in specification checks.
+    first_returned_sum: Option<Position>,
 }
 
 /// The values of a file without invocations. The invocation of a read, `[key nil]`, would show that values contain keys;
@@ -97,6 +99,7 @@ impl<'a> RowParser<'a> {
             first_part: None,
             first_whole: None,
             pairs: PairValues::default(),
+            first_returned_sum: None,
         }
     }
 
@@ -389,7 +392,7 @@ impl<'a> RowParser<'a> {
             }
             None => {
                 self.take_result_as_outcome(row.at, function, cells);
-                self.add_outcome_in_output(function, cells);
+                self.add_outcome_in_output(row.at, function, cells);
                 let outputs = [Role::Value, Role::Output, Role::Result];
                 let has_empty_output = outputs.into_iter().filter_map(|role| cells.get(role)).all(is_zero);
                 let signals = std::mem::take(&mut cells.signals);
@@ -463,10 +466,20 @@ impl<'a> RowParser<'a> {
         }
     }
 
-    /// Adds a signal if a read has a word such as `NotFound` in place of its value.
-    fn add_outcome_in_output(&self, function: &Function, cells: &mut Cells) {
-        if !matches!(function.usual, "read" | "get") || self.options.is_for_model {
-            return;
+    /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
+    fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut Cells) {
+        match (function.usual, cells.field(Role::Output).zip(cells.get(Role::Output))) {
+            _ if self.options.is_for_model => return,
+            ("read" | "get", _) => {}
+            ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
+                let (source, word) = (Source::Outcome, word.clone());
+                return cells.signals.push(Signal { field, source, word });
+            }
+            ("add", Some((_, Edn::Int(sum)))) if *sum != 0 => {
+                self.first_returned_sum.get_or_insert(at);
+                return;
+            }
+            _ => return,
         }
         for role in [Role::Value, Role::Output] {
             let (Some(field), Some(word @ Edn::Text(text))) = (cells.field(role), cells.get(role)) else {
@@ -725,8 +738,12 @@ impl<'a> RowParser<'a> {
         });
         let interpretation = self.interpretation();
         interpretation.require_guesses()?;
+        let sums = self.first_returned_sum.map(|Position { line, .. }| {
+            format!("the outputs of add, such as on line {line}, are NOT checked; to check them, use --model")
+        });
         let notes = skipped
             .into_iter()
+            .chain(sums)
             .chain(self.fields.note())
             .chain(interpretation.notes());
         let notes = notes.collect();
