@@ -2,7 +2,7 @@
 //!
 //! Histories are generated from seeds; Porcupine's own are in `tests/data/`. Parsing is not counted, but partitioning
 //! by key and verifying the certificate are: a verdict that was not verified does not count. The table has the shortest
-//! wall-clock time of five runs, their average processor time, which is the relevant one on a shared machine, and the
+//! wall-clock time of five runs, their average CPU time, which is the relevant one on a shared machine, and the
 //! memory that the run needs in addition to the history. The times depend on the machine; nothing is asserted.
 #![expect(clippy::disallowed_methods, reason = "a benchmark needs the clock")]
 
@@ -138,7 +138,7 @@ fn shapes() -> impl Iterator<Item = (usize, u32, usize)> {
     })
 }
 
-/// Wall-clock limit for one verdict: ten seconds of processor time on a shared machine.
+/// Wall-clock limit for one verdict: ten seconds of CPU time on a shared machine.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Time after which no further run is started.
@@ -183,7 +183,7 @@ fn report<S: Spec>(name: &str, history: &[Entry<S>]) {
 /// The duration of a measured call.
 struct Times {
     shortest: Duration,
-    /// The average processor time, or wall-clock time if the system does not provide it.
+    /// The average CPU time, or wall-clock time if the system does not provide it.
     processor: Duration,
 }
 
@@ -209,13 +209,13 @@ fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
     }
 }
 
-/// Returns the processor time of this thread, if the system provides it, in ticks of some milliseconds.
+/// Returns the CPU time of this thread, if the system provides it, in ticks of some milliseconds.
 fn processor_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     stat.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
-/// Returns the processor time of all threads, including those that have ended, in ticks of 10 ms.
+/// Returns the CPU time of all threads, including those that have ended, in ticks of 10 ms.
 fn processor_time_of_all() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // The name may contain anything. After it come the state and ten numbers.

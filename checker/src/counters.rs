@@ -137,7 +137,7 @@ fn within_bounds(
 
 /// The least value that a read may return.
 #[derive(Clone, Copy, Default)]
-struct Floor {
+struct LowerBound {
     value: i128,
     /// The index of the earlier read that it follows from, if any.
     after: Option<usize>,
@@ -166,7 +166,7 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
     moments.sort_unstable();
     let mut sums = Sums::default();
     // The highest read, and the highest sum of indeterminate additions that a read needed.
-    let (mut highest, mut needed) = (Floor::default(), Floor::default());
+    let (mut highest, mut needed) = (LowerBound::default(), LowerBound::default());
     let mut open = std::collections::BTreeMap::new();
     for (_, is_end, index) in moments {
         let entry = &entries[index];
@@ -181,7 +181,7 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
                 let floor = if highest.value > value {
                     highest
                 } else {
-                    Floor { value, ..needed }
+                    LowerBound { value, ..needed }
                 };
                 open.insert(index, (sums.acknowledged, floor));
             }
@@ -189,7 +189,7 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
                 let (acknowledged, floor) = open.remove(&index)?;
                 let (least, most) = (acknowledged[0] + sums.begun[1], acknowledged[1] + sums.begun[0]);
                 let floor = if sum < least || !only_grows {
-                    Floor {
+                    LowerBound {
                         value: least,
                         after: None,
                     }
@@ -202,7 +202,7 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
                 }
                 for (floor, value) in [(&mut highest, sum), (&mut needed, sum - sums.certain)] {
                     if value > floor.value {
-                        *floor = Floor {
+                        *floor = LowerBound {
                             value,
                             after: Some(index),
                         };
@@ -220,7 +220,7 @@ fn describe(
     entries: &[Entry<Counter>],
     operations: &[Operation],
     index: usize,
-    (sum, floor, most): (i128, Floor, i128),
+    (sum, floor, most): (i128, LowerBound, i128),
 ) -> Anomaly {
     let read = &entries[index];
     let earlier = floor.after.filter(|_| sum < floor.value).map(|index| &entries[index]);

@@ -281,7 +281,7 @@ pub fn events_with_revisions(entries: &[Entry<EtcdKv>]) -> Vec<Event> {
     recorded(entries.iter().map(|entry| (as_register(entry), revision(entry))))
 }
 
-/// Returns the events of a register's operations, each by a client of its own, with the revisions of the answers.
+/// Returns the events of a register's operations, each by a client of its own, with the revisions of the responses.
 fn recorded(entries: impl Iterator<Item = (Entry<Register>, Option<Revision>)>) -> Vec<Event> {
     let mut events = Vec::new();
     for (process, (entry, revision)) in (0u32..).map(ProcessId).zip(entries) {

@@ -1,8 +1,8 @@
-//! Checks leases: a lease lives while it is renewed in time, and ends for good some time after its last renewal.
+//! Checks leases: a lease lives while it is renewed in time, and ends permanently some time after its last renewal.
 //!
 //! A renewal that was answered gives the lease its full time, counted from just before the renewal was sent. During
-//! that time no answer may say that the lease or its key is gone, unless the lease was revoked. The clock is read
-//! before a request is sent and after its answer came, so delays in Tribunal never cause false alarms.
+//! that time no response may say that the lease or its key is gone, unless the lease was revoked. The clock is read
+//! before a request is sent and after its response came, so delays in Tribunal never cause false alarms.
 //!
 //! The end of a lease may be late if the machines are busy, and a new leader gives each lease its full time again. So
 //! there is a margin, and the caller, who knows the machine, decides whether that was enough.
@@ -34,7 +34,7 @@ pub const SPECIFICATION: &str = "lease";
 /// A one-line summary.
 pub const SUMMARY: &str = "a lease stays alive while it is renewed, and expires afterward";
 
-/// Maximum delay of a lease's end if nobody renews it, and no leader or node starts meanwhile.
+/// Maximum delay of a lease's end if no one renews it, and no leader or node starts meanwhile.
 pub const ENDS_WITHIN_NS: u64 = 15_000_000_000;
 
 /// A new leader is recorded at most this long after it began to lead, since leaders are found by polling.
@@ -375,7 +375,7 @@ impl<'a> Lease<'a> {
         Some((renewed.completed_ns.unwrap_or_default(), vec![index], sentence))
     }
 
-    /// Finds the first answer that the lease is gone although its time is not over and nobody can have revoked it.
+    /// Finds the first response that the lease is gone although its time is not over and no one can have revoked it.
     fn ended_early(&self) -> Option<LeaseViolation> {
         self.those(|one| self.is_gone(one)).find_map(|(index, gone)| {
             let end = gone.completed_ns?;
@@ -405,7 +405,7 @@ impl<'a> Lease<'a> {
         })
     }
 
-    /// Finds the first answer that the lease or its key exists after an answer that it is gone.
+    /// Finds the first response that the lease or its key exists after a response that it is gone.
     fn came_back(&self) -> Option<LeaseViolation> {
         let (gone, said) = self
             .those(|one| self.is_gone(one))
@@ -434,7 +434,7 @@ impl<'a> Lease<'a> {
             })
     }
 
-    /// Finds the first answer that the lease exists long after it had to end.
+    /// Finds the first response that the lease exists long after it had to end.
     fn never_ended(&self, began: &[u64]) -> Option<LeaseViolation> {
         self.those(Self::is_there).find_map(|(index, there)| {
             // A request that timed out may have arrived late and renewed the lease. One that failed had no effect.

@@ -12,7 +12,7 @@
 //!    also the value that this one set. In a legal order the operations on a value are contiguous, from the one that
 //!    makes it to the next that makes another, which does not depend on it: so all of them can be removed and the rest
 //!    stays legal. This holds for repeated values too, since all makers of the value go, and it covers writes that
-//!    nobody observed. It is used only where every operation has a [`Class`] that names its values and every required
+//!    no one observed. It is used only where every operation has a [`Class`] that names its values and every required
 //!    one has a result.
 //! 4. **Drop reads**, including failed compares: they change nothing.
 //! 5. **Restore the comparisons** removed in step 2 whose expected value is still there.

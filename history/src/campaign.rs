@@ -90,7 +90,7 @@ pub struct CampaignRun {
     pub properties: Vec<Property>,
     /// Failures without duplicates, the clearest first.
     pub failures: Vec<Failure>,
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Duration in milliseconds of wall-clock time.
     pub took_ms: u64,
@@ -231,7 +231,7 @@ pub struct CaseSummary {
     pub runs: u64,
     /// Number of runs with a failure.
     pub failing: u64,
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Total duration of the runs in milliseconds of wall-clock time.
     pub took_ms: u64,

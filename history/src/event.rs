@@ -109,7 +109,7 @@ pub struct Completion {
     /// The member that answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberId>,
-    /// Reason why the operation did not end ok.
+    /// Reason why the operation did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
 }
@@ -142,7 +142,7 @@ pub enum Ending {
     Info,
 }
 
-/// Reason why an operation did not end ok.
+/// Reason why an operation did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cause {

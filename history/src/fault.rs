@@ -104,7 +104,7 @@ pub enum Fault {
         /// The effect on the disk.
         effect: DiskEffect,
     },
-    /// A node is killed, its data folder is changed, and it is started again.
+    /// A node is killed, its data directory is changed, and it is started again.
     Folder {
         /// The affected nodes.
         select: Select,
@@ -337,7 +337,7 @@ impl fmt::Display for Fault {
 pub enum Outage {
     /// The process. Its machine keeps all written data, and refuses calls to it.
     Process,
-    /// The machine loses power. Unsynced writes may be lost, torn or reordered, and calls get no answer, not even a
+    /// The machine loses power. Unsynced writes may be lost, torn or reordered, and calls get no response, not even a
     /// refusal.
     Machine,
     /// Like `machine`, but the machine is back at once and refuses calls.

@@ -1,6 +1,6 @@
-//! Files in run directories and campaign folders.
+//! Files in run directories and campaign directories.
 //!
-//! Such a folder may come from somebody else, so links never lead out of it: files are created anew, and read only if
+//! Such a directory may come from somebody else, so links never lead out of it: files are created anew, and read only if
 //! they are regular files inside. Created files are private to their owner, except in a CI job, which may upload them
 //! as another user.
 
@@ -36,7 +36,7 @@ fn create_new(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
-/// Opens the file `name` in the folder `dir` for reading and appending, and creates it if it does not exist.
+/// Opens the file `name` in the directory `dir` for reading and appending, and creates it if it does not exist.
 ///
 /// # Errors
 /// If the file system reports an error, and as for [`within`].
@@ -49,7 +49,7 @@ pub fn append(dir: &Path, name: &str) -> io::Result<File> {
     OpenOptions::new().read(true).append(true).open(path)
 }
 
-/// Creates a folder for results.
+/// Creates a directory for results.
 ///
 /// # Errors
 /// If the file system reports an error, or something exists at `path`.
@@ -91,10 +91,10 @@ pub fn make_executable(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode | (mode & 0o444) >> 2))
 }
 
-/// Returns the path of the file `name` in the folder `dir`; `None` if it does not exist.
+/// Returns the path of the file `name` in the directory `dir`; `None` if it does not exist.
 ///
 /// # Errors
-/// If it is a link out of the folder, or not a regular file.
+/// If it is a link out of the directory, or not a regular file.
 pub fn within(dir: &Path, name: impl AsRef<Path>) -> io::Result<Option<PathBuf>> {
     let path = dir.join(name);
     let found = match path.canonicalize() {
@@ -120,7 +120,7 @@ pub fn within(dir: &Path, name: impl AsRef<Path>) -> io::Result<Option<PathBuf>>
     Ok(Some(path))
 }
 
-/// Returns true if `name` in the folder `dir` is a link, or is inside one.
+/// Returns true if `name` in the directory `dir` is a link, or is inside one.
 pub fn is_linked(dir: &Path, name: &Path) -> bool {
     name.ancestors()
         .filter(|part| !part.as_os_str().is_empty())
@@ -198,7 +198,7 @@ mod tests {
             );
         }
         assert!(found("findings").is_err_and(|error| error.contains("not a regular file")));
-        // The folder itself may be a link, such as `latest`.
+        // The directory itself may be a link, such as `latest`.
         symlink("run", folder.path().join("latest")).expect("links");
         assert!(within(&folder.path().join("latest"), "file").is_ok_and(|path| path.is_some()));
     }

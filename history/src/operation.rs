@@ -35,7 +35,7 @@ pub struct Operation {
     pub term: Option<Term>,
     /// The member that answered.
     pub member: Option<MemberId>,
-    /// Reason why it did not end ok.
+    /// Reason why it did not succeed.
     pub cause: Option<Cause>,
 }
 

@@ -110,7 +110,7 @@ pub trait Record: Serialize + DeserializeOwned {
         })
     }
 
-    /// Reads a record from the file `name` in a run directory or a campaign folder, which may come from elsewhere: see
+    /// Reads a record from the file `name` in a run directory or a campaign directory, which may come from elsewhere: see
     /// [`file::within`].
     fn load_within(dir: &Path, name: impl AsRef<Path>) -> Result<Self, RecordError> {
         let path = dir.join(&name);

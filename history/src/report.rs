@@ -162,13 +162,13 @@ pub enum Outcome {
 pub struct FunctionCounts {
     /// The function.
     pub function: String,
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Operations that definitely did not happen.
     pub fail: u64,
     /// Indeterminate operations.
     pub info: u64,
-    /// Latency of the operations that ended ok, in microseconds: median, 99th percentile, maximum; none without them.
+    /// Latency of the operations that succeeded, in microseconds: median, 99th percentile, maximum; none without them.
     pub latency_us: Option<[u64; 3]>,
 }
 
@@ -208,7 +208,7 @@ pub struct FaultSummary {
     pub effective: bool,
     /// The proof, or the reason why there is none.
     pub detail: String,
-    /// Operations that ended ok while the fault was active.
+    /// Operations that succeeded while the fault was active.
     pub ok_meanwhile: u64,
 }
 

@@ -44,7 +44,7 @@ pub struct SimulatedPlan {
     pub election_ms: u64,
     /// Time within which each node must serve after all faults are undone.
     pub liveness_bound_ms: u64,
-    /// Least number of operations that have to end ok.
+    /// Least number of operations that have to succeed.
     pub ok_min: u64,
     /// Behaviour of the environment without faults.
     pub weather: Environment,
@@ -140,7 +140,7 @@ pub struct SeedOutcome {
     pub headline: String,
     /// Hash of everything that happened, hexadecimal.
     pub hash: String,
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Duration in nanoseconds of virtual time.
     pub lasted_ns: u64,
@@ -169,7 +169,7 @@ pub struct SweepSummary {
     pub seeds: u64,
     /// Virtual time of all seeds together, in nanoseconds.
     pub lasted_ns: u64,
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Seeds that failed, in order.
     pub failing: Vec<FailingSeed>,

@@ -338,7 +338,7 @@ enum KillTargets {
 }
 
 /// Returns the target of the kill that follows `earlier` others. Every four kills have the four targets, and each pair
-/// of them one that leaves a majority up and one that does not: unsynced data that was acknowledged is lost for good
+/// of them one that leaves a majority up and one that does not: unsynced data that was acknowledged is lost permanently
 /// only if a majority dies at once. All nodes are in the first pair: after a majority died, the survivor may still lead
 /// the others to the data that it has.
 fn kill_targets(plan: &Plan, earlier: u32, aspect: DrawPurpose) -> KillTargets {

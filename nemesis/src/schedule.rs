@@ -3,7 +3,7 @@
 //! The run is divided into slots of one interval each, after a warm-up and before a final phase without faults. Each
 //! slot has one fault, which starts near the beginning of the slot and ends well before its end, so that faults do not
 //! overlap and the cluster recovers in between: a cluster that is always broken does not answer, and so cannot give a
-//! wrong answer.
+//! wrong response.
 //!
 //! Membership changes may have their own plan, in which members are added and removed in a cycle (`membership_cycle.rs`), beside
 //! that of the other faults.

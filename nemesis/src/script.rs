@@ -101,7 +101,7 @@ impl Script {
 
 /// One round of [`Script::LateAcks`]; the times are relative to its start.
 ///
-/// A follower asks the leader something and gets no answer, since the link to it is held. So it asks again, on the other
+/// A follower asks the leader something and gets no response, since the link to it is held. So it asks again, on the other
 /// link, which is held by then. Once the first link is released, the follower gets everything that the leader has sent,
 /// and acknowledges it. Now its second question and its acknowledgements wait for the leader, in this order. They arrive
 /// after the leader was paused and another was elected. A leader that takes them for new believes that it still leads.
@@ -125,7 +125,7 @@ fn late_acks(rng: &mut ChaCha8Rng, nodes: u16, otherwise: NodeId, election_ms: u
     let paused = part(rng.random_range(58..=65));
     // The longest election timeout, and time for clients to write through the new leader.
     let resumed = paused + part(rng.random_range(260..=300));
-    // Enough for clients to reach the old leader, too little for it to notice that nobody answers.
+    // Enough for clients to reach the old leader, too little for it to notice that no one answers.
     let released = resumed + part(10);
     let mut steps = vec![
         // Shorter than the election timeout, so that the follower does not stand for election.
@@ -167,7 +167,7 @@ mod tests {
         }
     }
 
-    /// Under one leader, the late answers are those of one follower, and everything that could tell the old leader of
+    /// Under one leader, the late responses are those of one follower, and everything that could tell the old leader of
     /// the new one waits until after them.
     #[test]
     fn late_acks_arrive_after_the_leader_has_resumed_and_before_news_of_the_next_one() {

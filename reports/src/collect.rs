@@ -10,7 +10,7 @@ use tribunal_history::{Ending, Event, NemesisAction, NemesisEvent, NodeState, Op
 /// Counts operations by function, in alphabetical order, with the latencies of those that succeeded. The median and the
 /// 99th percentile come from a histogram with three significant digits; the maximum is exact.
 pub fn function_counts(operations: &[Operation]) -> Vec<FunctionCounts> {
-    let mut tallies: BTreeMap<&str, Tally> = BTreeMap::new();
+    let mut tallies: BTreeMap<&str, FunctionTally> = BTreeMap::new();
     for operation in operations {
         tallies.entry(&operation.function).or_default().add(
             operation.ending,
@@ -27,7 +27,7 @@ pub fn function_counts(operations: &[Operation]) -> Vec<FunctionCounts> {
 /// Counts the operations of a history while it is read, with the same result as [`function_counts`].
 #[derive(Default)]
 pub struct Counting {
-    tallies: BTreeMap<String, Tally>,
+    tallies: BTreeMap<String, FunctionTally>,
     /// The function and the time of each process's open operation.
     open: BTreeMap<ProcessId, (String, u64)>,
     processes: BTreeSet<ProcessId>,
@@ -92,12 +92,12 @@ impl Counting {
 
 /// The operations of one function so far.
 #[derive(Default)]
-struct Tally {
+struct FunctionTally {
     endings: BTreeMap<Ending, u64>,
     latencies_us: Vec<u64>,
 }
 
-impl Tally {
+impl FunctionTally {
     fn add(&mut self, ending: Ending, invoked_ns: u64, completed_ns: Option<u64>) {
         *self.endings.entry(ending).or_default() += 1;
         if let (Ending::Ok, Some(completed_ns)) = (ending, completed_ns.filter(|_| is_time(invoked_ns))) {

@@ -25,7 +25,7 @@ use tribunal_reports::shell_word;
 pub struct Source<'a> {
     /// The file with the history.
     pub history: &'a Path,
-    /// The specification that it is judged by.
+    /// The specification that it is checked by.
     pub specification: &'a str,
     /// The state of its objects before it began, if given.
     pub initial: Option<&'a Value>,
@@ -33,11 +33,11 @@ pub struct Source<'a> {
     pub manifest: Option<&'a Manifest>,
     /// The checker's time limit, a part of which may be spent on injecting errors; none to inject no errors.
     pub sensitivity: Option<Duration>,
-    /// The current time, for the name of the report's folder.
+    /// The current time, for the name of the report's directory.
     pub stamp: &'a str,
 }
 
-/// Writes the report of `judged` into a new folder `check/<UTC>-<file>`, and returns both. The first judgement is that
+/// Writes the report of `judged` into a new directory `check/<UTC>-<file>`, and returns both. The first verdict is that
 /// of the specification; the others are about other properties of the same history. `events` is the whole history, or,
 /// if that is too long to hold, the events that are not part of operations.
 pub fn write(

@@ -90,13 +90,13 @@ enum ComparisonResult {
 /// A client for each member.
 pub struct Members<C> {
     clients: BTreeMap<NodeId, C>,
-    /// Time limit of an answer.
+    /// Time limit of a response.
     within: Duration,
     has_hashes: bool,
 }
 
 impl<C: Client> Members<C> {
-    /// Creates a set of members that are asked through `clients`, with a time limit for each answer.
+    /// Creates a set of members that are asked through `clients`, with a time limit for each response.
     pub fn new(clients: impl IntoIterator<Item = C>, within: Duration) -> Self {
         Self {
             within,
@@ -105,7 +105,7 @@ impl<C: Client> Members<C> {
         }
     }
 
-    /// Sends the same request to each member, and returns the answers of those that could be reached.
+    /// Sends the same request to each member, and returns the responses of those that could be reached.
     async fn serve(&mut self, service: &Service) -> BTreeMap<NodeId, Result<ServiceResponse, Failure>> {
         let within = self.within;
         let answers = self.clients.iter_mut().map(|(node, client)| async move {

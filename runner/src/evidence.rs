@@ -76,7 +76,7 @@ pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
     read_folder(folder)
 }
 
-/// Reads the evidence in a folder.
+/// Reads the evidence in a directory.
 ///
 /// # Errors
 /// If a file is missing, damaged or of another run; the message is for people.
@@ -156,7 +156,7 @@ fn disks(nodes: &Path) -> BTreeMap<NodeId, DurableLog> {
     logs.collect()
 }
 
-/// The data folder of a node that has ended.
+/// The data directory of a node that has ended.
 struct DataDirectory(PathBuf);
 
 impl Files for DataDirectory {

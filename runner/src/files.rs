@@ -145,7 +145,7 @@ pub(super) fn end(
 type StreamedCheck = (Vec<FunctionCounts>, Judgement);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
-/// returned, with the counts and the judgement of the operations.
+/// returned, with the counts and the verdict of the operations.
 fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
     let (path, count) = match closed {
         ClosedRecording::Memory(events) => return Ok((events, None)),

@@ -37,13 +37,13 @@ use super::verdict::counted;
 use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
-/// Folder in a run directory for the files of the fresh clusters, which are not needed afterwards.
+/// Directory in a run directory for the files of the fresh clusters, which are not needed afterwards.
 pub const FOLDER: &str = "again";
 
 /// Time limit of the search, most of which is spent on starting clusters.
 const TIME_MAX: Duration = Duration::from_secs(40);
 
-/// Time limit of an answer, and of the members to apply a request.
+/// Time limit of a response, and of the members to apply a request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Largest number of operations that are kept of a request.

@@ -55,18 +55,18 @@ struct RecordingState {
     following: OnlineCheck,
 }
 
-/// Judges the history while it is recorded.
+/// Checks the history while it is recorded.
 #[derive(Default)]
 struct OnlineCheck {
     follow: Option<Box<dyn Follow>>,
-    /// Number of `events` that were judged.
+    /// Number of `events` that were checked.
     seen: usize,
     /// Violations that were not returned yet.
     found: Vec<Violation>,
 }
 
 impl OnlineCheck {
-    /// Judges the events that are new since the last call.
+    /// Checks the events that are new since the last call.
     fn catch_up(&mut self, events: &[Event]) {
         for event in &events[self.seen..] {
             let Some(follow) = &mut self.follow else { break };
@@ -100,7 +100,7 @@ pub use ClosedRecording as Closed;
 /// Counts of what was recorded so far, for a live display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Operations that ended ok.
+    /// Operations that succeeded.
     pub ok: u64,
     /// Operations that definitely did not happen.
     pub fail: u64,
@@ -177,7 +177,7 @@ impl Recorder {
         result.and_then(|()| writer.flush())
     }
 
-    /// Judges the history while it is recorded, if its specification allows that; see [`Recorder::violations`].
+    /// Checks the history while it is recorded, if its specification allows that; see [`Recorder::violations`].
     pub fn follow(&self, specification: &str) {
         self.lock().following.follow = tribunal_checker::online::follow(specification);
     }
@@ -205,7 +205,7 @@ impl Recorder {
         self.shared.clock.monotonic().saturating_sub(self.shared.began)
     }
 
-    /// Ends the recording. Later events are dropped, since nobody will judge them.
+    /// Ends the recording. Later events are dropped, since no one will check them.
     pub fn close(&self) -> io::Result<ClosedRecording> {
         self.lock().closed = true;
         let flushed = self.flush();

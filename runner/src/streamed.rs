@@ -1,8 +1,8 @@
-//! Judges histories that are too long to be held in memory, while their file is read, if possible.
+//! Checks histories that are too long to be held in memory, while their file is read, if possible.
 //!
 //! Only the events that a report draws are kept: faults, incarnations and leaders. Operations are counted and dropped.
 //! No linearization is kept, so none is replayed. If something is violated, or a key cannot be followed to its end, the
-//! history is held after all, and judged like any other.
+//! history is held after all, and checked like any other.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -21,16 +21,16 @@ pub const EVENTS_HELD_MAX: u64 = 100_000;
 #[doc(hidden)]
 pub use self::{check as judge, check_etcd as judge_etcd, check_transactions as judge_transactions};
 
-/// Name of the engine in the judgement of such a history.
+/// Name of the engine in the verdict of such a history.
 pub const ENGINE: &str = "online";
 
-/// The result of judging a history while it is read.
+/// The result of checking a history while it is read.
 pub enum StreamingResult {
     /// The history is valid, or, if it has transactions, decided in any way.
     Holds(Box<StreamedHistory>),
     /// The history is invalid; the key is that of the first violation.
     Violated(Option<String>),
-    /// Undecided: histories of this kind cannot be judged so, or the answers leave too much open.
+    /// Undecided: histories of this kind cannot be checked so, or the responses leave too much open.
     Open,
 }
 
@@ -43,7 +43,7 @@ pub struct StreamedHistory {
     pub marks: Vec<Event>,
     /// The counts.
     pub counted: HistoryCounts,
-    /// The judgement that the history is valid, with its counts.
+    /// The verdict that the history is valid, with its counts.
     pub judgement: Judgement,
 }
 
@@ -113,7 +113,7 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
     Ok((kept, HistoryCounts::finish(counting, end_ns)))
 }
 
-/// Judges a history while it is read, by the requested model or else by that of the specification.
+/// Checks a history while it is read, by the requested model or else by that of the specification.
 pub fn check<E>(
     specification: &str,
     requested: Option<Consistency>,
@@ -183,7 +183,7 @@ pub fn check<E>(
     })))
 }
 
-/// Judges a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
+/// Checks a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
 pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<StreamingResult, E> {
     let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
     let mut long = LongHistory::default();

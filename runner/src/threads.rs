@@ -91,7 +91,7 @@ pub fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T
 }
 
 /// Returns the first item for which `test` has a result, as its index with that result. Items are started in order and
-/// each test runs to its end, so the answer does not depend on which thread is faster.
+/// each test runs to its end, so the response does not depend on which thread is faster.
 pub fn find_first<I: Sync, T: Send>(
     items: &[I],
     threads: usize,

@@ -295,7 +295,7 @@ fn not_exercised_if_cut_short(property: &mut Property) {
     }
 }
 
-/// Returns the consistency model that a specification is judged by if no other is requested.
+/// Returns the consistency model that a specification is checked by if no other is requested.
 pub fn strongest(specification: &str) -> Consistency {
     tribunal_checker::specifications()
         .iter()
@@ -303,7 +303,7 @@ pub fn strongest(specification: &str) -> Consistency {
         .map_or(Consistency::Linearizable, |known| known.consistency)
 }
 
-/// Specifications of services, which are judged by their own guarantees
+/// Specifications of services, which are checked by their own guarantees
 /// instead of a consistency model, with the titles of their properties.
 const SERVICES: [(&str, &str); 3] = [
     (
@@ -315,7 +315,7 @@ const SERVICES: [(&str, &str); 3] = [
 ];
 
 /// Returns the property of the checker, and adds its findings.
-/// `model` names the property if the history could not be judged.
+/// `model` names the property if the history could not be checked.
 pub fn consistent(
     model: Consistency,
     judgement: Result<Judgement, JudgeError>,

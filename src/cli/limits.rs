@@ -2,7 +2,7 @@
 //!
 //! A search counts what it remembers, checks the clock, and says at its end how far it got. But a history is first
 //! read, paired and split, and each of these steps holds all of it and takes time. So the whole process is watched
-//! until the history is judged. If the system allows less address space than the limit (`ulimit -v`), an allocation
+//! until the history is checked. If the system allows less address space than the limit (`ulimit -v`), an allocation
 //! would fail and abort; that is detected in time, too.
 
 use std::fs;
@@ -15,7 +15,7 @@ const EVERY: Duration = Duration::from_millis(10);
 /// Least time that a search needs to report its result after it has ended.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
-/// The limits for judging a history, reading included.
+/// The limits for checking a history, reading included.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     memory_bytes: u64,
@@ -49,7 +49,7 @@ impl Limits {
     }
 
     /// Exits with the code that `end` returns for a limit, as soon as one is reached. The memory is watched as long as
-    /// the returned value is held, the time until the history is judged.
+    /// the returned value is held, the time until the history is checked.
     pub fn watch(self, end: impl FnOnce(Limit) -> u8 + Send + 'static) -> Watched {
         let (judged, is_judged) = mpsc::channel();
         let address_space = address_space();

@@ -7,7 +7,7 @@ use super::story::AnomalyPattern;
 use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Passage, Spec};
 
-/// Returns the story if a value was seen that nobody had put in by then, or if one came out more often than it went in.
+/// Returns the story if a value was seen that no one had put in by then, or if one came out more often than it went in.
 pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let entries = || case.minimal.entries.iter().filter(|entry| entry.is_required());
     let phantom = entries().find_map(|entry| {

@@ -73,7 +73,7 @@ impl<'a> Lineage<'a> {
             .any(|entry| shows(entry.class().observed()) || shows(entry.class().made()))
     }
 
-    /// Returns true if an operation that ended ok observed `value`.
+    /// Returns true if an operation that succeeded observed `value`.
     pub fn is_observed(&self, value: &Value) -> bool {
         let mut required = self.entries.iter().filter(|entry| entry.is_required());
         required.any(|entry| entry.class().observed() == Some(value))

@@ -15,7 +15,7 @@ use crate::spec::{Class, Erased, Spec};
 /// The anomaly that a counterexample shows. Operations are given by their index in the list of recorded operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnomalyPattern {
-    /// A value was observed that nobody could have made by then.
+    /// A value was observed that no one could have made by then.
     Phantom {
         /// The operation that observed it, or a value made from it.
         observer: usize,
@@ -23,14 +23,14 @@ pub enum AnomalyPattern {
         observed: Value,
         /// True if the value is a part of the observed one, false if the observed one was made from it.
         is_part: bool,
-        /// The value that nobody had made.
+        /// The value that no one had made.
         value: Value,
         /// The first operation that makes it afterwards, if any.
         later: Option<usize>,
         /// An operation that would have made it, but definitely failed.
         failed: Option<usize>,
     },
-    /// A compare-and-set found the value that it was itself to set, and that nobody else had set.
+    /// A compare-and-set found the value that it was itself to set, and that no one else had set.
     ExecutedTwice {
         /// The compare-and-set.
         operation: usize,
@@ -117,7 +117,7 @@ pub struct ContradictingValue {
 }
 
 /// Size of the largest counterexample that is classified, in operations. Every pair is compared, and in a larger one
-/// nobody would recognise the anomaly.
+/// no one would recognise the anomaly.
 const OPERATIONS_MAX: usize = 64;
 
 /// Returns the narrowest story that fits, and prefers one that needs no second operation.
@@ -160,7 +160,7 @@ fn phantom(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPatter
     })
 }
 
-/// Returns the story if nobody can have made `value` by `end`, the end of `entry`, which observed it or a value made
+/// Returns the story if no one can have made `value` by `end`, the end of `entry`, which observed it or a value made
 /// from it.
 fn phantom_value(
     case: &ErasedCase<'_>,

@@ -9,7 +9,7 @@ use crate::spec::Class;
 use crate::spec::erased::Entry;
 use crate::tokens::Tokens;
 
-/// Returns the story if a read has a part that nobody added, or lacks one.
+/// Returns the story if a read has a part that no one added, or lacks one.
 pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let mut reads: Vec<(&Entry, String)> = case.minimal.entries.iter().filter_map(read).collect();
     reads.sort_by_key(|(entry, _)| std::cmp::Reverse(entry.end));
@@ -17,12 +17,12 @@ pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     phantom.or_else(|| reads.iter().find_map(|(entry, text)| missing(case, entry, text)))
 }
 
-/// Returns the entry with its result if it is a read that ended ok.
+/// Returns the entry with its result if it is a read that succeeded.
 fn read(entry: &Entry) -> Option<(&Entry, String)> {
     Some((entry, entry.class().string_read().filter(|_| entry.is_required())?))
 }
 
-/// Finds a part of what `observer` read that nobody had requested to add by its end, or only with a definite failure.
+/// Finds a part of what `observer` read that no one had requested to add by its end, or only with a definite failure.
 pub fn phantom(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let whole = || case.partition.entries.iter().copied();
     let (_, observed) = whole().find(|entry| entry.id == observer.id).and_then(read)?;
@@ -78,7 +78,7 @@ fn missing(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<Anomal
     })
 }
 
-/// Returns true if the string went on without the token. If nobody read it again, a stale read claims less.
+/// Returns true if the string went on without the token. If no one read it again, a stale read claims less.
 fn is_lost(case: &ErasedCase<'_>, observer: &Entry, token: &str) -> bool {
     let reads = || case.partition.entries.iter().filter_map(|entry| read(entry));
     let Some((_, observed)) = reads().find(|(entry, _)| entry.id == observer.id) else {

@@ -1,6 +1,6 @@
 //! Generates histories of the specification `etcd-requests` by its own model: correct ones, and ones with a violation.
 //!
-//! A request takes effect at most once, at any time after it was sent, even if its answer is lost. Members may serve
+//! A request takes effect at most once, at any time after it was sent, even if its response is lost. Members may serve
 //! serializable reads from an old state. Now and then a member restarts, and its unanswered requests stay open.
 
 use std::mem;
@@ -43,7 +43,7 @@ pub enum Planted {
     Unfounded,
     /// A linearizable read returns an earlier state.
     Stale,
-    /// A number or a value in an answer is altered.
+    /// A number or a value in a response is altered.
     Changed,
 }
 
@@ -400,7 +400,7 @@ fn done(function: &str, input: &Value, txn: &Txn, state: &mut EtcdKv, compacted:
     Ok((output, ret.revision))
 }
 
-/// Converts an answer to its recorded form.
+/// Converts a response to its recorded form.
 fn output(function: &str, input: &Value, answer: &Answer) -> Value {
     let tells_before = input.get("prev").is_some();
     let kvs = |kvs: &[Kv]| Value::List(kvs.iter().map(kv).collect());

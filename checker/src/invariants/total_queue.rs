@@ -39,7 +39,7 @@ impl Invariant for TotalQueue {
 
     fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation> {
         let mut values: BTreeMap<&'a Value, ValueOperations<'a>> = BTreeMap::new();
-        // The drains that ended ok, and the indeterminate operations that may have removed values.
+        // The drains that succeeded, and the indeterminate operations that may have removed values.
         let mut drains: Vec<&'a Operation> = Vec::new();
         let mut dequeues: Vec<Seq> = Vec::new();
         let mut open_drain: Option<Seq> = None;

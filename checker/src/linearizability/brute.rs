@@ -55,14 +55,14 @@ pub fn by_sets<S: Spec>(entries: &[Entry<S>], configurations_max: usize) -> Opti
 
 /// Does the same for an object that was in state `start` before them.
 pub fn by_sets_from<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<bool> {
-    let walk = Walk::new(start, entries, configurations_max)?;
+    let walk = ExhaustiveSearch::new(start, entries, configurations_max)?;
     Some(walk.complete)
 }
 
 /// Returns the longest legal order of the entries on an object that was in state `start` before them, or one of
 /// several; `None` if there are too many to visit.
 pub fn longest_legal_order<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<Vec<usize>> {
-    let walk = Walk::new(start, entries, configurations_max)?;
+    let walk = ExhaustiveSearch::new(start, entries, configurations_max)?;
     let mut order = Vec::new();
     let mut at = walk.last;
     while let Some((before, entry)) = walk.came_from[at] {
@@ -74,7 +74,7 @@ pub fn longest_legal_order<S: Spec>(start: &S, entries: &[Entry<S>], configurati
 }
 
 /// A breadth-first search over everything that can be linearized.
-struct Walk {
+struct ExhaustiveSearch {
     /// For each configuration, the configuration and the entry that led to it first.
     came_from: Vec<Option<(usize, usize)>>,
     /// The first configuration with the most entries linearized.
@@ -83,7 +83,7 @@ struct Walk {
     complete: bool,
 }
 
-impl Walk {
+impl ExhaustiveSearch {
     fn new<S: Spec>(start: &S, entries: &[Entry<S>], configurations_max: usize) -> Option<Self> {
         if entries.len() > 64 {
             return None;

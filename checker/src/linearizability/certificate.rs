@@ -24,7 +24,7 @@ pub enum CertificateError {
     /// An entry occurs twice.
     #[error("the order has entry {0} twice")]
     Twice(u32),
-    /// An entry that ended ok is missing.
+    /// An entry that succeeded is missing.
     #[error("the order omits entry {0}, which succeeded")]
     Missing(usize),
     /// Two entries contradict real time.

@@ -53,7 +53,7 @@ pub struct Stuck {
 
 /// Returns an order that explains the entries, sorted by their calls, or why there is none; and the steps taken.
 pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
-    let mut walk = Walk {
+    let mut walk = GreedySearch {
         entries,
         summaries: entries.iter().map(|entry| EntrySummary::of(entry)).collect(),
         state: initial(entries),
@@ -82,7 +82,7 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
     (result, walk.steps)
 }
 
-struct Walk<'a, S: Spec> {
+struct GreedySearch<'a, S: Spec> {
     entries: &'a [&'a Entry<S>],
     /// By entry.
     summaries: Vec<EntrySummary>,
@@ -162,7 +162,7 @@ struct TriedAlternatives {
     indeterminate: Option<usize>,
 }
 
-impl<S: Spec> Walk<'_, S> {
+impl<S: Spec> GreedySearch<'_, S> {
     fn run(&mut self) -> bool {
         let (mut furthest, mut steps_there) = (0, 0);
         let mut tried = TriedAlternatives::default();

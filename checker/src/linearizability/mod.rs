@@ -1,7 +1,7 @@
 //! Searches for a linearization: an order of a partition's operations that its specification accepts.
 //!
 //! An order is accepted if it respects real time (an operation that ended before another began comes before it), has
-//! each operation that ended ok exactly once and each indeterminate one at most once, and every result fits the state
+//! each operation that succeeded exactly once and each indeterminate one at most once, and every result fits the state
 //! at its position. An indeterminate operation never ends: it may take effect at any point after its invocation.
 //!
 //! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`greedy`] tries

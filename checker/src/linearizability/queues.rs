@@ -5,7 +5,7 @@
 //! remaining ones precedes. If there is none, take the value whose enqueue ended first and the one whose dequeue ended
 //! first: the first went in before the second, and came out after it. That proves that no legal order exists.
 //!
-//! A dequeue without an answer may have taken a missing value. That is assumed only where a value must have been taken,
+//! A dequeue without a response may have taken a missing value. That is assumed only where a value must have been taken,
 //! since a later one came out, and then nothing else can have taken it.
 //!
 //! A dequeue that found the queue empty did so at one moment of its duration. A value is certainly in the queue from

@@ -57,7 +57,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// Turns the answer of an engine into a decision, after replaying its order.
+    /// Turns the response of an engine into a decision, after replaying its order.
     fn of<S: Spec>(entries: &[&Entry<S>], answer: Answer) -> Self {
         match answer {
             Answer::Linearizable(order) => {

@@ -47,7 +47,7 @@ const PAST_MAX: usize = 1 << 8;
 pub struct Configurations {
     all: Vec<Configuration>,
     /// Operations that began and have not ended, sorted by their ends.
-    open: Vec<Open>,
+    open: Vec<OpenOperation>,
     /// Indeterminate operations, grouped if they are equal, sorted by class.
     indeterminate: Vec<Indeterminate>,
     next_class: u32,
@@ -75,7 +75,7 @@ struct Configuration {
 enum Next {
     /// The requested operation was linearized.
     Linearized,
-    /// A revision is missing: no operation that ended ok created it.
+    /// A revision is missing: no operation that succeeded created it.
     Gap,
     /// The next operation by revision can never be linearized.
     Lost,
@@ -84,7 +84,7 @@ enum Next {
 }
 
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenOperation {
     entry: Entry,
     bit: u128,
     class: Class,
@@ -143,7 +143,7 @@ impl Configurations {
             .iter()
             .find(|open| open.entry.call == call)
             .ok_or(StopReason::GivenUp)?;
-        let Open { bit, reads, bound, .. } = *ended;
+        let OpenOperation { bit, reads, bound, .. } = *ended;
         if let Some(revision) = ended.revision {
             if revision < bound || revision == bound && !reads && bound > 0 {
                 return Err(StopReason::Violated(Reason::Older));
@@ -237,7 +237,7 @@ impl Configurations {
     }
 
     /// Returns the operation with the lowest revision of those that are not linearized, if all of them have one.
-    fn next_by_revision(&self, configuration: &Configuration) -> Option<&Open> {
+    fn next_by_revision(&self, configuration: &Configuration) -> Option<&OpenOperation> {
         let mut left = self.open.iter().filter(|open| configuration.linearized & open.bit == 0);
         let mut next = left.next()?;
         for open in left {
@@ -257,8 +257,8 @@ impl Configurations {
             &self.open
         };
         for (index, one) in open.iter().enumerate() {
-            let is_left = |open: &Open| from.linearized & open.bit == 0;
-            let is_twin = |other: &Open| other.entry.op == one.entry.op && other.entry.ret == one.entry.ret;
+            let is_left = |open: &OpenOperation| from.linearized & open.bit == 0;
+            let is_twin = |other: &OpenOperation| other.entry.op == one.entry.op && other.entry.ret == one.entry.ret;
             // Of equal operations, the one that ends first is linearized first.
             if !is_left(one) || open[..index].iter().any(|other| is_left(other) && is_twin(other)) {
                 continue;
@@ -452,7 +452,7 @@ impl Object for Configurations {
             return Err(StopReason::GivenUp);
         }
         let class = Erased::class(&entry.op, Some(ret));
-        let open = Open {
+        let open = OpenOperation {
             bit: 1 << (!taken).trailing_zeros(),
             reads: class.is_read(),
             class,

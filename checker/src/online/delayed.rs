@@ -2,10 +2,10 @@
 //!
 //! The effect of an operation is known when it ends, and guessing it earlier would cost a search for each guess. So an
 //! event is checked once the outcomes of all operations that were open at that time are known: a violation is reported
-//! when the last of those has ended, which takes as long as a client waits for an answer. Then there are few possible
+//! when the last of those has ended, which takes as long as a client waits for a response. Then there are few possible
 //! orders, and mostly one.
 //!
-//! An operation that stays open for very long delays nothing: it counts as indeterminate, and if it ends ok after all,
+//! An operation that stays open for very long delays nothing: it counts as indeterminate, and if it succeeds after all,
 //! its object is given up.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -47,7 +47,7 @@ pub trait Object: Clone + Send {
     fn remembered(&self) -> usize;
 }
 
-/// Maximum number of events that wait for the outcome of one operation. Clients wait a second or so for an answer, and
+/// Maximum number of events that wait for the outcome of one operation. Clients wait a second or so for a response, and
 /// no store on one machine handles more events in that time.
 const WAITING_MAX: usize = 1 << 17;
 
@@ -70,7 +70,7 @@ pub struct Delayed<T: Object> {
     first: u64,
     /// Number of operations whose beginning was passed to their objects.
     begun: u64,
-    /// The events to pass: beginnings, and ends of operations that ended ok, in order.
+    /// The events to pass: beginnings, and ends of operations that succeeded, in order.
     events: VecDeque<(u64, Moment)>,
     /// The numbers of open operations.
     open: QuickMap<ProcessId, u64>,

@@ -14,7 +14,7 @@
 //! reported as the violation that it is; if it is written again, it is a new value, since a read of it cannot mean the
 //! dead one.
 //!
-//! An indeterminate write is kept until its value is seen, for ever if necessary. Such writes are stored separately
+//! An indeterminate write is kept until its value is seen, forever if necessary. Such writes are stored separately
 //! from those that took effect, and never scanned.
 
 use std::collections::hash_map::Entry;

@@ -166,7 +166,7 @@ impl Reason {
 pub struct Followed {
     /// Number of operations that began.
     pub operations: u64,
-    /// Number of operations that ended ok and observed a value.
+    /// Number of operations that succeeded and observed a value.
     pub reads: u64,
     /// Number of objects.
     pub keys: usize,

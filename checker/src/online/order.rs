@@ -33,11 +33,11 @@ pub struct Order {
     /// The value of the key after all final operations.
     held: ValueId,
     /// Open operations, sorted by their calls.
-    open: Vec<Open>,
+    open: Vec<OpenOperation>,
     /// Operations that ended and are not final.
     waiting: BTreeMap<Position, Effect>,
     /// Indeterminate operations whose effect was not seen, by the value that they set.
-    indeterminate: QuickMap<ValueId, Vec<Open>>,
+    indeterminate: QuickMap<ValueId, Vec<OpenOperation>>,
     /// Number of operations in `indeterminate`.
     indeterminate_count: usize,
     /// The highest revision in any response.
@@ -46,7 +46,7 @@ pub struct Order {
 
 /// An operation that may take effect.
 #[derive(Clone, Copy, Debug)]
-struct Open {
+struct OpenOperation {
     call: u64,
     /// The highest revision in any response before its call; its change has a higher one.
     bound: i64,
@@ -92,12 +92,12 @@ impl Order {
             "calls come in their order"
         );
         let bound = self.seen;
-        self.open.push(Open { call, bound, request });
+        self.open.push(OpenOperation { call, bound, request });
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
     pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), StopReason> {
-        let Open { bound, .. } = self.over(call);
+        let OpenOperation { bound, .. } = self.over(call);
         let revision = revision.ok_or(StopReason::GivenUp)?.0;
         let is_read = effect.is_read();
         let is_behind = if is_read { revision >= bound } else { revision > bound };
@@ -143,7 +143,7 @@ impl Order {
     }
 
     /// Removes an operation from the open ones.
-    fn over(&mut self, call: u64) -> Open {
+    fn over(&mut self, call: u64) -> OpenOperation {
         let index = self.open.iter().position(|open| open.call == call);
         self.open.remove(index.expect("what ends was called"))
     }
@@ -154,7 +154,7 @@ impl Order {
         self.open.first().map_or(self.seen, |oldest| oldest.bound)
     }
 
-    fn add_indeterminate(&mut self, open: Open) {
+    fn add_indeterminate(&mut self, open: OpenOperation) {
         if let Some((_, made)) = may_make(open.request) {
             self.indeterminate.entry(made).or_default().push(open);
             self.indeterminate_count += 1;
@@ -215,7 +215,7 @@ impl Order {
     /// Linearizes the oldest indeterminate operation that makes `effect` possible, before `revision`. Returns the value
     /// that it sets.
     fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, StopReason> {
-        let after = |open: &Open| match may_make(open.request)? {
+        let after = |open: &OpenOperation| match may_make(open.request)? {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
         };
@@ -223,7 +223,7 @@ impl Order {
             let is_possible = after(open).is_some_and(|held| effect.after(held).is_some());
             open.bound < revision && is_possible
         });
-        let Open { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(StopReason::GivenUp)?;
+        let OpenOperation { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(StopReason::GivenUp)?;
         let (_, made) = may_make(request).ok_or(StopReason::GivenUp)?;
         self.indeterminate.retain(|_, indeterminate| {
             indeterminate.retain(|open| open.call != call);

@@ -29,7 +29,7 @@ pub struct Zones<S> {
     /// The index of the only object, if operations name no key.
     only: Option<usize>,
     objects: Vec<Object>,
-    open: QuickMap<ProcessId, Open>,
+    open: QuickMap<ProcessId, OpenOperation>,
     calls: Calls,
     previous: Option<Seq>,
     followed: Followed,
@@ -80,7 +80,7 @@ impl Object {
 }
 
 /// An open operation.
-struct Open {
+struct OpenOperation {
     seq: Seq,
     object: usize,
     /// Its number among all calls.
@@ -170,7 +170,7 @@ impl<S: Words> Zones<S> {
         }
         let has_value = |id: ValueId| id.to_value().is_some();
         let has_values = may_make(request).is_none_or(|(from, to)| has_value(to) && from.is_none_or(has_value));
-        let open = Open {
+        let open = OpenOperation {
             seq,
             object: index,
             number: self.calls.begin(moment(seq)),
@@ -179,7 +179,7 @@ impl<S: Words> Zones<S> {
         };
         match self.open.insert(process, open) {
             None => Ok(()),
-            Some(Open { seq: open, .. }) => Err(PairError::StillOpen { seq, process, open }.into()),
+            Some(OpenOperation { seq: open, .. }) => Err(PairError::StillOpen { seq, process, open }.into()),
         }
     }
 
@@ -213,7 +213,7 @@ impl<S: Words> Zones<S> {
     }
 
     /// Rebuilds the two events of an operation, with the fields that specifications read.
-    fn events(&self, open: Open, completion: &CompletionView<'_>) -> [Event; 2] {
+    fn events(&self, open: OpenOperation, completion: &CompletionView<'_>) -> [Event; 2] {
         let words = open.words.map_or_else(
             || open.request.map(|id| id.to_value().unwrap_or_default()),
             |words| *words,
@@ -233,7 +233,7 @@ impl<S: Words> Zones<S> {
     }
 
     /// Checks the end of an operation.
-    fn check(&mut self, open: &Open, end: End, now: u64) -> Result<(), Reason> {
+    fn check(&mut self, open: &OpenOperation, end: End, now: u64) -> Result<(), Reason> {
         if let End::Ok(effect, _) = end {
             self.followed.reads += u64::from(effect.is_none_or(Effect::observes));
         }
@@ -300,7 +300,7 @@ impl<S: Words> Zones<S> {
 /// The end of an operation.
 #[derive(Clone, Copy)]
 enum End {
-    /// The operation ended ok, with its effect (none if no register can respond like this) and the revision in the
+    /// The operation succeeded, with its effect (none if no register can respond like this) and the revision in the
     /// response.
     Ok(Option<Effect>, Option<Revision>),
     Fail,

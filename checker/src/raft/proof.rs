@@ -6,7 +6,7 @@
 //! disks themselves are read, if possible, by a reader that shares no code with the store.
 //!
 //! A leader must have committed the entry before it answers. All nodes of a run share one clock, so entries that became
-//! durable after the answer do not count.
+//! durable after the response do not count.
 //!
 //! The [`Auditor`](super::Auditor) cannot prove this: it needs one order of all events, and keeps only the present
 //! state of each member. Here each report keeps its time.
@@ -192,7 +192,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     operation, index, term, ..
                 } => {
                     proof.acknowledged += 1;
-                    // A new leader may pass on the answer to a request that it had forwarded to the previous one.
+                    // A new leader may pass on the response to a request that it had forwarded to the previous one.
                     if leads == Some(*term) && committed < Some(*index) {
                         early.insert(writes.len() as u64);
                         against(

@@ -175,7 +175,7 @@ impl Cluster {
         );
     }
 
-    /// Reads on the leader n1. n2 confirms with an answer to a message sent after the read arrived, or long before.
+    /// Reads on the leader n1. n2 confirms with a response to a message sent after the read arrived, or long before.
     fn read(&mut self, read: u64, index: u64, is_confirmed: bool) {
         self.say(1, Evidence::ReadBegun { read });
         let sent_ns = if is_confirmed { self.time_ns } else { 1 };

@@ -1,6 +1,6 @@
 //! The compactions of a history, and the revisions that they make unreadable.
 //!
-//! A compaction removes all revisions before its own, on all members and for good. Whether it affects a concurrent
+//! A compaction removes all revisions before its own, on all members and permanently. Whether it affects a concurrent
 //! request depends on their order: the request must be refused if every order requires it, and may be if one allows it.
 //! A member that lags behind may still answer a serializable read of a compacted revision.
 //!
@@ -22,7 +22,7 @@ pub(super) struct Compaction {
     pub id: usize,
     pub revision: u64,
     pub call: u64,
-    /// The time of the answer; none if it is indeterminate.
+    /// The time of the response; none if it is indeterminate.
     pub end: Option<u64>,
     /// The reason for the refusal, if it was refused.
     pub refusal: Option<Refusal>,
@@ -92,7 +92,7 @@ impl Compactions {
 }
 
 impl History<'_> {
-    /// Returns the first answer that contradicts a compaction, with an explanation.
+    /// Returns the first response that contradicts a compaction, with an explanation.
     pub(super) fn against_compactions(&self, compactions: &Compactions) -> Option<(usize, String)> {
         let reads = self.entries.iter().filter_map(|entry| {
             let (txn, ret) = (entry.op.txn()?, entry.response()?);
@@ -114,7 +114,7 @@ impl History<'_> {
             .min_by_key(|(id, _)| self.operations[*id].completed)
     }
 
-    /// Explains why the answer to a compaction is wrong; none if it may be right.
+    /// Explains why the response to a compaction is wrong; none if it may be right.
     fn against(&self, one: &Compaction, earlier: &[Compaction], compactions: &Compactions) -> Option<String> {
         let (revision, end) = (one.revision, one.end?);
         let newest = self.newest_by(one.call);

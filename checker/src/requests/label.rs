@@ -10,10 +10,10 @@ use super::parse::Call;
 use crate::explain::if_any;
 use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
 
-/// Maximum number of keys that are shown of an answer.
+/// Maximum number of keys that are shown of a response.
 const SHOWN_MAX: usize = 4;
 
-/// Formats a request with its answer: `txn(put k1 = 17; get k3 at revision 99)`.
+/// Formats a request with its response: `txn(put k1 = 17; get k3 at revision 99)`.
 pub(super) fn label(function: &str, call: &Call) -> String {
     let (txn, ret) = match call {
         Call::Keys(txn, ret) => (txn, ret.as_ref().and_then(|ret| ret.txn.as_ref())),
@@ -32,7 +32,7 @@ pub(super) fn label(function: &str, call: &Call) -> String {
     }
 }
 
-/// Formats the answers that say anything. The branches of nested transactions are left out.
+/// Formats the responses that say anything. The branches of nested transactions are left out.
 fn answers(ret: &TxnRet) -> Vec<String> {
     let each = ret.answers.iter().flat_map(|answer| match answer {
         Answer::Range { kvs, .. } if !kvs.is_empty() => vec![shown(kvs)],
@@ -48,7 +48,7 @@ fn answers(ret: &TxnRet) -> Vec<String> {
     each.collect()
 }
 
-/// Formats the keys of an answer.
+/// Formats the keys of a response.
 fn shown(kvs: &[Kv]) -> String {
     let mut shown = kvs.iter().take(SHOWN_MAX).map(|kv| match &kv.value {
         Some(value) => format!("{} = {}", kv.key, plain(value)),

@@ -1,8 +1,8 @@
 //! Checks histories of the whole key-value API of etcd, by the sequential model [`EtcdKv`].
 //!
-//! Every change of the store creates the next revision, and every answer carries the revision that it belongs to. So
-//! the order of requests is known, and each answer must be the one that the model gives at that position
-//! ([`revision_order`]). A revision without an answer belongs to an indeterminate request, which takes effect at most
+//! Every change of the store creates the next revision, and every response carries the revision that it belongs to. So
+//! the order of requests is known, and each response must be the one that the model gives at that position
+//! ([`revision_order`]). A revision without a response belongs to an indeterminate request, which takes effect at most
 //! once, and not before it was sent. In addition:
 //!
 //! - a refused request had no effect, and there was a reason to refuse it;
@@ -401,7 +401,7 @@ impl<'a> History<'a> {
         writers
     }
 
-    /// Returns the keys in all answers, each with the index of its operation, in the order of the answers.
+    /// Returns the keys in all responses, each with the index of its operation, in the order of the responses.
     fn shown(&self) -> Vec<(usize, &Kv)> {
         let mut shown = Vec::new();
         for entry in &self.entries {
@@ -413,7 +413,7 @@ impl<'a> History<'a> {
         shown
     }
 
-    /// Finds the first value in an answer that no request wrote, or only a refused one.
+    /// Finds the first value in a response that no request wrote, or only a refused one.
     fn effect_of_refused(&self) -> Option<Anomaly> {
         let writers = self.writers();
         let refused: BTreeSet<usize> = self.refused.iter().map(|refused| refused.id).collect();
@@ -480,7 +480,7 @@ impl<'a> History<'a> {
         None
     }
 
-    /// Describes a request without its answer, for people.
+    /// Describes a request without its response, for people.
     fn request(&self, id: usize) -> String {
         let mut operation = self.operations[id].clone();
         operation.ending = Ending::Info;
@@ -546,7 +546,7 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Returns the violation of a wrong answer or refusal.
+    /// Returns the violation of a wrong response or refusal.
     fn wrong_answer(&self, id: usize, why: &str) -> Anomaly {
         let operation = &self.operations[id];
         let answer = match (operation.ending, operation.revision) {
@@ -580,7 +580,7 @@ pub(crate) fn revision_of(entry: &Entry<EtcdKv>) -> Option<u64> {
     entry.ret.as_ref()?.revision
 }
 
-/// Calls `see` with each key in an answer.
+/// Calls `see` with each key in a response.
 fn each<'a>(ret: &'a TxnRet, see: &mut dyn FnMut(&'a Kv)) {
     for answer in &ret.answers {
         match answer {

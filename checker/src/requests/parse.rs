@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 16;
     reason = "nearly all are of the large variant, and each is taken apart at once"
 )]
 pub(crate) enum Call {
-    /// A request on keys, with its answer if it ended ok. A plain request is a transaction without comparisons.
+    /// A request on keys, with its response if it succeeded. A plain request is a transaction without comparisons.
     Keys(Txn, Option<Ret>),
     /// A compaction up to a revision.
     Compact(u64),
@@ -91,7 +91,7 @@ impl Call {
     }
 }
 
-/// Parses a request without its answer.
+/// Parses a request without its response.
 pub(crate) fn read(function: &str, input: &Value) -> Option<Call> {
     let Value::Map(_) = input else { return None };
     Some(match function {
@@ -219,7 +219,7 @@ fn txn_answer(txn: &Txn, input: &Value, output: &Value) -> Option<TxnRet> {
 }
 
 fn answer(request: &Request, input: &Value, output: &Value) -> Option<Answer> {
-    // Unless requested, an answer does not hold the previous key, so its absence says nothing.
+    // Unless requested, a response does not hold the previous key, so its absence says nothing.
     let tells_before = flag(input, "prev")?;
     Some(match request {
         Request::Put { .. } | Request::Edit { .. } => Answer::Put {

@@ -1,4 +1,4 @@
-//! Goal: correct answers pass, and each kind of wrong answer is named.
+//! Goal: correct answers pass, and each kind of wrong response is named.
 //! Method: short histories in the recorded format, with sequential requests unless a test says otherwise.
 
 use tribunal_history::{AnomalyClass, Event, Outcome};

@@ -79,13 +79,13 @@ impl Op {
 
     /// Erases an operation on the object under `key`, if the specification itself has no keys.
     fn under<S: Spec>(op: S::Op, key: Option<Arc<str>>) -> Self {
-        Self(Arc::new(Of::<S> { op, key }))
+        Self(Arc::new(SpecOperation::<S> { op, key }))
     }
 
     /// Returns the operation, if it is one of `S`.
     pub fn get<S: Spec>(&self) -> Option<&S::Op> {
         let op: &dyn Any = &*self.0;
-        op.downcast_ref().map(|of: &Of<S>| &of.op)
+        op.downcast_ref().map(|of: &SpecOperation<S>| &of.op)
     }
 
     fn of<S: Spec>(&self) -> &S::Op {
@@ -358,20 +358,20 @@ trait ErasedRequest: Any + Send + Sync {
 }
 
 /// An operation of the specification `S`, which the operation's type alone does not determine.
-struct Of<S: Spec> {
+struct SpecOperation<S: Spec> {
     op: S::Op,
     /// The key of the object, where the specification itself has no keys.
     key: Option<Arc<str>>,
 }
 
-impl<S: Spec> Of<S> {
+impl<S: Spec> SpecOperation<S> {
     /// Erases another operation on the same object.
     fn erased(&self, (op, ret): (S::Op, Option<S::Ret>)) -> (Op, Option<Ret>) {
         (Op::under::<S>(op, self.key.clone()), ret.map(Ret::new))
     }
 }
 
-impl<S: Spec> ErasedRequest for Of<S> {
+impl<S: Spec> ErasedRequest for SpecOperation<S> {
     fn part(&self) -> &dyn Part {
         &self.op
     }

@@ -29,7 +29,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Returns whether the operation ended ok, so that it has an output.
+    /// Returns whether the operation succeeded, so that it has an output.
     pub fn is_done(&self) -> bool {
         self.operation.ending == Ending::Ok
     }
@@ -105,7 +105,7 @@ pub fn key(operation: &Operation) -> &str {
     operation.input.get("key").and_then(Value::as_text).unwrap_or_default()
 }
 
-/// Describes an operation for people, with its arguments and, if it ended ok, its result: `enqueue 3`, `dequeue → 3`,
+/// Describes an operation for people, with its arguments and, if it succeeded, its result: `enqueue 3`, `dequeue → 3`,
 /// `get k → x`.
 pub fn label(operation: &Operation) -> String {
     let mut label = operation.function.clone();

@@ -266,10 +266,10 @@ pub trait Recorded: Spec {
     /// ignores. Each of them is checked by itself.
     const HAS_KEYS: bool = false;
 
-    /// Parses the operation, and its result if it ended ok.
+    /// Parses the operation, and its result if it succeeded.
     fn parse(operation: &Operation) -> Result<(Self::Op, Option<Self::Ret>), ParseOperation>;
 
-    /// Parses the result of an operation that was [parsed](Self::parse) as `op` before it ended, if it ended ok. An
+    /// Parses the result of an operation that was [parsed](Self::parse) as `op` before it ended, if it succeeded. An
     /// override that does not parse the input again is faster; only with one may `parse` call this.
     fn answer(op: &Self::Op, operation: &Operation) -> Result<Option<Self::Ret>, ParseOperation> {
         let _ = op;

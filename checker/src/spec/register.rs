@@ -10,7 +10,7 @@
 //! `get` and `put` are other names for `read` and `write`.
 //!
 //! A value is a whole number or a string; a register holds null before it is written and after it is deleted. A failed
-//! compare is an operation that ended ok and read `actual`.
+//! compare is an operation that succeeded and read `actual`.
 //!
 //! ```
 //! use tribunal_checker::spec::{Register, Spec, register::{Action, Op, Ret}};

@@ -70,7 +70,7 @@ pub trait Words: Recorded {
         of: impl Fn(ValueView<'a>) -> V,
     ) -> Result<(Option<&'a str>, Request<V>), Wrong>;
 
-    /// Parses the response to a request that ended ok.
+    /// Parses the response to a request that succeeded.
     fn told<'a, V>(request: &Request<V>, output: ValueView<'a>) -> Result<Response<ValueView<'a>>, Wrong>;
 }
 

@@ -8,7 +8,7 @@ use super::graph::{Builder, NO_KEY, kind};
 use super::parse::Transactions;
 use crate::linearizability::QuickMap;
 
-/// The transactions that took effect, numbered in the order in which they began: those that ended ok, and indeterminate
+/// The transactions that took effect, numbered in the order in which they began: those that succeeded, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
 #[derive(Clone)]
 pub(super) struct Nodes {

@@ -337,7 +337,7 @@ impl<'a> Transactions<'a> {
         })
     }
 
-    /// Returns the keys and values that an operation read; nothing unless it ended ok.
+    /// Returns the keys and values that an operation read; nothing unless it succeeded.
     pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, Read<'a>)> {
         self.steps(operation as usize).iter().filter_map(|step| match *step {
             Step::Read { key, value } => Some((key, value?)),

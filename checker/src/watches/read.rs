@@ -2,8 +2,8 @@
 //! keys and the responses of each watch.
 //!
 //! The format is documented where they are recorded (`workload/src/{watch,requests}/recorded.rs`); requests may also be
-//! in the format of the specification `etcd-kv`. Only certain facts count: the revision in an answer is that of its
-//! change, and a key in an answer was changed at its mod revision.
+//! in the format of the specification `etcd-kv`. Only certain facts count: the revision in a response is that of its
+//! change, and a key in a response was changed at its mod revision.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -131,7 +131,7 @@ impl Changes {
         changes.entry(revision).or_insert(Fact { value, shown_by });
     }
 
-    /// Records a key in an answer.
+    /// Records a key in a response.
     fn shown(&mut self, kv: &Kv, shown_by: usize) {
         // A key without its value would look like a deleted one.
         if kv.value.is_some() {
@@ -309,7 +309,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
     Ok((known, watches))
 }
 
-/// An answer to a request on keys.
+/// A response to a request on keys.
 struct KeyResponse {
     operation: usize,
     revision: i64,
@@ -326,7 +326,7 @@ impl KeyResponse {
     }
 }
 
-/// Records the changes in the answer to a request, or to a part of a transaction. None if it is not in the recorded
+/// Records the changes in the response to a request, or to a part of a transaction. None if it is not in the recorded
 /// format.
 fn answer(
     known: &mut Changes,
@@ -341,7 +341,7 @@ fn answer(
                 known.shown(&kv(output)?, answered.operation);
             }
             if input.get("ignore_value").is_some() {
-                // The answer does not hold the value that was kept.
+                // The response does not hold the value that was kept.
                 answered.changed = None;
             } else {
                 let value = input.get("value").cloned().unwrap_or_else(|| "".into());
@@ -431,7 +431,7 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             if was_over && watch.after_cancel.is_none() {
                 watch.after_cancel = events.first().cloned();
             }
-            // Etcd reads the revision for its answer after it has started the watch, so "now" may be earlier.
+            // Etcd reads the revision for its response after it has started the watch, so "now" may be earlier.
             if let (0, [], Some(event)) = (number(input, "revision"), &watch.responses[..], events.first()) {
                 // The first change of a store has revision 2.
                 watch.first = watch.first.min(event.revision.max(2));

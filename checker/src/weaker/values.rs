@@ -49,7 +49,7 @@ pub(super) struct AppliedOperation {
     pub key: u32,
     /// The effect.
     pub action: Action,
-    /// True if the operation ended ok.
+    /// True if the operation succeeded.
     pub is_certain: bool,
 }
 

@@ -9,7 +9,7 @@ use tribunal_history::evidence::{Ballot, Configuration, Position, SnapshotOrigin
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, Term};
 
 use super::action::Action;
-use super::facts::{EvidenceGap, Facts};
+use super::facts::{EvidenceGap, ReportedFacts};
 use super::node::Node;
 
 /// Explanation of an event.
@@ -39,7 +39,7 @@ pub(super) struct ReportingNode<'a> {
     /// State of the node before the event.
     pub node: &'a Node,
     /// Everything that was reported by then.
-    pub facts: &'a Facts,
+    pub facts: &'a ReportedFacts,
     /// Time of the event: later events of other nodes cannot explain it.
     pub by: u64,
     pub incarnation: Incarnation,

@@ -48,7 +48,7 @@ const LOST_TAIL_MAX: u64 = 5_000_000_000;
 
 /// Everything that was reported so far, or by the end of the run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct ReportedFacts {
     names: BTreeMap<MemberId, NodeId>,
     /// Candidates of each term, with the time and their last entry.
     stood: BTreeMap<(Term, MemberId), (u64, LastEntry)>,
@@ -65,7 +65,7 @@ pub(super) struct Facts {
     lost: Vec<LostTail>,
 }
 
-impl Facts {
+impl ReportedFacts {
     /// Adds an event of a node; `node` is its state before the event.
     pub fn learn(&mut self, node: &Node, at: u64, stamped: &Stamped) {
         let own = match stamped.evidence {

@@ -20,7 +20,7 @@ use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId};
 
 pub use action::Action;
 use explain::{Explanation, ReportingNode};
-use facts::Facts;
+use facts::ReportedFacts;
 use node::Node;
 
 /// Largest difference between the clocks of two nodes on one machine, in nanoseconds: each knows the time since the
@@ -81,7 +81,7 @@ impl ValidationResult {
 /// Checks events as they happen.
 #[derive(Clone, Debug, Default)]
 pub struct Validator {
-    facts: Facts,
+    facts: ReportedFacts,
     nodes: BTreeMap<NodeId, (Incarnation, u64, Node)>,
     validated: ValidationResult,
 }
@@ -156,7 +156,7 @@ const UNFLUSHED_MAX: u64 = 1_000_000_000;
 /// Checks the events of a run that has ended. `incarnations` has the events of each incarnation of each node, in order. Events
 /// of two nodes are ordered only by their clocks.
 pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> ValidationResult {
-    let mut facts = Facts::default();
+    let mut facts = ReportedFacts::default();
     let mut known = Node::default();
     let mut ends = EvidenceEnds::default();
     for (index, (node, _, events)) in incarnations.iter().enumerate() {
@@ -235,7 +235,7 @@ impl EvidenceEnds {
     }
 
     /// Returns the nodes whose evidence ends before the node stopped.
-    fn truncated_nodes(&self, facts: &Facts) -> BTreeSet<NodeId> {
+    fn truncated_nodes(&self, facts: &ReportedFacts) -> BTreeSet<NodeId> {
         // If the next incarnation starts with entries that were created later, the evidence did not reach the end.
         let crashed = self.crashed.iter().filter(|(_, member, at, (then, last))| {
             let made = facts.made(last.term, last.index, *member);
@@ -258,7 +258,7 @@ impl EvidenceEnds {
 }
 
 /// Describes an event, for display.
-fn say(evidence: &Evidence, facts: &Facts) -> String {
+fn say(evidence: &Evidence, facts: &ReportedFacts) -> String {
     match evidence {
         Evidence::Boot { vote, last, .. } => {
             let vote = vote.map_or_else(

@@ -11,18 +11,18 @@ use crate::view::{CompletionView, EventView, InvocationView, ValueView};
 /// [`Reader::next_batch`]: super::Reader::next_batch
 #[derive(Debug, Default)]
 pub struct Batch {
-    pub(super) heads: Vec<Head>,
+    pub(super) heads: Vec<EventHeader>,
     /// Inputs and outputs of the events, and all strings.
     pub(super) store: Store,
     /// Fields of completions besides their outputs; only for completions that have any.
-    pub(super) extras: Vec<Extra>,
+    pub(super) extras: Vec<CompletionDetails>,
     /// Events that are not part of an operation.
     pub(super) others: Vec<Event>,
 }
 
 /// An event without the data that it refers to. There are many, so it is small.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Head {
+pub(super) enum EventHeader {
     Invoke {
         seq: Seq,
         time_ns: u64,
@@ -48,7 +48,7 @@ pub(super) enum Head {
 
 /// Fields of a completion besides its output.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Extra {
+pub(super) struct CompletionDetails {
     pub revision: Option<Revision>,
     pub term: Option<Term>,
     pub member: Option<MemberId>,
@@ -74,9 +74,9 @@ impl Batch {
     }
 
     #[inline]
-    pub(super) fn view(&self, head: &Head) -> EventView<'_> {
+    pub(super) fn view(&self, head: &EventHeader) -> EventView<'_> {
         match head {
-            Head::Invoke {
+            EventHeader::Invoke {
                 seq,
                 time_ns,
                 process,
@@ -90,7 +90,7 @@ impl Batch {
                 function: function.of(&self.store.texts),
                 input: self.store.view(*input),
             }),
-            Head::End {
+            EventHeader::End {
                 ending,
                 seq,
                 time_ns,
@@ -105,7 +105,7 @@ impl Batch {
                 output: self.store.view(*output),
                 revision: extra.and_then(|index| self.extras[index as usize].revision),
             }),
-            Head::Other(index) => EventView::Other(&self.others[*index as usize]),
+            EventHeader::Other(index) => EventView::Other(&self.others[*index as usize]),
         }
     }
 
@@ -114,22 +114,24 @@ impl Batch {
     pub fn events_and_values(&self) -> impl Iterator<Item = (Event, ValueView<'_>)> {
         self.heads.iter().map(|head| {
             let value = match *head {
-                Head::Invoke { input: index, .. } | Head::End { output: index, .. } => self.store.view(index),
-                Head::Other(_) => ValueView::Null,
+                EventHeader::Invoke { input: index, .. } | EventHeader::End { output: index, .. } => {
+                    self.store.view(index)
+                }
+                EventHeader::Other(_) => ValueView::Null,
             };
             (self.event_with(head, |_| Value::Null), value)
         })
     }
 
     /// Returns an owned copy of an event.
-    pub(super) fn event(&self, head: &Head) -> Event {
+    pub(super) fn event(&self, head: &EventHeader) -> Event {
         self.event_with(head, |index| self.store.view(index).to_value())
     }
 
-    fn event_with(&self, head: &Head, value: impl Fn(u32) -> Value) -> Event {
+    fn event_with(&self, head: &EventHeader, value: impl Fn(u32) -> Value) -> Event {
         let text = |text: Span| text.of(&self.store.texts).to_owned();
         match *head {
-            Head::Invoke {
+            EventHeader::Invoke {
                 seq,
                 time_ns,
                 process,
@@ -144,7 +146,7 @@ impl Batch {
                 function: text(function),
                 input: value(input),
             }),
-            Head::End {
+            EventHeader::End {
                 ending,
                 seq,
                 time_ns,
@@ -152,12 +154,12 @@ impl Batch {
                 output,
                 extra,
             } => {
-                let Extra {
+                let CompletionDetails {
                     revision,
                     term,
                     member,
                     cause,
-                } = extra.map_or_else(Extra::default, |index| self.extras[index as usize]);
+                } = extra.map_or_else(CompletionDetails::default, |index| self.extras[index as usize]);
                 let completion = Completion {
                     seq,
                     time_ns,
@@ -173,7 +175,7 @@ impl Batch {
                 };
                 ended(ending, completion)
             }
-            Head::Other(index) => self.others[index as usize].clone(),
+            EventHeader::Other(index) => self.others[index as usize].clone(),
         }
     }
 

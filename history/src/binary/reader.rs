@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::DeflateDecoder;
 
-use super::batch::{Batch, Extra, Head};
+use super::batch::{Batch, CompletionDetails, EventHeader};
 use super::bytes::Cursor;
 use super::{
     BLOCK_BYTES_MAX, BLOCK_HEAD_BYTES, CAUSE_CODES, DEPTH_MAX, EVENT_VALUES_MAX, HEAD_BYTES, MAGIC, NAMED_MEMBERS_MAX,
@@ -166,7 +166,7 @@ impl Reader {
     }
 
     #[inline]
-    fn next_head(&mut self) -> Result<Option<Head>, BinaryError> {
+    fn next_head(&mut self) -> Result<Option<EventHeader>, BinaryError> {
         if self.taken == self.batch.heads.len() {
             let mut batch = std::mem::take(&mut self.batch);
             let read = self.read(&mut batch);
@@ -377,7 +377,7 @@ impl Decoder<'_> {
     }
 
     #[inline]
-    fn event(&mut self) -> Result<Head, String> {
+    fn event(&mut self) -> Result<EventHeader, String> {
         let first = self.cursor.byte();
         let ending = match first & kind::MASK {
             kind::OK => Some(Ending::Ok),
@@ -390,7 +390,7 @@ impl Decoder<'_> {
         let (seq, time_ns) = self.seq_and_time();
         let process = self.process();
         Ok(match ending {
-            None => Head::Invoke {
+            None => EventHeader::Invoke {
                 seq,
                 time_ns,
                 process,
@@ -398,7 +398,7 @@ impl Decoder<'_> {
                 function: self.text(),
                 input: self.root(true),
             },
-            Some(ending) => Head::End {
+            Some(ending) => EventHeader::End {
                 ending,
                 seq,
                 time_ns,
@@ -409,7 +409,7 @@ impl Decoder<'_> {
         })
     }
 
-    fn other(&mut self) -> Result<Head, String> {
+    fn other(&mut self) -> Result<EventHeader, String> {
         let length = self.cursor.number();
         let json = self.cursor.take(length);
         if let Some((what, _)) = self.cursor.wrong() {
@@ -418,12 +418,12 @@ impl Decoder<'_> {
         let event: Event = serde_json::from_slice(json).map_err(|error| format!("not an event: {error}"))?;
         (self.tables.seq, self.tables.time_ns) = (event.seq().0, event.time_ns());
         self.batch.others.push(event);
-        Ok(Head::Other(self.batch.others.len() as u32 - 1))
+        Ok(EventHeader::Other(self.batch.others.len() as u32 - 1))
     }
 
     /// Reads the fields of a completion besides its output, and returns their index.
     fn extra(&mut self, first: u8) -> u32 {
-        let mut extra = Extra::default();
+        let mut extra = CompletionDetails::default();
         if first & has::REVISION != 0 {
             self.tables.revision = self.tables.revision.wrapping_add(self.cursor.signed());
             extra.revision = Some(Revision(self.tables.revision));

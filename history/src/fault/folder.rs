@@ -1,10 +1,10 @@
-//! Faults of data folders: changes to files while the node is down.
+//! Faults of data directories: changes to files while the node is down.
 
 use serde::{Deserialize, Serialize};
 
 use super::FaultKind;
 
-/// A change that an operator makes to the data folder of a node that is down.
+/// A change that an operator makes to the data directory of a node that is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum FolderEffect {
@@ -29,7 +29,7 @@ pub enum FolderEffect {
     },
 }
 
-/// A part of a node's data folder.
+/// A part of a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FolderPart {

@@ -22,7 +22,7 @@ pub struct Ambiguity {
     pub(super) at: Position,
     pub(super) section: Section,
     pub(super) name: String,
-    /// The meaning that was applied; `None` if the file cannot be read without an answer.
+    /// The meaning that was applied; `None` if the file cannot be read without a response.
     pub(super) guess: Option<&'static str>,
     pub(super) alternatives: Vec<&'static str>,
     /// A sentence that says what is unclear.

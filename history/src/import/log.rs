@@ -6,7 +6,7 @@
 //! INFO  jepsen.util - 0   :info   :write  :timed-out
 //! ```
 //!
-//! Text after the value is the reason why an operation did not end ok. Other lines are skipped. The meaning of the rows
+//! Text after the value is the reason why an operation did not succeed. Other lines are skipped. The meaning of the rows
 //! is defined in [`super::reading`].
 
 use std::io::{BufRead, Read as _};
@@ -129,7 +129,7 @@ fn row(at: Position, text: &str, fields: &Fields<'_>) -> Result<Row, RowsError> 
         [] => None,
         text => Some(String::from_utf8_lossy(text).chars().take(ERROR_CHARS_MAX).collect()),
     };
-    // Only invocations and operations that ended ok need a value; others may have a reason in its place.
+    // Only invocations and operations that succeeded need a value; others may have a reason in its place.
     let has_value = matches!(fields.ending, None | Some(Ending::Ok));
     let (value, error) = match value {
         _ if fields.process == ":nemesis" => said(rest),

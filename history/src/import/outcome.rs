@@ -308,7 +308,7 @@ struct Case {
 }
 
 /// The outcome of an operation.
-pub(super) struct Resolved {
+pub(super) struct ResolvedOutcome {
     pub meaning: Meaning,
     /// False if the row only reports no error, so that it also needs an end to have succeeded.
     pub is_explicit: bool,
@@ -333,7 +333,7 @@ impl OutcomeTable {
         signals: Vec<Signal>,
         fields: &FieldTable,
         mapping: &Mapping,
-    ) -> Resolved {
+    ) -> ResolvedOutcome {
         let is_it = |case: &Case| case.signals == signals && case.function.name == function.name;
         let index = self.cases.iter().position(is_it).unwrap_or_else(|| {
             let case = Case::new(at, function, signals, fields, mapping);
@@ -364,7 +364,7 @@ impl OutcomeTable {
         // A word such as "fail" only repeats the outcome.
         let cause = causes.filter(|(signal, _)| signal.source >= Source::Error || known_word(&signal.word).is_none());
         let cause = cause.min_by_key(|(signal, _)| signal.source != Source::Error);
-        Resolved {
+        ResolvedOutcome {
             meaning: case.meaning(),
             is_explicit: weight > Some(Weight::AbsentFlag),
             cause: cause.map(|(signal, _)| match signal.word {

@@ -11,7 +11,7 @@ use super::{Figure, at_both_widths, range_ns};
 const CLIENTS_MAX: usize = 12;
 
 /// One grant of the lock.
-struct Hold {
+struct LockGrant {
     process: ProcessId,
     requested_ns: u64,
     granted_ns: u64,
@@ -23,7 +23,7 @@ struct Hold {
     is_involved: bool,
 }
 
-impl Hold {
+impl LockGrant {
     /// Returns the last time at which the client acted as the holder.
     fn end_ns(&self) -> u64 {
         let last_write = self.writes.last().map(|(_, ns, _)| *ns);
@@ -40,7 +40,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let mut holds = holds(lock, finding, events);
     let involved = || holds.iter().filter(|hold| hold.is_involved);
     let first_ns = involved().map(|hold| hold.requested_ns).min();
-    let period = first_ns.zip(involved().map(Hold::end_ns).max());
+    let period = first_ns.zip(involved().map(LockGrant::end_ns).max());
     let (from_ns, to_ns) = period.unwrap_or_else(|| range_ns(finding));
     let range = with_margins((from_ns, to_ns.max(finding.time_ns)), events)?;
     holds.retain(|hold| hold.is_involved || hold.granted_ns <= range.1 && hold.end_ns() >= range.0);
@@ -63,7 +63,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let is_overlap = culprit.function == "lock";
     let seen_ns = culprit.completed_ns.unwrap_or(culprit.invoked_ns);
     // Without an unlock, the lock lasts until its lease expires, which the history does not show.
-    let end_ns = |hold: &Hold| match hold.released_ns {
+    let end_ns = |hold: &LockGrant| match hold.released_ns {
         None if is_overlap && hold.is_involved => range.1,
         _ => hold.end_ns(),
     };
@@ -81,7 +81,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
             let [requested, granted, end] = [hold.requested_ns, hold.granted_ns, end_ns(hold)].map(|ns| chart.x(ns));
             let y = chart.y(row);
             chart.canvas.line("axis", [requested, y], [granted, y]);
-            let overlaps = |other: &Hold| {
+            let overlaps = |other: &LockGrant| {
                 other.process != hold.process && other.granted_ns < end_ns(hold) && hold.granted_ns < end_ns(other)
             };
             // An overlap that the checker did not report may be legal, since a lease can expire before its unlock.
@@ -130,16 +130,16 @@ fn lock_of<'a>(operation: &'a DrawnOperation, events: &'a [Event]) -> Option<&'a
 }
 
 /// Returns every grant of a lock.
-fn holds(lock: &str, finding: &Finding, events: &[Event]) -> Vec<Hold> {
+fn holds(lock: &str, finding: &Finding, events: &[Event]) -> Vec<LockGrant> {
     let is_involved = |invoked: Seq| finding.operations.iter().any(|operation| operation.invoked == invoked);
-    let mut holds: Vec<Hold> = Vec::new();
+    let mut holds: Vec<LockGrant> = Vec::new();
     let mut by_key: BTreeMap<&str, usize> = BTreeMap::new();
     for (request, response) in succeeded(events) {
         let holder = |field| by_key.get(text(&request.input, field)?).copied();
         match (request.function.as_str(), holder("lock"), holder("key")) {
             ("lock", ..) if text(&request.input, "name") == Some(lock) => {
                 by_key.extend(text(&response.output, "key").map(|key| (key, holds.len())));
-                holds.push(Hold {
+                holds.push(LockGrant {
                     process: request.process,
                     requested_ns: request.time_ns,
                     granted_ns: response.time_ns,

@@ -7,7 +7,7 @@ use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting, plain};
 
-/// Largest number of combinations in a campaign: nobody would read the results of more.
+/// Largest number of combinations in a campaign: no one would read the results of more.
 pub(super) const CASES_MAX: u64 = 10_000;
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.

@@ -21,7 +21,7 @@ use crate::settings::values::positive_duration;
 /// Largest number of runs in a campaign: more would be a mistake in the file.
 pub const RUNS_MAX: u64 = 1_000_000;
 
-/// Largest size of a campaign file: nobody writes a larger one by hand.
+/// Largest size of a campaign file: no one writes a larger one by hand.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A parsed campaign file.

@@ -11,7 +11,7 @@ use crate::outcome::ExitPolicy;
 pub use crate::verdict::*;
 use crate::{CheckResult, Test, sensitivity};
 
-/// A recorded history with its counts and its judgement.
+/// A recorded history with its counts and its verdict.
 pub struct Recording<'a> {
     /// The events: all of them, or those that are not part of operations.
     pub events: &'a [Event],

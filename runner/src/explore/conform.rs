@@ -56,7 +56,7 @@ fn apply_step(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State
 }
 
 /// Describes how a node of the store differs from the model's. The store's cluster
-/// was founded with an election that nobody won, so its terms are one ahead.
+/// was founded with an election that no one won, so its terms are one ahead.
 fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
     let model = state.node(index);
     let name = format!("n{}", index + 1);

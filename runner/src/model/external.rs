@@ -97,7 +97,7 @@ impl ExternalModel {
     /// Checks a history. The process is kept for the next call, until this value is dropped.
     ///
     /// # Errors
-    /// Returns an error if the history is malformed. A model that misbehaves is reported in the judgement instead.
+    /// Returns an error if the history is malformed. A model that misbehaves is reported in the verdict instead.
     pub fn judge(
         &self,
         events: &[Event],

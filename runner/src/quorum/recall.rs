@@ -32,7 +32,7 @@ use crate::verdict::{grouped, safety};
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;
 
-/// Pause of a client between two writes: short enough for many keys, long enough that one answer holds them all.
+/// Pause of a client between two writes: short enough for many keys, long enough that one response holds them all.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Time limit of a request.

@@ -43,7 +43,7 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
     })
 }
 
-/// Describes the answers of the nodes.
+/// Describes the responses of the nodes.
 fn disagreement(ran: &Outcome) -> String {
     let count = |(node, keys): (_, &BTreeMap<_, _>)| format!("{node} has {} keys", keys.len());
     let answers: Vec<String> = ran.answers.iter().map(count).collect();

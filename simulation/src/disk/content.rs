@@ -231,7 +231,7 @@ impl PartialEq for Content {
 impl Eq for Content {}
 
 /// The part of a range that lies in one unit.
-pub(crate) struct Piece {
+pub(crate) struct UnitRange {
     /// Number of the unit.
     pub unit: u64,
     /// Start of the part, relative to the range.
@@ -241,7 +241,7 @@ pub(crate) struct Piece {
 }
 
 /// Splits a range at the multiples of `unit`.
-pub(crate) fn pieces(offset: u64, length: u64, unit: u64) -> impl Iterator<Item = Piece> {
+pub(crate) fn pieces(offset: u64, length: u64, unit: u64) -> impl Iterator<Item = UnitRange> {
     let end = offset.saturating_add(length);
     let mut at = offset;
     std::iter::from_fn(move || {
@@ -249,7 +249,7 @@ pub(crate) fn pieces(offset: u64, length: u64, unit: u64) -> impl Iterator<Item 
             return None;
         }
         let next = end.min((at / unit + 1) * unit);
-        let piece = Piece {
+        let piece = UnitRange {
             unit: at / unit,
             from: (at - offset) as usize,
             to: (next - offset) as usize,

@@ -97,13 +97,13 @@ impl World {
     }
 }
 
-struct Drawn {
+struct DrawnDisk {
     among: u64,
     /// File and sector.
     chosen: Vec<(u64, u64)>,
 }
 
-fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u64) -> Drawn {
+fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u64) -> DrawnDisk {
     let mut all: Vec<(u64, u64)> = Vec::new();
     for (path, number) in &disk.seen {
         if let Some(inode) = disk.inodes.get(number).filter(|_| path.starts_with(path_start)) {
@@ -116,5 +116,5 @@ fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u
         let index = below(disk.rng(lot), all.len() as u64);
         chosen.push(all.swap_remove(index as usize));
     }
-    Drawn { among, chosen }
+    DrawnDisk { among, chosen }
 }

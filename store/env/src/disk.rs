@@ -1,6 +1,6 @@
 //! Files at the level of bytes, so that torn, lost and reordered writes can be modelled.
 //!
-//! Paths are relative to the node's data folder and use `/`. Written data is durable only after
+//! Paths are relative to the node's data directory and use `/`. Written data is durable only after
 //! [`DiskFile::sync_data`]; created, renamed and removed names only after [`Disk::sync_dir`].
 
 use std::future::Future;
@@ -27,19 +27,19 @@ pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
     fn open(&self, path: &str, mode: OpenMode) -> impl Future<Output = io::Result<Self::File>> + Send;
 
-    /// Renames a file within its folder and atomically replaces the target.
+    /// Renames a file within its directory and atomically replaces the target.
     fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Removes a file.
     fn remove(&self, path: &str) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Creates a folder and its parents; no error if it exists.
+    /// Creates a directory and its parents; no error if it exists.
     fn create_dir(&self, path: &str) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Returns the names of the files in a folder, sorted.
+    /// Returns the names of the files in a directory, sorted.
     fn list(&self, folder: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
 
-    /// Makes the entries of a folder durable.
+    /// Makes the entries of a directory durable.
     fn sync_dir(&self, folder: &str) -> impl Future<Output = io::Result<()>> + Send;
 }
 

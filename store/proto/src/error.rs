@@ -111,7 +111,7 @@ errors! {
     duplicate_key: InvalidArgument, "etcdserver: duplicate key given in txn request";
     /// A write while the store exceeds its quota.
     no_space: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
-    /// An answer that is too large for a message; the text is gRPC's, since etcd leaves this to it. A write has taken
+    /// A response that is too large for a message; the text is gRPC's, since etcd leaves this to it. A write has taken
     /// effect.
     answer_too_large: ResourceExhausted, "grpc: trying to send message larger than max (256 MiB); read the range in pages, with a limit on the number of keys";
     /// A revision that is compacted.

@@ -3,7 +3,7 @@
 //! **An empty directory** belongs to a new member, or to one that lost everything. Such a member makes no promises
 //! before the others have said which it is. It introduces itself with its directory's id ([`crate::folder`]), and each
 //! of them remembers the first id of every member permanently. It begins when more than half of the others know it by
-//! its current folder: any two such groups share a member, so once it has begun, no other directory of the same member
+//! its current directory: any two such groups share a member, so once it has begun, no other directory of the same member
 //! ever gets that far. If one of them knows another directory, the member has lost its data, and refuses.
 //!
 //! **In a new cluster** no member knows any directory yet. There a majority of the founders is enough, itself included,
@@ -13,7 +13,7 @@
 //!
 //! **A directory with a log** may be an older copy as a whole. A leader knows what a member has acknowledged to it, so
 //! a starting member asks the others once, and refuses if it has less. It does not wait for those that do not answer at
-//! once: when a whole cluster restarts, nobody answers.
+//! once: when a whole cluster restarts, no one answers.
 //!
 //! Members of an earlier version do not support this. They count as if they knew the new member's directory.
 

@@ -1,7 +1,7 @@
 //! `--force-new-cluster`: a member goes on alone with the data in its directory, after a majority is permanently lost.
 //!
 //! The log gets one more entry, whose membership is this member alone, in a new term. The member then elects itself and
-//! commits its whole log, acknowledged or not: nobody is left who could tell. The others count as removed, so none of
+//! commits its whole log, acknowledged or not: no one is left who could tell. The others count as removed, so none of
 //! them can return with its old directory; they have to be added again. If they are still running, there are two
 //! clusters.
 //!

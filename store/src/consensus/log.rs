@@ -285,7 +285,7 @@ impl<E: Env> LogStore<E> {
     async fn durably<F: Future<Output = ()>>(&self, ask: impl FnOnce(DurableCallback) -> F) -> Result<(), io::Error> {
         let (sender, answer) = <E::Runtime as AsyncRuntime>::Oneshot::channel::<Result<(), WalError>>();
         let done: DurableCallback = Box::new(move |result| {
-            // Nobody waits any more if the node is stopping.
+            // No one waits any more if the node is stopping.
             let _ = sender.send(result);
         });
         ask(done).await;

@@ -17,7 +17,7 @@
 //! that was written; the leader reports how much more is committed.
 //!
 //! Evidence of votes, persistence, truncation and purges is recorded by the writer of the log, that of commits by the
-//! log's adapter, that of application by the state machine, and that of answers by this module. Only `Role` comes from
+//! log's adapter, that of application by the state machine, and that of responses by this module. Only `Role` comes from
 //! openraft's metrics, which may skip a short-lived role.
 
 mod admission;

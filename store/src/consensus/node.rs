@@ -83,7 +83,7 @@ pub struct NodeSettings {
     pub quota_bytes: u64,
     /// Settings of the log.
     pub wal: wal::Settings,
-    /// True if the member goes on alone from its folder: the others are permanently lost.
+    /// True if the member goes on alone from its directory: the others are permanently lost.
     pub forces_new_cluster: bool,
     /// Planted defects.
     pub defects: Defects,

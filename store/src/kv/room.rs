@@ -13,7 +13,7 @@ use super::weight::bytes_of;
 use super::{Kv, KvError};
 
 /// Maximum bytes of keys and values in one response, each with a constant for its numbers. etcd's clients and servers
-/// stop at 2 GiB; nobody pages through a store in steps this large.
+/// stop at 2 GiB; no one pages through a store in steps this large.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The bytes that a response may still take.

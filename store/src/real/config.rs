@@ -40,7 +40,7 @@ pub struct NodeConfig {
     /// True if the cluster exists: this member was or will be added to it (`MemberAdd`), and asks the others in
     /// `initial_cluster` for its id.
     pub joins: bool,
-    /// True if the member goes on alone from its folder: the others are permanently lost.
+    /// True if the member goes on alone from its directory: the others are permanently lost.
     pub forces_new_cluster: bool,
     /// Distinguishes clusters with the same URLs.
     pub cluster_token: String,

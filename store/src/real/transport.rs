@@ -82,7 +82,7 @@ enum LinkState {
         why: Arc<str>,
     },
     Up(Arc<Connection>),
-    /// The member was removed, or has other URLs; nobody connects any more.
+    /// The member was removed, or has other URLs; no one connects any more.
     Closed,
 }
 

@@ -53,13 +53,13 @@ struct Inode {
 }
 
 struct Content {
-    synced: Synced,
+    synced: DurableContent,
     unsynced: Vec<Change>,
     length: u64,
 }
 
 /// The part of a file that survives a kill.
-enum Synced {
+enum DurableContent {
     /// Content in the file system.
     File(File),
     /// Content in memory, as no directory has the file yet; bytes beyond the vector are zeros.
@@ -91,7 +91,7 @@ impl VolatileDisk {
                 (Some(_), OpenMode::Create) => return Err(io::ErrorKind::AlreadyExists.into()),
                 (None, OpenMode::Read | OpenMode::Write) => return Err(io::ErrorKind::NotFound.into()),
                 (None, OpenMode::Create) => {
-                    let synced = Synced::Memory {
+                    let synced = DurableContent::Memory {
                         bytes: Vec::new(),
                         length: 0,
                     };
@@ -181,7 +181,7 @@ impl Folder {
             let length = file.metadata()?.len();
             folder
                 .durable
-                .insert(name, Arc::new(Inode::new(Synced::File(file), length)));
+                .insert(name, Arc::new(Inode::new(DurableContent::File(file), length)));
         }
         folder.seen = folder.durable.clone();
         Ok(folder)
@@ -228,7 +228,7 @@ impl Folder {
 }
 
 impl Inode {
-    fn new(synced: Synced, length: u64) -> Self {
+    fn new(synced: DurableContent, length: u64) -> Self {
         Self {
             content: Mutex::new(Content {
                 synced,
@@ -245,7 +245,7 @@ impl Inode {
     /// Creates the synced content in the file system under `name`.
     fn materialize(&self, folder: &Path, name: &str) -> io::Result<()> {
         let mut content = self.lock();
-        if let Synced::Memory { bytes, length } = &content.synced {
+        if let DurableContent::Memory { bytes, length } = &content.synced {
             let unfinished = folder.join(format!("{UNFINISHED}{name}"));
             let mut options = OpenOptions::new();
             let file = options
@@ -257,7 +257,7 @@ impl Inode {
             file.write_all_at(bytes, 0)?;
             file.set_len(*length)?;
             fs::rename(&unfinished, folder.join(name))?;
-            content.synced = Synced::File(file);
+            content.synced = DurableContent::File(file);
         }
         Ok(())
     }
@@ -276,8 +276,8 @@ impl VolatileFile {
         let length = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; length];
         let synced = match &content.synced {
-            Synced::File(file) => read_at(file, offset, length)?,
-            Synced::Memory { bytes, .. } => {
+            DurableContent::File(file) => read_at(file, offset, length)?,
+            DurableContent::Memory { bytes, .. } => {
                 let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
                 let to = from.saturating_add(length).min(bytes.len());
                 Bytes::copy_from_slice(&bytes[from..to])
@@ -335,9 +335,9 @@ impl VolatileFile {
         let mut content = self.inode.lock();
         for change in std::mem::take(&mut content.unsynced) {
             match (&mut content.synced, change) {
-                (Synced::File(file), Change::Write(at, bytes)) => file.write_all_at(&bytes, at)?,
-                (Synced::File(file), Change::Length(length)) => file.set_len(length)?,
-                (Synced::Memory { bytes, length }, Change::Write(at, written)) => {
+                (DurableContent::File(file), Change::Write(at, bytes)) => file.write_all_at(&bytes, at)?,
+                (DurableContent::File(file), Change::Length(length)) => file.set_len(length)?,
+                (DurableContent::Memory { bytes, length }, Change::Write(at, written)) => {
                     let from = usize::try_from(at).map_err(io::Error::other)?;
                     let to = from + written.len();
                     if bytes.len() < to {
@@ -346,7 +346,7 @@ impl VolatileFile {
                     bytes[from..to].copy_from_slice(&written);
                     *length = (*length).max(to as u64);
                 }
-                (Synced::Memory { bytes, length }, Change::Length(new)) => {
+                (DurableContent::Memory { bytes, length }, Change::Length(new)) => {
                     bytes.truncate(usize::try_from(new).unwrap_or(usize::MAX));
                     *length = new;
                 }

@@ -21,7 +21,7 @@ use crate::service::error::ApiError;
 pub struct Context {
     /// Identifies the client's operation in evidence; 0 for none.
     pub operation: u64,
-    /// The time of [`tribunal_env::Clock::monotonic`] after which nobody waits for the response.
+    /// The time of [`tribunal_env::Clock::monotonic`] after which no one waits for the response.
     pub deadline: Option<Duration>,
     /// True if the request came from another member. Such a request is not forwarded again.
     pub forwarded: bool,

@@ -2,7 +2,7 @@
 //!
 //! A stream has many watches. Nothing is queued for them: the stream remembers the revision up to which its client has
 //! received everything, and reads later changes from the state when the client is ready for more. So a slow client
-//! delays nobody, costs nothing, and misses nothing unless a compaction overtakes it, which cancels the watch with that
+//! delays no one, costs nothing, and misses nothing unless a compaction overtakes it, which cancels the watch with that
 //! reason. A watch that begins in the past reads separately until it has caught up with the others. Changes of keys
 //! that a stream does not watch do not wake it: see [`interests`].
 //!

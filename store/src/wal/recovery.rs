@@ -180,7 +180,7 @@ pub(super) struct Segment {
 }
 
 /// The recovered log.
-pub(super) struct Recovered<F> {
+pub(super) struct RecoveredLog<F> {
     /// The state and entries.
     pub image: LogImage,
     /// All segments, the active one last; empty for an empty log.
@@ -203,13 +203,13 @@ pub(super) async fn recover<E: Env>(
     env: &E,
     defects: &Defects,
     reached: DurablePoint,
-) -> Result<Recovered<<E::Disk as Disk>::File>, WalError> {
+) -> Result<RecoveredLog<<E::Disk as Disk>::File>, WalError> {
     let disk = env.disk();
     disk.create_dir(FOLDER)
         .await
         .map_err(|e| WalError::io("create", FOLDER, &e))?;
     let mut numbers = segment_numbers(disk).await?;
-    let mut recovered = Recovered {
+    let mut recovered = RecoveredLog {
         image: LogImage::default(),
         segments: Vec::new(),
         active: None,

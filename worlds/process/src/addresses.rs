@@ -200,7 +200,7 @@ impl Addresses {
     }
 }
 
-/// Checks that nobody listens at an address. The probe does not listen itself: a child that another thread spawns
+/// Checks that no one listens at an address. The probe does not listen itself: a child that another thread spawns
 /// meanwhile holds a copy of the socket until its `exec`, and a listening copy would keep the node from binding.
 fn probe(address: SocketAddr) -> io::Result<()> {
     let socket = tokio::net::TcpSocket::new_v4()?;

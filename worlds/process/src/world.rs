@@ -74,7 +74,7 @@ impl<'a> ProcessWorld<'a> {
         }
     }
 
-    /// Returns the same world, with clients that inject wrong answers of this kind.
+    /// Returns the same world, with clients that inject wrong responses of this kind.
     #[must_use]
     pub fn lying(self, lie: Option<Lie>) -> Self {
         Self { lie, ..self }

@@ -29,8 +29,8 @@ struct AuditState {
     logs: BTreeMap<NodeId, DurableLog>,
     /// The counters of each disk when it was last wiped: what happened before concerns other members.
     wiped: BTreeMap<NodeId, DiskCounters>,
-    /// Nodes whose folders were modified by a fault. They had kept their acknowledged data, so until such a node starts
-    /// from its modified folder, the auditor uses the log from before.
+    /// Nodes whose directories were modified by a fault. They had kept their acknowledged data, so until such a node starts
+    /// from its modified directory, the auditor uses the log from before.
     aside: BTreeSet<NodeId>,
 }
 
@@ -73,7 +73,7 @@ impl Audit {
             aside,
         } = &mut *self.lock();
         if let Evidence::Boot { .. } = recorded.stamped.evidence {
-            // Recovery is judged by what the disk did until now. A node that finds bit rot may refuse to start but must
+            // Recovery is checked by what the disk did until now. A node that finds bit rot may refuse to start but must
             // not start with less data, so bit rot is no excuse here.
             let counters = self.simulator.disk_counters(node);
             auditor.suspect(node, lies(counters, wiped.get(&node)));
@@ -136,7 +136,7 @@ impl Audit {
         state.aside.remove(&node);
     }
 
-    /// Reports that a fault is about to modify the folder of a node that is down.
+    /// Reports that a fault is about to modify the directory of a node that is down.
     pub fn set_aside(&self, node: NodeId) {
         let AuditState { logs, wiped, aside, .. } = &mut *self.lock();
         let mut logs = SimulatorView {

@@ -6,7 +6,7 @@
 //! at the instant at which they are recorded.
 //!
 //! A node whose disk has lied is not started again, since it may have lost data that it acknowledged. Nor is one that
-//! refuses to start because its folder was damaged. A new member with an empty disk must replace it.
+//! refuses to start because its directory was damaged. A new member with an empty disk must replace it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ struct State {
     settings: BTreeMap<NodeId, NodeSettings>,
     /// Members that are being removed.
     leaving: BTreeSet<NodeId>,
-    /// Nodes whose folder was modified by a fault, until they start from it.
+    /// Nodes whose directory was modified by a fault, until they start from it.
     damaged: BTreeSet<NodeId>,
     /// Nodes that cannot return as the same members.
     lost: BTreeSet<NodeId>,
@@ -176,12 +176,12 @@ impl Lifecycles {
         self.simulator.replace_disk(node, DiskImage::default());
     }
 
-    /// Records that a fault modified the folder of a node that is down. The node may refuse to start from it.
+    /// Records that a fault modified the directory of a node that is down. The node may refuse to start from it.
     pub(super) fn damage(&self, node: NodeId) {
         self.lock().damaged.insert(node);
     }
 
-    /// Gives up a node whose folder was damaged and that has not started from it.
+    /// Gives up a node whose directory was damaged and that has not started from it.
     pub(super) fn give_up_damaged(&self, node: NodeId) {
         let mut state = self.lock();
         if state.damaged.remove(&node) {
@@ -189,7 +189,7 @@ impl Lifecycles {
         }
     }
 
-    /// Handles a node that refuses to take part because of the state of its folder.
+    /// Handles a node that refuses to take part because of the state of its directory.
     pub(super) fn refused(&self, node: NodeId, incarnation: Incarnation, why: &str) {
         if !self.lock().damaged.contains(&node) {
             return self.ended(node, incarnation, why);
@@ -202,7 +202,7 @@ impl Lifecycles {
         }
     }
 
-    /// Returns whether a node lost acknowledged data: its disk lied, or its folder was damaged.
+    /// Returns whether a node lost acknowledged data: its disk lied, or its directory was damaged.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
         self.lock().lost.contains(&node) || self.has_lied(node)
     }
@@ -493,7 +493,7 @@ impl Lifecycles {
                 state.ends_in.insert(node, *term);
                 return;
             }
-            // The node starts from its folder as it is.
+            // The node starts from its directory as it is.
             Evidence::Boot { .. } => {
                 state.damaged.remove(&node);
                 return;

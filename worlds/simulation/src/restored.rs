@@ -1,8 +1,8 @@
-//! Restores whole data folders from older copies, on any number of members.
+//! Restores whole data directories from older copies, on any number of members.
 //!
 //! Each node is copied at a different moment, with writes in between. Then some nodes get their copies back: after all
-//! were killed, or one after the other while the rest continues. Acknowledged writes may be lost for good, since no
-//! store can keep data that a majority has lost, so the history is not checked. Instead, all members that answer
+//! were killed, or one after the other while the rest continues. Acknowledged writes may be lost permanently, since no
+//! store can keep data that a majority has lost, so the history is not checked. Instead, all members that response
 //! linearizable reads must give the same answers, and a member that cannot continue with the others must stop.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use super::{SimClient, SimulatedCluster, SimulationWorld, swarm};
 /// The result of one seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Nodes whose folders were replaced by older copies.
+    /// Nodes whose directories were replaced by older copies.
     pub restored: Vec<NodeId>,
     /// A sentence for each node that exited after its start.
     pub stopped: Vec<String>,
@@ -43,7 +43,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Returns whether all members that answer agree.
+    /// Returns whether all members that response agree.
     pub fn agrees(&self) -> bool {
         let mut answers = self.answers.values();
         let first = answers.next();

@@ -304,7 +304,7 @@ fn rule(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
         return Ruling::Pass;
     };
     let is_open = open.from == Some(from) && open.to.contains(&to) && open.method == method;
-    // The check whether a member has lost its data folder is not part of the protocol model.
+    // The check whether a member has lost its data directory is not part of the protocol model.
     if is_open || method == INTRODUCE {
         Ruling::Pass
     } else if method == VOTE {

@@ -63,7 +63,7 @@ pub struct Faults {
 
 /// An aspect of the configuration, with its own random numbers.
 #[derive(Clone, Copy)]
-enum Aspect {
+enum DrawPurpose {
     Nodes = 0,
     Keys = 1,
     Timers = 2,
@@ -85,7 +85,7 @@ enum Aspect {
     Rate = 18,
 }
 
-fn rng(seed: u64, aspect: Aspect) -> ChaCha8Rng {
+fn rng(seed: u64, aspect: DrawPurpose) -> ChaCha8Rng {
     let stream = Stream {
         purpose: Purpose::Weather,
         a: aspect as u64,
@@ -98,20 +98,20 @@ fn rng(seed: u64, aspect: Aspect) -> ChaCha8Rng {
 pub fn shape(seed: u64) -> Shape {
     // Five nodes cost twice as much as three, and seven twice as much again; they find little more. A single node that
     // forgets something cannot learn it from others.
-    let nodes = match rng(seed, Aspect::Nodes).random_range(0..100) {
+    let nodes = match rng(seed, DrawPurpose::Nodes).random_range(0..100) {
         0..5 => 1,
         5..83 => 3,
         83..98 => 5,
         _ => 7,
     };
-    let keys = rng(seed, Aspect::Keys).random_range(3..=12);
+    let keys = rng(seed, DrawPurpose::Keys).random_range(3..=12);
     // Values of several sectors in every third seed: a value within one sector is never torn.
-    let values = &mut rng(seed, Aspect::Values);
+    let values = &mut rng(seed, DrawPurpose::Values);
     let (are_long, long) = (values.random_ratio(1, 3), values.random_range(512..=8_192));
     let value_bytes = if are_long { long } else { 0 };
     // An idle store has other problems than a busy one, and a run of it costs a third of the time.
-    let rate = 10_u32 << rng(seed, Aspect::Rate).random_range(0..=3);
-    let timers = &mut rng(seed, Aspect::Timers);
+    let rate = 10_u32 << rng(seed, DrawPurpose::Rate).random_range(0..=3);
+    let timers = &mut rng(seed, DrawPurpose::Timers);
     // The shortest timeouts are still longer than the longest usual delay and sync together; the longest leave time for
     // an election during a fault of the default schedule.
     let election_ms: u64 = timers.random_range(3..=10) * 100;
@@ -129,7 +129,7 @@ pub fn shape(seed: u64) -> Shape {
 
 /// Returns the number of further nodes that can become members: enough for a single node to grow to three or five.
 pub fn spares(seed: u64, nodes: u16) -> u16 {
-    let drawn = rng(seed, Aspect::Spares).random_range(1..=2);
+    let drawn = rng(seed, DrawPurpose::Spares).random_range(1..=2);
     if nodes == 1 { 2 * drawn } else { drawn }
 }
 
@@ -139,14 +139,14 @@ pub fn spares(seed: u64, nodes: u16) -> u16 {
 pub fn faults(seed: u64, possible: &BTreeSet<FaultKind>) -> Faults {
     let groups: BTreeSet<&str> = possible.iter().map(|kind| kind.group()).collect();
     let is_all = ABILITIES.iter().all(|kind| possible.contains(kind));
-    let draws = &mut rng(seed, Aspect::Groups);
+    let draws = &mut rng(seed, DrawPurpose::Groups);
     // Each group with a probability of three quarters, or all groups if none was drawn.
     let on: BTreeSet<&str> = groups.into_iter().filter(|_| draws.random_ratio(3, 4)).collect();
     let is_on = |kind: &FaultKind| !is_all || on.is_empty() || on.contains(kind.group());
     Faults {
         kinds: possible.iter().copied().filter(is_on).collect(),
-        tracks: rng(seed, Aspect::Tracks).random_range(1..=3),
-        interval: Duration::from_millis(rng(seed, Aspect::Interval).random_range(1_500..=5_000)),
+        tracks: rng(seed, DrawPurpose::Tracks).random_range(1..=3),
+        interval: Duration::from_millis(rng(seed, DrawPurpose::Interval).random_range(1_500..=5_000)),
     }
 }
 
@@ -176,7 +176,7 @@ pub fn role(seed: u64, number: u32) -> Mix {
     let usual = Mix::default();
     let stream = Stream {
         purpose: Purpose::Weather,
-        a: Aspect::Roles as u64,
+        a: DrawPurpose::Roles as u64,
         b: u64::from(number),
     };
     match seeded(seed, 0, stream).random_range(0..8) {
@@ -186,7 +186,7 @@ pub fn role(seed: u64, number: u32) -> Mix {
             ..usual
         },
         2 => Mix { reads: 0, ..usual },
-        3 if rng(seed, Aspect::Deletes).random_bool(0.5) => Mix { deletes: 40, ..usual },
+        3 if rng(seed, DrawPurpose::Deletes).random_bool(0.5) => Mix { deletes: 40, ..usual },
         _ => usual,
     }
 }
@@ -200,26 +200,26 @@ pub fn weather(seed: u64) -> Environment {
 /// Returns the environment of a seed.
 pub fn environment(seed: u64) -> Environment {
     let calm = calm();
-    let delays = &mut rng(seed, Aspect::Delays);
+    let delays = &mut rng(seed, DrawPurpose::Delays);
     let delay_max_us = delays.random_range(500..=10_000);
     let delay_tail_ppm = delays.random_range(0..=20_000);
-    let losses = &mut rng(seed, Aspect::Losses);
+    let losses = &mut rng(seed, DrawPurpose::Losses);
     // Each of these faults is off in half of the seeds.
     let mut ppm = |max: u32| {
         let (is_on, ppm) = (losses.random_bool(0.5), losses.random_range(0..=max));
         if is_on { ppm } else { 0 }
     };
     let (loss_ppm, duplication_ppm, reordering_ppm) = (ppm(20_000), ppm(50_000), ppm(50_000));
-    let disks = &mut rng(seed, Aspect::Disks);
+    let disks = &mut rng(seed, DrawPurpose::Disks);
     let sync_max_us = disks.random_range(300..=8_000);
     let sync_tail_ppm = disks.random_range(0..=40_000);
-    let points = &mut rng(seed, Aspect::Points);
+    let points = &mut rng(seed, DrawPurpose::Points);
     let (is_on, points_act_ppm) = (points.random_bool(0.5), points.random_range(1_000..=50_000));
-    let clocks = &mut rng(seed, Aspect::Clocks);
+    let clocks = &mut rng(seed, DrawPurpose::Clocks);
     // Far more than real clocks drift; heartbeats tolerate it.
     let (is_skewed, drift_max_ppm) = (clocks.random_bool(0.5), clocks.random_range(1_000..=200_000));
     let (is_ahead, ahead_max_ms) = (clocks.random_bool(0.5), clocks.random_range(1..=600_000));
-    let log = &mut rng(seed, Aspect::Log);
+    let log = &mut rng(seed, DrawPurpose::Log);
     // Small segments make the log start new ones all the time.
     let segment_bytes = 1 << log.random_range(12..=22_u32);
     // With frequent snapshots and a short log, nodes that lag need a snapshot.
@@ -330,7 +330,7 @@ pub(super) fn begin(
 fn drift(env: &SimEnv, node: NodeId, max_ppm: u32) -> i32 {
     let stream = Stream {
         purpose: Purpose::Weather,
-        a: Aspect::Drift as u64,
+        a: DrawPurpose::Drift as u64,
         b: u64::from(node.0),
     };
     // In thousandths of the maximum, so that with another maximum the same share is drawn.
@@ -342,7 +342,7 @@ fn drift(env: &SimEnv, node: NodeId, max_ppm: u32) -> i32 {
 fn skew(env: &SimEnv, node: NodeId, max_ms: u32) -> Duration {
     let stream = Stream {
         purpose: Purpose::Weather,
-        a: Aspect::Skew as u64,
+        a: DrawPurpose::Skew as u64,
         b: u64::from(node.0),
     };
     let share = env.rng(stream).random_range(0..=1_000_u64);

@@ -1,6 +1,6 @@
 //! Collects what a history says about each key, in the order of revisions.
 //!
-//! For many revisions that nobody acknowledged, this determines what created them: a key that was read with such a
+//! For many revisions that no one acknowledged, this determines what created them: a key that was read with such a
 //! revision was changed in it, and one that was read later with an earlier revision was not.
 
 use std::collections::BTreeSet;
@@ -18,11 +18,11 @@ use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Re
 pub use makers::WriteFootprint;
 pub use needed::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
 
-/// The state of a key at a revision, as an answer shows it.
+/// The state of a key at a revision, as a response shows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Fact<'a> {
     pub revision: u64,
-    /// Position in the forced order of the answer that shows it.
+    /// Position in the forced order of the response that shows it.
     pub at: u32,
     pub what: KeyState<'a>,
 }
@@ -75,11 +75,11 @@ pub struct Facts<'a> {
     numbers: QuickMap<&'a Key, u32>,
     /// The facts about each key, by revision.
     pub of: Vec<Vec<Fact<'a>>>,
-    /// Position in the forced order of the answer that is being read.
+    /// Position in the forced order of the response that is being read.
     at: u32,
-    /// Revisions in which keys were deleted that no answer names.
+    /// Revisions in which keys were deleted that no response names.
     hidden: Vec<u64>,
-    /// Revisions that nobody acknowledged.
+    /// Revisions that no one acknowledged.
     gaps: Vec<u64>,
     /// The keys that were created in such revisions, as far as they are noted.
     begun: BTreeSet<(&'a Key, u64)>,
@@ -110,7 +110,7 @@ fn names_number(compare: &Compare) -> bool {
     compare.target == Target::Lease || compare.target != Target::Value && compare.value != Value::Int(0)
 }
 
-/// The revision of an answer.
+/// The revision of a response.
 struct Change {
     revision: u64,
     /// The revision of the state before it: the same if nothing was changed.
@@ -224,7 +224,7 @@ impl<'a> Facts<'a> {
         self.of[number as usize].push(Fact { revision, at, what });
     }
 
-    /// Notes what an answer says.
+    /// Notes what a response says.
     fn read(&mut self, txn: &'a Txn, ret: &'a TxnRet, change: &Change) {
         let &Change { revision, before, .. } = change;
         for compare in &txn.compares {
@@ -294,7 +294,7 @@ impl<'a> Facts<'a> {
     }
 
     fn note_past(&mut self, request: &Request, answer: &Answer, revision: u64) {
-        // Without a gap the request itself shows whether the answer is right.
+        // Without a gap the request itself shows whether the response is right.
         if self.gaps.is_empty() {
             return;
         }
@@ -317,7 +317,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Notes the state of a key, and its creation if nobody acknowledged that.
+    /// Notes the state of a key, and its creation if no one acknowledged that.
     fn show(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
         self.has_numbers |= kv.version.is_some();
         self.add(key, revision, KeyState::Here(kv.value.as_ref(), Some(kv)));
@@ -423,7 +423,7 @@ impl<'a> Facts<'a> {
         found
     }
 
-    /// Returns true if the answers before a gap determine the whole state there, whatever fills the gaps before it.
+    /// Returns true if the responses before a gap determine the whole state there, whatever fills the gaps before it.
     pub fn say_all_before(&self, gap: usize, frame: &Frame<'_>) -> bool {
         let (before, at) = (self.gaps[gap] - 1, frame.gaps[gap].at);
         (0..self.keys.len() as u32).all(|key| self.settled(key, before, at, true) >= self.gaps[gap - 1])

@@ -10,10 +10,10 @@
 //!    which a `search` begins that tries everything at every gap. Its result counts once the whole order was replayed.
 //! 2. **Real time**: one pass, each end after the last call so far.
 //! 3. **Contents**: a replay.
-//! 4. **Refusals**: each had a reason at some revision between its request and its answer.
+//! 4. **Refusals**: each had a reason at some revision between its request and its response.
 //!
 //! *Conflict* means that no order exists, and gives the reason. A gap that no recorded operation explains is a conflict
-//! only if nobody else used the store; otherwise the answer is *unknown*. Where a change carries no revision at all, or
+//! only if no one else used the store; otherwise the response is *unknown*. Where a change carries no revision at all, or
 //! the search would take too long, nothing is decided here and another engine may try.
 
 use crate::linearizability::{Entry, Linearization, QuickMap};
@@ -76,7 +76,7 @@ pub enum Conflict {
         /// An operation that shows that the revision exists.
         shown_by: u32,
     },
-    /// The answer does not fit the state at its revision.
+    /// The response does not fit the state at its revision.
     Contents {
         /// The operation.
         entry: u32,
@@ -227,7 +227,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Decides these entries by their revisions, in at most `steps_max` steps of search. `is_exclusive` means that nobody
+/// Decides these entries by their revisions, in at most `steps_max` steps of search. `is_exclusive` means that no one
 /// else changed the store, so that it began at revision 1 and every revision was created by an entry.
 pub fn decide(entries: &[&Entry<EtcdKv>], is_exclusive: bool, steps_max: u64) -> Verdict {
     decide_with(entries, &mut [], &|_, _| false, is_exclusive, steps_max).0

@@ -1,4 +1,4 @@
-//! Guesses which operations created the revisions that nobody acknowledged.
+//! Guesses which operations created the revisions that no one acknowledged.
 //!
 //! If a key was read with a value that no acknowledged change left there, an indeterminate operation must have changed
 //! it: at the mod revision that was read with it, or at some point since the key was known to be different. Of the

@@ -1,4 +1,4 @@
-//! Searches for the operations that created the revisions that nobody acknowledged.
+//! Searches for the operations that created the revisions that no one acknowledged.
 //!
 //! The gaps are divided into segments. Between two of them answers determine each key, so the fillers of one segment
 //! matter to the others only because a request takes effect once. Each segment is searched by itself (`segment`), and
@@ -46,7 +46,7 @@ pub struct Failure {
 pub enum Mismatch {
     /// The revision of a gap that nothing can have filled.
     Gap(u64),
-    /// An entry whose answer does not fit.
+    /// An entry whose response does not fit.
     Entry(u32),
     /// The index of a refusal without a reason.
     Refusal(u32),
@@ -362,7 +362,7 @@ impl<'a> Search<'a> {
         let may = |revision| state.may_refuse(refused.txn, refused.reason, revision, refused.compacted);
         (refused.first..=newest).any(may)
             || refused.last > newest && {
-                // An operation whose effect nobody observed may have made a difference.
+                // An operation whose effect no one observed may have made a difference.
                 let concerned = self.facts.concerned(refused.txn);
                 self.frame.fillers.iter().any(|&filler| {
                     let entry = self.frame.entries[filler as usize];

@@ -688,7 +688,7 @@ fn begun_by(frame: &Frame<'_>, fillers: &[u32], moment: u64) -> usize {
     fillers.partition_point(|&filler| frame.entries[filler as usize].call < moment)
 }
 
-/// Collects the keys that a request changed, according to its answer.
+/// Collects the keys that a request changed, according to its response.
 fn changes(facts: &Facts<'_>, txn: &Txn, ret: &TxnRet, changed: &mut Vec<u32>) {
     for (request, answer) in txn.branch(ret.succeeded).iter().zip(&ret.answers) {
         match (request, answer) {

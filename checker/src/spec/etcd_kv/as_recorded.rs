@@ -1,4 +1,4 @@
-//! Reduces an answer to the fields that a client recorded of another one.
+//! Reduces a response to the fields that a client recorded of another one.
 
 use super::{Answer, Few, Kv, Ret, TxnRet};
 

@@ -1,4 +1,4 @@
-//! Explains to people why an answer is wrong.
+//! Explains to people why a response is wrong.
 
 use std::fmt;
 use tribunal_history::text::{grouped, plural};
@@ -6,7 +6,7 @@ use tribunal_history::text::{grouped, plural};
 use super::{Answer, EtcdKv, Kv, Op, Refusal, Request, Ret, Txn, TxnRet};
 
 impl EtcdKv {
-    /// Explains why `ret` is not the answer to `op` in this state; none if it is.
+    /// Explains why `ret` is not the response to `op` in this state; none if it is.
     pub(crate) fn difference(&self, op: &Op, ret: &Ret) -> Option<String> {
         let Op::Txn(txn) = op else { return None };
         let seen = ret.txn.as_ref()?;
@@ -72,11 +72,15 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
             })
         }
         (Answer::Put { prev: Some(prev) }, Answer::Put { prev: Some(seen) }) => match (prev, seen) {
-            (Some(now), None) => Some(format!("{} was {}, but it is reported as absent", now.key, Shown(now))),
+            (Some(now), None) => Some(format!(
+                "{} was {}, but it is reported as absent",
+                now.key,
+                VersionDisplay(now)
+            )),
             (None, Some(seen)) => Some(format!(
                 "{} was absent, but it is reported as {}",
                 seen.key,
-                Shown(seen)
+                VersionDisplay(seen)
             )),
             (Some(now), Some(seen)) => kv_difference(now, seen),
             (None, None) => None,
@@ -97,7 +101,7 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
         },
         (Answer::Txn(now), Answer::Txn(seen)) => match request {
             Request::Txn(txn) => txn_difference(txn, now, seen),
-            // The answer to a [`Select`] uses `succeeded` for whether there are more keys.
+            // The response to a [`Select`] uses `succeeded` for whether there are more keys.
             _ => difference(request, now.answers.first()?, seen.answers.first()?).or_else(|| {
                 let there = match now.succeeded {
                     true => "more keys, but it reports that there are none",
@@ -128,7 +132,7 @@ fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> 
                         )
                     }
                     _ if now.len() >= seen.len() => format!("it returns {} in place of {}", kv.key, now[0].key),
-                    _ => format!("{} was absent, but it is returned as {}", kv.key, Shown(kv)),
+                    _ => format!("{} was absent, but it is returned as {}", kv.key, VersionDisplay(kv)),
                 });
             }
         }
@@ -137,7 +141,7 @@ fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> 
         return Some(format!(
             "{} was {}, but it is missing from the result",
             missing.key,
-            Shown(missing)
+            VersionDisplay(missing)
         ));
     }
     let swapped = now.iter().zip(seen).find(|(now, seen)| now.key != seen.key);
@@ -150,13 +154,20 @@ fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> 
 }
 
 fn kv_difference(now: &Kv, seen: &Kv) -> Option<String> {
-    (!now.shows(seen)).then(|| format!("{} was {}, but it is returned as {}", now.key, Shown(now), Shown(seen)))
+    (!now.shows(seen)).then(|| {
+        format!(
+            "{} was {}, but it is returned as {}",
+            now.key,
+            VersionDisplay(now),
+            VersionDisplay(seen)
+        )
+    })
 }
 
 /// Formats a key for people: `17 (revision 9, version 2)`.
-struct Shown<'a>(&'a Kv);
+struct VersionDisplay<'a>(&'a Kv);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for VersionDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.value {
             Some(value) => write!(f, "{value}")?,

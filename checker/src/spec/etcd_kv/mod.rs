@@ -153,29 +153,29 @@ pub struct Ret {
     pub txn: Option<TxnRet>,
 }
 
-/// The answer to a request. None stands for an unknown field.
+/// The response to a request. None stands for an unknown field.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// The answer to a range.
+    /// The response to a range.
     Range {
         /// The keys returned.
         kvs: Few<Kv>,
         /// The number of keys in the range, including those beyond the limit.
         count: Option<u64>,
     },
-    /// The answer to a put.
+    /// The response to a put.
     Put {
         /// The previous state of the key; null if it was absent.
         prev: Option<Option<Kv>>,
     },
-    /// The answer to a delete.
+    /// The response to a delete.
     Delete {
         /// The number of deleted keys.
         deleted: u64,
         /// The deleted keys.
         prev: Option<Few<Kv>>,
     },
-    /// The answer to a transaction or to a [`Select`].
+    /// The response to a transaction or to a [`Select`].
     Txn(Box<TxnRet>),
 }
 
@@ -350,7 +350,7 @@ impl EtcdKv {
         self.answer(op, ret.txn.as_ref()).shows(ret)
     }
 
-    /// Applies `op`. `seen` is the answer that the client got, if there was one: see [`EtcdKv::selected`].
+    /// Applies `op`. `seen` is the response that the client got, if there was one: see [`EtcdKv::selected`].
     fn answer(&mut self, op: &Op, seen: Option<&TxnRet>) -> Ret {
         let next = self.revision + 1;
         let (has_written, txn) = match op {

@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    /// Erases or changes a part of an answer.
+    /// Erases or changes a part of a response.
     fn spoil(draw: &mut Draw, ret: &mut Ret) {
         let number = |draw: &mut Draw| draw.percent(50).then(|| draw.below(4));
         if draw.percent(30) {

@@ -23,7 +23,7 @@ pub struct Range {
     pub serializable: bool,
 }
 
-/// A range with an order, with filters, or without values. Its answer is a [`TxnRet`] that holds the answer to the
+/// A range with an order, with filters, or without values. Its response is a [`TxnRet`] that holds the response to the
 /// range, and in `succeeded` whether the limit left out some keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Select {
@@ -95,7 +95,7 @@ impl Select {
 }
 
 impl EtcdKv {
-    /// Returns the answer to a range inside the transaction that would create revision `next`.
+    /// Returns the response to a range inside the transaction that would create revision `next`.
     pub(super) fn range(&self, range: &Range, next: u64) -> Answer {
         let kvs = self.select(&range.key, range.end.as_ref(), range.at(next));
         let count = Some(kvs.len() as u64);
@@ -158,14 +158,14 @@ impl EtcdKv {
     }
 }
 
-/// Returns the answer to a [`Select`].
+/// Returns the response to a [`Select`].
 pub(crate) fn shown(kvs: Few<Kv>, count: u64, more: bool) -> Answer {
     let count = Some(count);
     Answer::Txn(Box::new(TxnRet::one(more, Answer::Range { kvs, count })))
 }
 
 impl Answer {
-    /// Returns the number of keys in the answer to a range, if it has one.
+    /// Returns the number of keys in the response to a range, if it has one.
     pub(crate) fn count(&self) -> Option<u64> {
         match self {
             Self::Range { count, .. } => *count,
@@ -174,7 +174,7 @@ impl Answer {
         }
     }
 
-    /// Returns the keys in the answer to a range, whatever kind of range it was.
+    /// Returns the keys in the response to a range, whatever kind of range it was.
     pub(crate) fn shown(&self) -> &[Kv] {
         match self {
             Self::Range { kvs, .. } => kvs,

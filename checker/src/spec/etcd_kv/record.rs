@@ -68,7 +68,7 @@ impl Recorded for EtcdKv {
     }
 
     fn observes(_: &Op, ret: &Ret) -> bool {
-        // The answer to a put has a revision.
+        // The response to a put has a revision.
         ret.revision.is_some()
             || ret.txn.as_ref().is_some_and(|txn| {
                 !txn.answers
@@ -120,7 +120,7 @@ impl Recorded for EtcdKv {
     }
 }
 
-/// Formats the keys in the answer to a range for people.
+/// Formats the keys in the response to a range for people.
 fn shown(output: &Value) -> String {
     let Some(Value::List(kvs)) = output.get("kvs") else {
         return output.get("count").cloned().unwrap_or_default().to_string();
@@ -234,7 +234,7 @@ fn cas(input: &Value) -> Option<Txn> {
     })
 }
 
-/// Converts the result of a register's read to an answer.
+/// Converts the result of a register's read to a response.
 fn read(input: &Value, output: &Value) -> Answer {
     let key = text(input, "key").filter(|_| !output.is_null());
     let kvs = key.iter().map(|key| Kv::plain(key, output)).collect();

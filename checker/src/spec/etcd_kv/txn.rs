@@ -71,12 +71,12 @@ pub enum Comparison {
     Greater,
 }
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TxnRet {
     /// True if the comparisons held.
     pub succeeded: bool,
-    /// The answers to the requests of the branch taken.
+    /// The responses to the requests of the branch taken.
     pub answers: Few<Answer>,
 }
 
@@ -187,7 +187,7 @@ impl Txn {
 }
 
 impl TxnRet {
-    /// Creates the answer to a transaction whose branch has one request.
+    /// Creates the response to a transaction whose branch has one request.
     pub(crate) fn one(succeeded: bool, answer: Answer) -> Self {
         let answers = Few::One(answer);
         Self { succeeded, answers }
@@ -213,7 +213,7 @@ impl TxnRet {
 }
 
 impl EtcdKv {
-    /// Applies a transaction as a part of the change that would create revision `next`. `seen` is the answer that the
+    /// Applies a transaction as a part of the change that would create revision `next`. `seen` is the response that the
     /// client got, if there was one: see [`EtcdKv::selected`].
     pub(super) fn txn(&mut self, txn: &Txn, next: u64, seen: Option<&TxnRet>) -> TxnRet {
         let succeeded = self.hold(txn, next - 1);

@@ -26,7 +26,7 @@ pub(super) fn visible_writes(
     });
     // First, the edges that contradict the order. By rank: the highest rank from which one leads to it.
     let mut back_from = vec![0; ranks.order.len() + 1];
-    Pass::new(visibility, ranks, &writers, Some).run(&mut |one| {
+    ClockPass::new(visibility, ranks, &writers, Some).run(&mut |one| {
         let highest = &mut back_from[ranks.of(one.source) as usize];
         *highest = ranks.of(one.writer).max(*highest);
         visit(one)
@@ -48,7 +48,7 @@ pub(super) fn visible_writes(
         true => visit(one),
         false => ControlFlow::Continue(()),
     };
-    Pass::new(visibility, ranks, &writers, |source| floors[source as usize]).run(&mut visit_forward)
+    ClockPass::new(visibility, ranks, &writers, |source| floors[source as usize]).run(&mut visit_forward)
 }
 
 /// A read for which the visible writers with a rank above `floor` are sought.
@@ -59,7 +59,7 @@ struct Query {
     floor: u32,
 }
 
-/// The writers of one key in one column, as a range of [`Pass::column_writers`].
+/// The writers of one key in one column, as a range of [`ClockPass::column_writers`].
 #[derive(Clone, Copy, Default)]
 struct ColumnRun {
     column: u32,
@@ -71,7 +71,7 @@ struct ColumnRun {
 ///
 /// A clock holds, for each column, the highest rank of a visible writer in it. A column passes to another session only
 /// after the last query about its writers, so whoever sees a later writer in it has seen the one in question.
-struct Pass<'a> {
+struct ClockPass<'a> {
     visibility: &'a Visibility<'a>,
     ranks: &'a Ranks,
     /// In the order of their readers.
@@ -85,7 +85,7 @@ struct Pass<'a> {
     column_writers: Vec<u32>,
 }
 
-impl<'a> Pass<'a> {
+impl<'a> ClockPass<'a> {
     /// Prepares a pass. `writers` has their ranks by key, and `floor_of` maps the rank of a read's source to the floor
     /// of its query.
     fn new(

@@ -6,7 +6,7 @@
 //! violations, and all others are still found.
 //!
 //! A value that was also written later may have been there before. In that case it was seen before the first write that
-//! ended ok, by an operation that began before the later write.
+//! succeeded, by an operation that began before the later write.
 //!
 //! The initial state of a counter or of an append-only string is a part of everything that is read later. Such an
 //! excerpt is rejected.
@@ -45,7 +45,7 @@ type Object = (Option<Value>, bool);
 struct ObjectValues {
     /// Start of the first write of each value.
     written: BTreeMap<Value, Seq>,
-    /// End of the first write that ended ok.
+    /// End of the first write that succeeded.
     replaced: Option<Seq>,
     /// The values that were seen: start and end of the first operation that saw each, and true if it was one of
     /// several.

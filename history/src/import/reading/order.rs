@@ -93,7 +93,7 @@ fn whole(rows: &mut Rows, clients: &mut Clients) {
         .filter(|position| rows.heads[*position].ending.is_none() && rows.heads[*position].who != ProcessKey::Nemesis)
         .collect();
     operations.sort_by_key(|position| rows.heads[*position].time_ns());
-    // The current number of each client, and the time until which it is busy; none for ever.
+    // The current number of each client, and the time until which it is busy; none forever.
     let mut busy: BTreeMap<ProcessKey, (ProcessKey, Option<i64>)> = BTreeMap::new();
     for begin in operations {
         let RowHeader { who: client, .. } = rows.heads[begin];

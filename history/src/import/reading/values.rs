@@ -181,7 +181,7 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
     })
 }
 
-/// Returns the output of an operation that began with `begun` and ended ok in the row `end`.
+/// Returns the output of an operation that began with `begun` and succeeded in the row `end`.
 pub(super) fn output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError> {
     let function = end.function.as_str();
     if !is_write(function) || is_transaction(&end.value) {

@@ -1,6 +1,6 @@
 //! The connections of a listener, each after its handshake.
 //!
-//! Handshakes run concurrently, so that a silent client delays nobody.
+//! Handshakes run concurrently, so that a silent client delays no one.
 
 use std::convert::Infallible;
 use std::io;

@@ -113,7 +113,7 @@ struct Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if !self.is_kept {
-            // The connection has ended, so nobody could receive an error.
+            // The connection has ended, so no one could receive an error.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

@@ -158,7 +158,7 @@ impl Tree {
         self.is_paused
     }
 
-    /// Returns the helper that died although nobody killed the tree, given the receipts that the helpers left.
+    /// Returns the helper that died although no one killed the tree, given the receipts that the helpers left.
     pub(crate) fn dead_helper(&self, receipts: &[u8]) -> Option<&'static str> {
         match self.shape {
             _ if self.is_killed => None,

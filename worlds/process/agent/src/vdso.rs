@@ -2,7 +2,7 @@
 //!
 //! Programs read the time with code that the kernel maps into each process (vdso(7)). A write to that memory gives the
 //! process its own copy, and a process that may trace another one can write to it through `/proc/PID/mem`. So the
-//! functions that return the time are made to jump to ones that ask the kernel and skew its answer. That works for
+//! functions that return the time are made to jump to ones that ask the kernel and skew its response. That works for
 //! programs in any language, linked statically or not, and needs no root for child processes.
 //!
 //! A forked child inherits the copy; a program that is executed later gets the true clocks.

@@ -127,7 +127,7 @@ impl Mounted {
     }
 }
 
-/// Runs `program` until it ends. The program sees a disk in place of the folder `data`: unsynced writes are lost if
+/// Runs `program` until it ends. The program sees a disk in place of the directory `data`: unsynced writes are lost if
 /// this process is killed together with it, and kept otherwise. `control` sets the faults of the disk.
 ///
 /// The calling process must have no other threads. It moves to a new mount namespace and ignores SIGTERM, SIGINT and

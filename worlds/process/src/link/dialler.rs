@@ -5,7 +5,7 @@
 //! connections only).
 //!
 //! Where the kernel lists sockets only in `/proc/net/tcp`, a scan takes up to tens of milliseconds,
-//! and nodes that reach nobody dial many times per second. So one scan serves all pending requests, and it
+//! and nodes that reach no one dial many times per second. So one scan serves all pending requests, and it
 //! does not run on the thread that forwards. One scan for each connection would be too slow for five nodes: diallers
 //! would give up before their connection is forwarded and dial again, and no connection would ever succeed.
 //!

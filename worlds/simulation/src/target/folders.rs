@@ -1,4 +1,4 @@
-//! Changes to a node's data folder while the node is down, as an operator might make them.
+//! Changes to a node's data directory while the node is down, as an operator might make them.
 //!
 //! The node is killed but its machine keeps running, so that everything it wrote is still there until it is changed.
 //! Then the node is started again. It may refuse to start, and is replaced as a lost member; or it starts, and must
@@ -24,7 +24,7 @@ pub(super) struct DiskCopy {
 }
 
 impl SimTarget {
-    /// Kills nodes, modifies their folders, and starts them again.
+    /// Kills nodes, modifies their directories, and starts them again.
     pub(super) fn tamper(&mut self, effect: FolderEffect, nodes: &[NodeId]) {
         for &node in nodes {
             // Its machine may have lost the last records of how far the log was durable. A start writes them again, and
@@ -65,7 +65,7 @@ impl SimTarget {
     }
 }
 
-/// Modifies the folder. Returns a description of the change, or the reason why there was none.
+/// Modifies the directory. Returns a description of the change, or the reason why there was none.
 fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>) -> Result<String, String> {
     let files = |image: &DiskImage, part: FolderPart| -> Vec<String> {
         let start = match part {

@@ -1,7 +1,7 @@
 //! Membership changes as faults, and the replacement of lost members.
 //!
 //! A node that lost acknowledged data must not return as the same member, so its member is replaced. While a member is
-//! lost, because its disk lied or its folder was damaged, there are no other membership changes. The operator does the
+//! lost, because its disk lied or its directory was damaged, there are no other membership changes. The operator does the
 //! work ([`tribunal_world::operator`]).
 
 use tribunal_history::{DiskEffect, Fault, NodeId};
@@ -29,7 +29,7 @@ impl SimTarget {
     }
 
     /// Returns whether a member is lost, or may be soon, and still has to be replaced. There are no other membership
-    /// changes during that time: the store adds no member while a voter is gone for good, so two changes would wait for
+    /// changes during that time: the store adds no member while a voter is gone permanently, so two changes would wait for
     /// each other.
     fn is_one_lost(&self) -> bool {
         let loses = |active: &ActiveFault| may_lose_durable_data(&active.fault);
@@ -46,7 +46,7 @@ impl SimTarget {
     }
 
     /// Cuts the power of lost nodes and has their members replaced, since their durable data is gone. A node whose
-    /// folder was damaged and that has still not started from it is lost as well.
+    /// directory was damaged and that has still not started from it is lost as well.
     pub(super) fn replace_lost(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             self.lifecycles.give_up_damaged(node);

@@ -188,7 +188,7 @@ impl<'a> Facts<'a> {
                 .is_none_or(|keys| keys.contains(&key))
     }
 
-    /// Returns true if a key was certainly not changed in a revision that nobody acknowledged.
+    /// Returns true if a key was certainly not changed in a revision that no one acknowledged.
     pub(super) fn is_untouched(&self, key: u32, revision: u64) -> bool {
         let kept = self.kept.get(key as usize).map_or(&[][..], Vec::as_slice);
         let before = kept.partition_point(|(first, _)| *first <= revision);
