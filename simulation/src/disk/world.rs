@@ -97,13 +97,13 @@ impl World {
     }
 }
 
-struct DrawnDisk {
+struct DrawnSectors {
     among: u64,
     /// File and sector.
     chosen: Vec<(u64, u64)>,
 }
 
-fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u64) -> DrawnDisk {
+fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u64) -> DrawnSectors {
     let mut all: Vec<(u64, u64)> = Vec::new();
     for (path, number) in &disk.seen {
         if let Some(inode) = disk.inodes.get(number).filter(|_| path.starts_with(path_start)) {
@@ -116,5 +116,5 @@ fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u
         let index = below(disk.rng(lot), all.len() as u64);
         chosen.push(all.swap_remove(index as usize));
     }
-    DrawnDisk { among, chosen }
+    DrawnSectors { among, chosen }
 }
