@@ -74,7 +74,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let count = |is: &dyn Fn(&Lease, &Operation) -> bool| -> usize {
         leases
             .iter()
-            .map(|lease| lease.those(|one| is(lease, one)).count())
+            .map(|lease| lease.operations_where(|one| is(lease, one)).count())
             .sum()
     };
     let renewals = count(&|_, one| one.function == "renew" && gives_time(one).is_some());
@@ -204,7 +204,7 @@ fn anomalies(
     // The replay gives the end of each key a revision of its own, so it needs one key per lease, as in the workload.
     let attached = |lease: &Lease| {
         lease
-            .those(|one| one.function == "attach")
+            .operations_where(|one| one.function == "attach")
             .map(|(_, one)| one.input.get("key"))
             .all_equal()
     };
@@ -287,13 +287,13 @@ type LeaseViolation = (u64, Vec<usize>, String);
 
 impl<'a> Lease<'a> {
     /// Returns the operations on the lease that satisfy a condition, with their indexes.
-    fn those(&self, are: impl Fn(&Operation) -> bool) -> impl Iterator<Item = (usize, &'a Operation)> {
+    fn operations_where(&self, are: impl Fn(&Operation) -> bool) -> impl Iterator<Item = (usize, &'a Operation)> {
         self.all.iter().copied().filter(move |(_, operation)| are(operation))
     }
 
     /// Returns the operations on the lease that ended before `later` began.
     fn before(&self, later: &Operation) -> impl Iterator<Item = (usize, &'a Operation)> {
-        self.those(|one| one.completed.is_some_and(|end| end < later.invoked))
+        self.operations_where(|one| one.completed.is_some_and(|end| end < later.invoked))
     }
 
     /// Returns true if an operation says that the lease is gone, or its key, which had certainly been attached.
@@ -330,11 +330,11 @@ impl<'a> Lease<'a> {
     fn granted_again(&self, (index, grant): (usize, &Operation)) -> Option<LeaseViolation> {
         let end = grant.completed_ns?;
         let may_be_revoked = self
-            .those(|one| one.function == "revoke" && one.ending != Ending::Fail)
+            .operations_where(|one| one.function == "revoke" && one.ending != Ending::Fail)
             .next()
             .is_some();
         let (given, _) = self
-            .those(|one| gives_time(one) > Some(end))
+            .operations_where(|one| gives_time(one) > Some(end))
             .next()
             .filter(|_| !may_be_revoked)?;
         let sentence = format!(
@@ -364,7 +364,7 @@ impl<'a> Lease<'a> {
             return Some((end, vec![index], sentence));
         }
         let is_wrong = |one: &Operation| gives_time(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
-        let (index, renewed) = self.those(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
+        let (index, renewed) = self.operations_where(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
         let sentence = format!(
             "{} was renewed through {} at {}, but the response reported a TTL of {} s.",
             self.name(),
@@ -377,40 +377,41 @@ impl<'a> Lease<'a> {
 
     /// Finds the first response that the lease is gone although its time is not over and no one can have revoked it.
     fn ended_early(&self) -> Option<LeaseViolation> {
-        self.those(|one| self.is_gone(one)).find_map(|(index, gone)| {
-            let end = gone.completed_ns?;
-            let mut revokes = self.those(|one| one.function == "revoke" && one.ending != Ending::Fail);
-            if revokes.any(|(_, revoke)| Some(revoke.invoked) < gone.completed) {
-                return None;
-            }
-            let given = || self.before(gone).filter(|(_, one)| gives_time(one).is_some());
-            let (_, renewed) = given().max_by_key(|(_, one)| gives_time(one))?;
-            let until = gives_time(renewed).filter(|until| *until > end)?;
-            let shown = given().map(|(other, _)| other).tail(SHOWN_MAX).chain([index]).collect();
-            let how = if renewed.function == "grant" {
-                "granted"
-            } else {
-                "renewed"
-            };
-            let sentence = format!(
-                "{} was {how} through {} at {}, but {} reported it as expired at {}, which is {:.1} s too early.",
-                self.name(),
-                renewed.node,
-                seconds(renewed.invoked_ns),
-                gone.node,
-                seconds(end),
-                (until - end) as f64 / 1e9
-            );
-            Some((end, shown, sentence))
-        })
+        self.operations_where(|one| self.is_gone(one))
+            .find_map(|(index, gone)| {
+                let end = gone.completed_ns?;
+                let mut revokes = self.operations_where(|one| one.function == "revoke" && one.ending != Ending::Fail);
+                if revokes.any(|(_, revoke)| Some(revoke.invoked) < gone.completed) {
+                    return None;
+                }
+                let given = || self.before(gone).filter(|(_, one)| gives_time(one).is_some());
+                let (_, renewed) = given().max_by_key(|(_, one)| gives_time(one))?;
+                let until = gives_time(renewed).filter(|until| *until > end)?;
+                let shown = given().map(|(other, _)| other).tail(SHOWN_MAX).chain([index]).collect();
+                let how = if renewed.function == "grant" {
+                    "granted"
+                } else {
+                    "renewed"
+                };
+                let sentence = format!(
+                    "{} was {how} through {} at {}, but {} reported it as expired at {}, which is {:.1} s too early.",
+                    self.name(),
+                    renewed.node,
+                    seconds(renewed.invoked_ns),
+                    gone.node,
+                    seconds(end),
+                    (until - end) as f64 / 1e9
+                );
+                Some((end, shown, sentence))
+            })
     }
 
     /// Finds the first response that the lease or its key exists after a response that it is gone.
     fn came_back(&self) -> Option<LeaseViolation> {
         let (gone, said) = self
-            .those(|one| self.is_gone(one))
+            .operations_where(|one| self.is_gone(one))
             .min_by_key(|(_, one)| one.completed)?;
-        self.those(|one| Self::is_there(one) && said.completed < Some(one.invoked))
+        self.operations_where(|one| Self::is_there(one) && said.completed < Some(one.invoked))
             .find_map(|(index, there)| {
                 let end = there.completed_ns?;
                 let how = match (said.function.as_str(), said.ending) {
@@ -436,10 +437,10 @@ impl<'a> Lease<'a> {
 
     /// Finds the first response that the lease exists long after it had to end.
     fn never_ended(&self, began: &[u64]) -> Option<LeaseViolation> {
-        self.those(Self::is_there).find_map(|(index, there)| {
+        self.operations_where(Self::is_there).find_map(|(index, there)| {
             // A request that timed out may have arrived late and renewed the lease. One that failed had no effect.
             let may_renew = |other: &Operation| other.function != "look" && other.ending != Ending::Fail;
-            let others = self.those(|other| may_renew(other) && other.invoked < there.invoked);
+            let others = self.operations_where(|other| may_renew(other) && other.invoked < there.invoked);
             let ends = others.map(|(_, other)| other.completed_ns.unwrap_or(other.invoked_ns));
             let renewed = ends.max()?;
             let until = began.partition_point(|time| *time < there.invoked_ns.saturating_add(NOTED_WITHIN_NS));

@@ -121,7 +121,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         entries = drop_values(&mut prover, entries);
         entries = drop_reads(&mut prover, entries);
         entries = drop_values(&mut prover, entries);
-        entries = strengthen(&mut prover, entries, &strong);
+        entries = restore_comparisons(&mut prover, entries, &strong);
         entries = drop_hidden(&mut prover, entries);
     }
     if !values_are_known(&entries) {
@@ -410,7 +410,7 @@ fn without_some(prover: &mut Prover, entries: Vec<Entry>, can_go: Vec<usize>) ->
 
 /// Step 5. A comparison is restored if no maker of its expected value was dropped: then everything that was dropped
 /// could have been dropped with the comparison in place.
-fn strengthen(prover: &mut Prover, entries: Vec<Entry>, strong: &[Entry]) -> Vec<Entry> {
+fn restore_comparisons(prover: &mut Prover, entries: Vec<Entry>, strong: &[Entry]) -> Vec<Entry> {
     let left: BTreeSet<usize> = entries.iter().map(|entry| entry.id).collect();
     let dropped: BTreeSet<Value> = strong
         .iter()

@@ -25,7 +25,7 @@ use crate::spec::Recorded;
 use crate::spec::erased::{self, reader, restore};
 use crate::spec::etcd_kv::{EtcdKv, Op, Values, erasable};
 use crate::verdict::{CheckError, HistoryVerdict, Options, only};
-use crate::weaker::serializable_reads::{mark_again, unmarked};
+use crate::weaker::serializable_reads::{mark_again, without_serializable_marks};
 
 mod long;
 
@@ -46,7 +46,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         ..options.clone()
     };
     if has_marks && model == Consistency::Linearizable {
-        let mut verdict = check(&unmarked(events), &options)?;
+        let mut verdict = check(&without_serializable_marks(events), &options)?;
         mark_again(&mut verdict.findings, events);
         return Ok(verdict);
     }

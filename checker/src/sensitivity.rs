@@ -200,7 +200,7 @@ fn tried(
         while due < each && due * total / each < end {
             let from = (due * total / each).saturating_sub(begin).max(unused);
             due += 1;
-            let Some((index, entries)) = one.mutated(mutation, from) else {
+            let Some((index, entries)) = one.inject_error(mutation, from) else {
                 continue;
             };
             unused = index + 1;
@@ -228,7 +228,7 @@ impl LinearizedPartition<'_> {
     }
 
     /// Injects the error at the first index from `from` on where it is possible. Returns the index and the entries.
-    fn mutated(&self, mutation: Mutation, from: usize) -> Option<(usize, Vec<Entry>)> {
+    fn inject_error(&self, mutation: Mutation, from: usize) -> Option<(usize, Vec<Entry>)> {
         // The states before each index, kept only from shortly before `from` on, since a history may be long.
         let mut state: Erased = initial(&self.partition.entries);
         let mut past: Vec<Erased> = Vec::new();
@@ -250,7 +250,7 @@ impl LinearizedPartition<'_> {
                     Some(self.replayed(index + 1, before.clone(), state.clone()))
                 }
                 Mutation::DuplicatedEffect if state != *before && self.entry(index).is_required() => {
-                    self.duplicated(index, state.clone())
+                    self.duplicate_operation(index, state.clone())
                 }
                 Mutation::LostAcknowledgement | Mutation::DuplicatedEffect | Mutation::FalseFailure => None,
             };
@@ -292,7 +292,7 @@ impl LinearizedPartition<'_> {
     }
 
     /// Repeats the operation at `index` after the next change that makes the repetition visible.
-    fn duplicated(&self, index: usize, mut state: Erased) -> Option<Vec<Entry>> {
+    fn duplicate_operation(&self, index: usize, mut state: Erased) -> Option<Vec<Entry>> {
         let again = &self.entry(index).op;
         for later in index + 1..self.order.len().min(index + LOOK_AHEAD) {
             let before = state.clone();

@@ -98,7 +98,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             moment: Moment::Polls {
                 polls: strength.random_range(0..=POLLS_MAX),
             },
-            select: mostly(strength, leader_or_one, Select::All),
+            select: usually_first(strength, leader_or_one, Select::All),
         },
         FaultKind::CrashAtPoint => {
             let is_rare = strength.random_bool(RARE_POINTS) && !plan.rare_points.is_empty();
@@ -112,9 +112,9 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
                     passes: if is_rare { 0 } else { passes },
                 },
                 select: if is_rare {
-                    mostly(strength, Select::All, leader_or_one)
+                    usually_first(strength, Select::All, leader_or_one)
                 } else {
-                    mostly(strength, leader_or_one, Select::All)
+                    usually_first(strength, leader_or_one, Select::All)
                 },
             }
         }
@@ -124,7 +124,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             percent: *pick(strength, &[50, 80, 95]),
         },
         FaultKind::Restart => Fault::Restart {
-            select: mostly(strength, Select::All, leader_or_one),
+            select: usually_first(strength, Select::All, leader_or_one),
         },
         FaultKind::Upgrade => Fault::Upgrade { select: leader_or_one },
         // The only fault in which an old leader still believes that it leads while a new one is elected, so the first
@@ -141,7 +141,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             direction: *pick(strength, &[Direction::Both, Direction::Inbound, Direction::Outbound]),
         },
         FaultKind::Split => Fault::Split {
-            select: mostly(strength, some_nodes(plan, rng), Select::Majority { first: node }),
+            select: usually_first(strength, some_nodes(plan, rng), Select::Majority { first: node }),
         },
         // If the leader hears both halves, only links between followers are cut, on which nothing may be sent.
         FaultKind::Bridge if earlier == 0 && plan.aims_at_single_links => Fault::Bridge {
@@ -179,7 +179,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             let min_ms = strength.random_range(0..=max_ms / 2);
             Fault::Disk {
                 effect: DiskEffect::SlowSync { min_ms, max_ms },
-                select: mostly(strength, leader_or_one, Select::All),
+                select: usually_first(strength, leader_or_one, Select::All),
             }
         }
         FaultKind::SyncError => {
@@ -252,7 +252,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         },
         FaultKind::Recorded => unreachable!("no schedule has a fault of another tool"),
         FaultKind::Snapshot => Fault::Snapshot {
-            select: mostly(strength, leader_or_one, Select::All),
+            select: usually_first(strength, leader_or_one, Select::All),
         },
     }
 }
@@ -308,7 +308,7 @@ fn pick<'a, T>(rng: &mut ChaCha8Rng, choices: &'a [T]) -> &'a T {
 }
 
 /// Returns `first` three times out of four, and otherwise `other`.
-fn mostly(rng: &mut ChaCha8Rng, first: Select, other: Select) -> Select {
+fn usually_first(rng: &mut ChaCha8Rng, first: Select, other: Select) -> Select {
     if rng.random_bool(0.75) { first } else { other }
 }
 

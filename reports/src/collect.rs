@@ -182,7 +182,7 @@ pub fn fault_summaries(events: &[Event], end_ns: u64) -> Vec<FaultSummary> {
             Event::Ok(completion) => oks_ns.push(completion.time_ns),
             Event::Leader(_) => has_leader = true,
             Event::Nemesis(event) => {
-                let fault = faults.entry(event.step).or_insert_with(|| begun(event));
+                let fault = faults.entry(event.step).or_insert_with(|| new_fault_summary(event));
                 take(fault, event);
                 if !has_leader && matches!(fault.fault.select(), Select::Leader { .. } | Select::Follower { .. }) {
                     fault.fault = event.fault.clone().aimed_at(fault.nodes.clone());
@@ -203,7 +203,7 @@ pub fn fault_summaries(events: &[Event], end_ns: u64) -> Vec<FaultSummary> {
 }
 
 /// Creates the summary of a fault from its first event.
-fn begun(event: &NemesisEvent) -> FaultSummary {
+fn new_fault_summary(event: &NemesisEvent) -> FaultSummary {
     FaultSummary {
         step: event.step,
         kind: event.kind,

@@ -71,7 +71,7 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         if report.files.iter().any(|file| file == REPRODUCE) {
             lines.push(format!("without Tribunal: {directory}/{REPRODUCE}"));
         }
-        lines.extend([format!("repeat: {repeat}"), bundle(dir)]);
+        lines.extend([format!("repeat: {repeat}"), archive_command(dir)]);
     }
     lines.push(format!("{}  {summary}", verdict(report)));
     lines.iter().map(|line| printed(&visible(line)) + "\n").collect()
@@ -142,7 +142,7 @@ fn recorded_command(report: &Report, dir: &str) -> String {
 }
 
 /// Returns a command that packs the run directory for sharing.
-fn bundle(dir: &str) -> String {
+fn archive_command(dir: &str) -> String {
     let name = dir.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let archive = match name {
         "" | "." | ".." => "run.tar.gz".to_owned(),
@@ -157,11 +157,14 @@ mod tests {
 
     #[test]
     fn a_bundle_is_named_after_the_run() {
-        assert_eq!(bundle("runs/demo/x-7"), "bundle: tar czf ./x-7.tar.gz -- runs/demo/x-7");
         assert_eq!(
-            bundle("runs/latest/"),
+            archive_command("runs/demo/x-7"),
+            "bundle: tar czf ./x-7.tar.gz -- runs/demo/x-7"
+        );
+        assert_eq!(
+            archive_command("runs/latest/"),
             "bundle: tar czf ./latest.tar.gz -- runs/latest/"
         );
-        assert_eq!(bundle("."), "bundle: tar czf run.tar.gz -- .");
+        assert_eq!(archive_command("."), "bundle: tar czf run.tar.gz -- .");
     }
 }

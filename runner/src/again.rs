@@ -50,7 +50,7 @@ pub fn write(
     write_sampled(runs_dir, source, (events, counts), events, judged, policy)
 }
 
-/// Like [`write()`], but errors are injected into `sample`: the whole history or its beginning.
+/// Like [`write()`], but measures the sensitivity of the check on `sample`, which is the history or a prefix of it.
 pub fn write_sampled(
     runs_dir: &Path,
     source: &Source<'_>,

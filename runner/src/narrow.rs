@@ -145,7 +145,7 @@ impl DivergenceSearch<'_> {
         }
         let parts = |(node, call): &NodeRequest| {
             let node = *node;
-            subsets(call).into_iter().map(move |call| (node, call))
+            partial_transactions(call).into_iter().map(move |call| (node, call))
         };
         let request = match self.first_of(candidates.iter().cloned()).await? {
             Some(whole) => self.first_of(parts(&whole)).await?.or(Some(whole)),
@@ -192,7 +192,7 @@ impl DivergenceSearch<'_> {
 /// Returns transactions of single operations of `call`, then of two, then of three, without options that change nothing
 /// or need contents that an empty cluster lacks. Those that read at a revision come first: a member can refuse them
 /// because of its contents, and each operation that is applied makes one more revision readable.
-fn subsets(call: &Call) -> Vec<Call> {
+fn partial_transactions(call: &Call) -> Vec<Call> {
     let Call::Txn(txn) = call else { return Vec::new() };
     let mut leaves = Vec::new();
     collect(txn, &mut leaves);
@@ -321,7 +321,7 @@ impl FreshCluster {
     }
 
     /// Sends a request, and returns it as an operation of a history without times.
-    async fn drawn(&mut self, request: &NodeRequest) -> DrawnOperation {
+    async fn send_and_record(&mut self, request: &NodeRequest) -> DrawnOperation {
         let (function, input) = recorded::input(&request.1);
         let [invoked, completed] = [Seq(self.seq), Seq(self.seq + 1)];
         let [invoked_ns, completed_ns] = [invoked, completed].map(untimed);
@@ -363,7 +363,7 @@ impl FreshCluster {
 
     /// Sends the request that makes the members differ, and then reads the value that each of them holds.
     async fn show(&mut self, requested: &NodeRequest, from: usize) -> Option<Finding> {
-        let request = self.drawn(requested).await;
+        let request = self.send_and_record(requested).await;
         let difference = self.difference().await?;
         let (key, held) = difference.key()?;
         let read = Call::Range(pb::RangeRequest {
@@ -373,7 +373,7 @@ impl FreshCluster {
         // One read of each value: a read through another member with the same value shows nothing more.
         let mut operations = vec![request.clone()];
         for (node, _) in held.iter().unique_by(|(_, kv)| kv.map(|kv| &kv.value)).collect_vec() {
-            operations.push(self.drawn(&(*node, read.clone())).await);
+            operations.push(self.send_and_record(&(*node, read.clone())).await);
         }
         // The members that applied it have one revision more. The member that refused it may be one of them.
         let last = difference.held.values().map(|held| held.newest).max();
@@ -446,7 +446,7 @@ mod tests {
             failure: vec![op(Request::RequestTxn(nested))],
             ..pb::TxnRequest::default()
         });
-        let sizes: Vec<usize> = subsets(&txn)
+        let sizes: Vec<usize> = partial_transactions(&txn)
             .iter()
             .map(|call| match call {
                 Call::Txn(txn) => txn.success.len(),
@@ -462,10 +462,10 @@ mod tests {
             success: vec![op(put("a")), op(read)],
             ..pb::TxnRequest::default()
         });
-        let reads: Vec<bool> = subsets(&txn).iter().map(reads_at_a_revision).collect();
+        let reads: Vec<bool> = partial_transactions(&txn).iter().map(reads_at_a_revision).collect();
         assert_eq!(reads, [true, true, false], "what makes revisions comes last");
         assert!(
-            subsets(&Call::Put(pb::PutRequest::default())).is_empty(),
+            partial_transactions(&Call::Put(pb::PutRequest::default())).is_empty(),
             "nothing is left to take away"
         );
     }

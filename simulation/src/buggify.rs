@@ -74,7 +74,7 @@ impl FaultPoints {
     }
 
     /// Returns how often each point was triggered; points that never were are left out.
-    pub(crate) fn acted(&self) -> &BTreeMap<&'static str, u64> {
+    pub(crate) fn trigger_counts(&self) -> &BTreeMap<&'static str, u64> {
         &self.acted
     }
 }

@@ -182,7 +182,7 @@ impl World {
 
     /// Returns how often each named fault point was triggered; points that never were are left out.
     pub fn buggified(&self) -> BTreeMap<&'static str, u64> {
-        lock(&self.kernel.points).acted().clone()
+        lock(&self.kernel.points).trigger_counts().clone()
     }
 
     /// Returns a random stream for the harness.

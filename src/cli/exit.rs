@@ -17,7 +17,7 @@ pub struct Fatal {
 impl Fatal {
     /// Prints the error, and returns its exit code.
     pub fn report(self) -> u8 {
-        super::complain(&self.error);
+        super::print_error(&self.error);
         self.code
     }
 }

@@ -257,7 +257,7 @@ fn color(words: &[OsString]) -> ColorChoice {
 }
 
 /// Prints an error with its causes.
-fn complain(error: &anyhow::Error) {
+fn print_error(error: &anyhow::Error) {
     let mut text = error.to_string();
     for cause in error.chain().skip(1) {
         let cause = cause.to_string();

@@ -127,7 +127,7 @@ impl Progress for ProgressDisplay {
         }
         match &self.bar {
             Some(bar) => bar.set_prefix(stage.to_string()),
-            None => status!("{}", activity(stage)),
+            None => status!("{}", describe_stage(stage)),
         }
     }
 
@@ -163,7 +163,7 @@ impl Progress for ProgressDisplay {
 }
 
 /// Describes a stage for a log.
-fn activity(stage: Stage) -> &'static str {
+fn describe_stage(stage: Stage) -> &'static str {
     match stage {
         Stage::Start => "starting the cluster",
         Stage::Safety => "running the workload",

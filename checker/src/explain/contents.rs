@@ -14,7 +14,7 @@ pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
         let seen = taken(&entry.op, entry.ret.as_ref());
         seen.into_iter().find_map(|value| phantom(case, entry, value))
     });
-    phantom.or_else(|| entries().find_map(|entry| repeated(case, entry)))
+    phantom.or_else(|| entries().find_map(|entry| explain_duplicate(case, entry)))
 }
 
 /// Returns the value that an operation puts in.
@@ -58,7 +58,7 @@ fn phantom(case: &ErasedCase<'_>, observer: &Entry, value: Value) -> Option<Anom
 }
 
 /// Returns the story if `observer` took out a value that came out more often than it was put in.
-fn repeated(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
+fn explain_duplicate(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let Some(Passage::Out(Some(value))) = Erased::passage(&observer.op, observer.ret.as_ref()) else {
         return None;
     };

@@ -145,7 +145,7 @@ pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
         })
         .or_else(|| replaced(case, &lineage))
         .or_else(|| lost_update(case, &lineage, |_, _| true))
-        .or_else(|| crossed(case, &lineage))
+        .or_else(|| crossed_value_runs(case, &lineage))
         .unwrap_or(AnomalyPattern::Other)
 }
 
@@ -272,7 +272,7 @@ fn replaced(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPatte
 }
 
 /// Finds two runs of values that were each held before the other was held for the last time.
-fn crossed(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn crossed_value_runs(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     let mut runs: Vec<(Vec<Value>, Zone<'_>)> = Vec::new();
     for value in case.minimal.entries.iter().filter_map(shown) {
         let ancestors = lineage.ancestors(&value);

@@ -64,7 +64,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
             }
             Some(RunningTransaction::Open(steps)) if draw.percent(shape.info) => {
                 if draw.percent(50) {
-                    happen(&steps, &mut lists, 0);
+                    execute_steps(&steps, &mut lists, 0);
                 }
                 events.push(Event::Info(completion(seq, time_ns, process, None)));
                 processes[client] = next_process;
@@ -91,7 +91,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                     }
                     _ => {}
                 }
-                clients[client] = Some(RunningTransaction::Done(happen(&steps, &mut lists, behind)));
+                clients[client] = Some(RunningTransaction::Done(execute_steps(&steps, &mut lists, behind)));
                 for key in &mut current {
                     if lists.get(key).is_some_and(|list| list.len() >= ELEMENTS_MAX) {
                         *key = fresh;
@@ -109,7 +109,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
 }
 
 /// Executes the steps. Reads return the lists without their last `behind` elements.
-fn happen(steps: &[(i64, Option<i64>)], lists: &mut BTreeMap<i64, Vec<i64>>, behind: usize) -> Vec<Value> {
+fn execute_steps(steps: &[(i64, Option<i64>)], lists: &mut BTreeMap<i64, Vec<i64>>, behind: usize) -> Vec<Value> {
     let done = steps.iter().map(|(key, appended)| {
         let list = lists.entry(*key).or_default();
         match appended {

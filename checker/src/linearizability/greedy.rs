@@ -299,7 +299,7 @@ impl<S: Spec> GreedySearch<'_, S> {
             next.invoke(op(index));
             // Equal indeterminate operations are interchangeable, so only the last of them is tried.
             let is_new = |index: usize| (index + 1..self.indeterminate.len()).all(|other| op(other) != op(index));
-            if next != self.state && self.unblocks(&next) && is_new(index) {
+            if next != self.state && self.unblocks_stuck_operation(&next) && is_new(index) {
                 tried.indeterminate = Some(index);
                 let entry = self.indeterminate.remove(index);
                 self.linearize(entry, tried, next);
@@ -338,7 +338,7 @@ impl<S: Spec> GreedySearch<'_, S> {
                     false => NextOperation::Choice { index, state },
                 });
             }
-            if is_stuck && !unblocks && self.unblocks(&state) {
+            if is_stuck && !unblocks && self.unblocks_stuck_operation(&state) {
                 unblocks = true;
                 found = Some(NextOperation::Choice { index, state });
             } else if found.is_none() && (tried == 0 || self.may_unblock(index, &state)) {
@@ -357,7 +357,7 @@ impl<S: Spec> GreedySearch<'_, S> {
         (0..self.open.len()).filter(|&other| other != index).any(|other| {
             self.steps += 1;
             let mut next = state.clone();
-            self.entries[self.open[other] as usize].step(&mut next) && self.unblocks(&next)
+            self.entries[self.open[other] as usize].step(&mut next) && self.unblocks_stuck_operation(&next)
         })
     }
 
@@ -376,7 +376,7 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Returns true if an operation at which the walk was stuck fits in this state, or in one that it may grow to.
-    fn unblocks(&self, state: &S) -> bool {
+    fn unblocks_stuck_operation(&self, state: &S) -> bool {
         self.stuck_at.iter().any(|(blocked, observed)| match observed {
             Some(value) if self.grows == Some(true) => state.may_grow_to(value),
             _ => self.entries[*blocked as usize].step(&mut state.clone()),

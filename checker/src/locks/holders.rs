@@ -39,7 +39,7 @@ pub(super) struct Holders<'a> {
 }
 
 impl<'a> Holders<'a> {
-    /// Follows the holders through a history. `changes` are its changes by the index of their operation.
+    /// Finds the holders of each lock. `changes` has the writes to guarded keys, by the index of their operation.
     pub fn new(operations: &'a [Operation], changes: &BTreeMap<usize, Change<'a>>, clock_faults: &'a Periods) -> Self {
         let mut holders = Self {
             operations,
@@ -156,8 +156,8 @@ impl<'a> Holders<'a> {
         let mut found = Vec::new();
         for holder in by_grant {
             let earlier = holding.entry(holder.name).or_default();
-            earlier.retain(|earlier| self.outlasts(earlier, holder));
-            let overlaps = |earlier: &&&Holder| earlier.key != holder.key && self.outlasts(holder, earlier);
+            earlier.retain(|earlier| self.cannot_have_expired(earlier, holder));
+            let overlaps = |earlier: &&&Holder| earlier.key != holder.key && self.cannot_have_expired(holder, earlier);
             found.extend(
                 earlier
                     .iter()
@@ -170,7 +170,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Returns true if `holder` cannot have acquired and lost its lock before `other` got the response that granted it.
-    fn outlasts(&self, holder: &Holder<'_>, other: &Holder<'_>) -> bool {
+    fn cannot_have_expired(&self, holder: &Holder<'_>, other: &Holder<'_>) -> bool {
         let granted = &self.operations[other.lock];
         let last = holder.changed.unwrap_or(holder.lock);
         Some(self.operations[last].invoked) > granted.completed || self.is_neither_released_nor_expired(holder, granted)

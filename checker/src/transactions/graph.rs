@@ -171,13 +171,13 @@ pub(crate) struct Components {
 
 impl Components {
     /// Returns the components that have a cycle.
-    pub(crate) fn circular(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn cyclic_components(&self) -> impl Iterator<Item = u32> {
         (0..self.sizes.len() as u32).filter(|part| self.sizes[*part as usize] > 1)
     }
 
     /// Returns whether there is no cycle.
     pub(crate) fn is_acyclic(&self) -> bool {
-        self.circular().next().is_none()
+        self.cyclic_components().next().is_none()
     }
 
     /// Returns whether a node, or one half of it, is in the component.
@@ -195,7 +195,7 @@ impl Components {
     pub(crate) fn members(&self) -> Vec<(u32, Vec<u32>)> {
         let mut at = vec![u32::MAX; self.sizes.len()];
         let mut members: Vec<(u32, Vec<u32>)> = Vec::new();
-        for part in self.circular() {
+        for part in self.cyclic_components() {
             at[part as usize] = members.len() as u32;
             members.push((part, Vec::new()));
         }

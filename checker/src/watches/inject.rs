@@ -12,16 +12,18 @@ use crate::spec::fields::list;
 /// All errors.
 pub(super) const ALL: [Injection; 3] = [
     (Mutation::StaleRead, |window| {
-        alter(window, |event| vec![with_old_value(event)])
+        replace_put_events(window, |event| vec![with_old_value(event)])
     }),
-    (Mutation::LostAcknowledgement, |window| alter(window, |_| Vec::new())),
+    (Mutation::LostAcknowledgement, |window| {
+        replace_put_events(window, |_| Vec::new())
+    }),
     (Mutation::DuplicatedEffect, |window| {
-        alter(window, |event| vec![event.clone(), event])
+        replace_put_events(window, |event| vec![event.clone(), event])
     }),
 ];
 
 /// Replaces each put event of one acknowledged revision.
-fn alter(window: &mut [Operation], replace: fn(Value) -> Vec<Value>) -> Option<()> {
+fn replace_put_events(window: &mut [Operation], replace: fn(Value) -> Vec<Value>) -> Option<()> {
     let revision = window[windows::find(window, puts)?].revision?.0;
     let is_chosen = |event: &Value| event.get("put").and_then(list).and_then(|kv| kv.get(3)) == Some(&revision.into());
     for stream in window.iter_mut().filter(|operation| operation.function == "watch") {

@@ -59,7 +59,7 @@ pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[
                 .entry(AnomalyClass::WatchBeforeStart)
                 .or_default()
                 .push((index, broken));
-        } else if let Some(broken) = stalled(watch, stream, known).filter(|_| is_calm_since(stream)) {
+        } else if let Some(broken) = find_undelivered_change(watch, stream, known).filter(|_| is_calm_since(stream)) {
             found
                 .entry(AnomalyClass::WatchMissedEvent)
                 .or_default()
@@ -85,7 +85,7 @@ fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Gua
 }
 
 /// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
-fn stalled(watch: &Watch, stream: &Operation, known: &Changes) -> Option<GuaranteeViolation> {
+fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &Changes) -> Option<GuaranteeViolation> {
     let listened = listened_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
     let pending = known.changes(
         &watch.range,

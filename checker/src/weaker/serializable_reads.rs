@@ -8,7 +8,7 @@
 //!
 //! The engines decide this by [`Recorded::may_be_stale`](crate::spec::Recorded::may_be_stale): only the end of such a
 //! read counts. This model reports their verdict under its own name. Under linearizability the marks are removed first
-//! ([`unmarked`]).
+//! ([`without_serializable_marks`]).
 //!
 //! Left out: successive reads of a client through one node. The state of a running member never goes back, so neither
 //! may such reads during one incarnation of the member, but they may after a restart. A history does not tell the
@@ -19,7 +19,7 @@
 use tribunal_history::{Event, Finding, Value};
 
 /// Removes the `serializable` marks from all reads.
-pub(crate) fn unmarked(events: &[Event]) -> Vec<Event> {
+pub(crate) fn without_serializable_marks(events: &[Event]) -> Vec<Event> {
     let mut events = events.to_vec();
     for event in &mut events {
         if let Event::Invoke(invocation) = event {

@@ -140,7 +140,7 @@ impl ValidationResult {
                         incarnation: said.incarnation,
                         place,
                         at_ns,
-                        said: say(&stamped.evidence, said.facts),
+                        said: describe_event(&stamped.evidence, said.facts),
                         expected,
                     });
                 }
@@ -258,7 +258,7 @@ impl EvidenceEnds {
 }
 
 /// Describes an event, for display.
-fn say(evidence: &Evidence, facts: &ReportedFacts) -> String {
+fn describe_event(evidence: &Evidence, facts: &ReportedFacts) -> String {
     match evidence {
         Evidence::Boot { vote, last, .. } => {
             let vote = vote.map_or_else(

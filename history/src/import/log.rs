@@ -132,7 +132,7 @@ fn row(at: Position, text: &str, fields: &Fields<'_>) -> Result<Row, RowsError> 
     // Only invocations and operations that succeeded need a value; others may have a reason in its place.
     let has_value = matches!(fields.ending, None | Some(Ending::Ok));
     let (value, error) = match value {
-        _ if fields.process == ":nemesis" => said(rest),
+        _ if fields.process == ":nemesis" => parse_nemesis_action(rest),
         Ok(Some(value)) => {
             let reason = (fields.ending == Some(Ending::Info)).then(|| value.to_string());
             (value, error.or(reason))
@@ -169,7 +169,7 @@ fn row(at: Position, text: &str, fields: &Fields<'_>) -> Result<Row, RowsError> 
 }
 
 /// Reads the action of the nemesis, as data or as text, and the error after a tab.
-fn said(rest: &str) -> (Edn, Option<String>) {
+fn parse_nemesis_action(rest: &str) -> (Edn, Option<String>) {
     let (said, error) = match rest.split_once('\t') {
         Some((said, error)) => (said, Some(error.chars().take(ERROR_CHARS_MAX).collect())),
         None => (rest, None),

@@ -260,7 +260,7 @@ pub fn read_any(path: &Path) -> Result<Imported, ImportError> {
 /// Returns the position of an event in the file at `path`, for messages; reads the file again. `None` if events have no
 /// lines of their own there.
 pub fn position(path: &Path, seq: Seq) -> Option<Position> {
-    let (format, source) = stream::opened(path, File::open(path).ok()?, &Mapping::default()).ok()?;
+    let (format, source) = stream::open_decompressed(path, File::open(path).ok()?, &Mapping::default()).ok()?;
     if format == Format::JsonLines {
         let mut reader = jsonl::Reader::new(path, source).ok()?;
         while reader.next_event().ok()??.seq() != seq {}

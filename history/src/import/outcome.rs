@@ -232,7 +232,7 @@ impl Signal {
     }
 
     /// Returns its meaning for a function; `None` if it says nothing about the outcome.
-    fn weigh(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
+    fn weighted_meaning(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
         let stated = self.stated(&function.name, fields, mapping);
         let known = || known_word(&self.word).filter(|_| self.source <= Source::Outcome);
         let (meaning, weight) = match (stated.or_else(known), self.source) {
@@ -488,7 +488,7 @@ impl Case {
     fn new(first: Position, function: &Function, signals: Vec<Signal>, fields: &FieldTable, mapping: &Mapping) -> Self {
         let meanings: Vec<_> = signals
             .iter()
-            .map(|signal| signal.weigh(function, fields, mapping))
+            .map(|signal| signal.weighted_meaning(function, fields, mapping))
             .collect();
         let weighed = || {
             (0..)

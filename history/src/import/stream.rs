@@ -52,7 +52,7 @@ impl Stream {
         source: impl Read + Send + 'static,
         options: &ReadOptions,
     ) -> Result<Self, ImportError> {
-        let (format, whole) = opened(path, source, &options.mapping)?;
+        let (format, whole) = open_decompressed(path, source, &options.mapping)?;
         let events = match format {
             Format::JsonLines => Events::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
@@ -258,7 +258,7 @@ impl Iterator for Stream {
 }
 
 /// Returns the format of a source and all of its content, decompressed; `path` is for messages.
-pub(super) fn opened(
+pub(super) fn open_decompressed(
     path: &Path,
     source: impl Read + Send + 'static,
     mapping: &Mapping,

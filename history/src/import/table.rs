@@ -30,11 +30,11 @@ const DIVIDERS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Returns true if a line is the header of a table of operations.
 pub(super) fn is_header(line: &str, mapping: &Mapping) -> bool {
-    divider(line, mapping).is_some()
+    header_separator(line, mapping).is_some()
 }
 
 /// Returns the separator of a line's cells, if it is a header.
-fn divider(line: &str, mapping: &Mapping) -> Option<u8> {
+fn header_separator(line: &str, mapping: &Mapping) -> Option<u8> {
     // Rows of data have names and commas, too.
     if line.starts_with(['{', '[', '(']) {
         return None;
@@ -149,7 +149,7 @@ impl Header {
                 break;
             }
             let text = String::from_utf8_lossy(&bytes);
-            if let Some(divider) = divider(&text, mapping) {
+            if let Some(divider) = header_separator(&text, mapping) {
                 let names = text.trim_start_matches('\u{feff}').split(char::from(divider));
                 return Ok(Some(Self {
                     names: names.map(|name| column_name(name).to_owned()).collect(),

@@ -43,17 +43,17 @@ pub fn duration(ns: u64) -> String {
     match ns {
         0..1_000 => format!("{ns} ns"),
         1_000..1_000_000 => format!("{} µs", ns / 1_000),
-        1_000_000..10_000_000 => tenths(ns, 1e6, "ms"),
+        1_000_000..10_000_000 => format_one_decimal(ns, 1e6, "ms"),
         // Rounded like the durations in the sentence of a finding, so that the two agree.
         10_000_000..999_500_000 => format!("{} ms", (ns + 500_000) / 1_000_000),
-        999_500_000..100_000_000_000 => tenths(ns, 1e9, "s"),
+        999_500_000..100_000_000_000 => format_one_decimal(ns, 1e9, "s"),
         _ if seconds < 3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         _ => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
     }
 }
 
 /// Formats with one decimal place, unless it is zero.
-fn tenths(ns: u64, unit_ns: f64, unit: &str) -> String {
+fn format_one_decimal(ns: u64, unit_ns: f64, unit: &str) -> String {
     let text = format!("{:.1}", ns as f64 / unit_ns);
     format!("{} {unit}", text.strip_suffix(".0").unwrap_or(&text))
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, SeenFailure};
 
-use super::{circumstances, logged};
+use super::{describe_occurrences, logged};
 use crate::words;
 
 /// Maximum number of errors, and of warnings, that GitHub shows for a step.
@@ -25,7 +25,11 @@ pub fn annotations(summary: &CampaignSummary) -> String {
         .partition(|failure| failure.first_seen == summary.started);
     for (level, title, failures) in [("error", "New failure", &new), ("warning", "Known failure", &known)] {
         for failure in failures.iter().take(ANNOTATIONS_MAX) {
-            let message = [logged(&failure.sentence), logged(&circumstances(failure, summary))].join("\n");
+            let message = [
+                logged(&failure.sentence),
+                logged(&describe_occurrences(failure, summary)),
+            ]
+            .join("\n");
             command(&mut text, level, &format!("{title}: {}", failure.id), &message);
         }
     }

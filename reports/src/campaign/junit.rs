@@ -11,7 +11,7 @@ use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, SeenFailure};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
-use super::circumstances;
+use super::describe_occurrences;
 use crate::junit::{TEXT_CHARS_MAX, clean, not_passed, of_property};
 use crate::{JunitError, words};
 
@@ -94,7 +94,7 @@ fn status(
         return not_passed(
             None,
             of_type,
-            &format!("{}: {}", failure.id, circumstances(failure, summary)),
+            &format!("{}: {}", failure.id, describe_occurrences(failure, summary)),
         );
     }
     match property.verdict {
@@ -113,7 +113,7 @@ fn failed(
     let mut text = String::new();
     for failure in failures {
         let _ = writeln!(text, "{}", clean(&failure.id));
-        let _ = writeln!(text, "{}", clean(&circumstances(failure, summary)));
+        let _ = writeln!(text, "{}", clean(&describe_occurrences(failure, summary)));
         for example in failure.examples.iter().filter(|example| example.case == case.name) {
             let _ = writeln!(text, "\nseed {}: {}", example.seed, clean(&example.sentence));
             if let Some(dir) = &example.dir {

@@ -6,7 +6,7 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
-use super::{STATUSES, circumstances, extent, heading, of_status};
+use super::{STATUSES, describe_occurrences, extent, heading, of_status};
 use crate::summary::{join, more_rows};
 use crate::text::markdown as escape;
 use crate::words;
@@ -56,7 +56,7 @@ fn describe(failure: &SeenFailure, summary: &CampaignSummary) -> String {
         "- **{}** {}\n  <br>{}\n",
         escape(&failure.id),
         escape(&failure.sentence),
-        escape(&circumstances(failure, summary))
+        escape(&describe_occurrences(failure, summary))
     );
     let example = failure
         .examples

@@ -78,7 +78,7 @@ const STATUSES: [FailureStatus; 5] = [
 ];
 
 /// Describes where and how often a failure was seen, since when, and whether it is accepted.
-fn circumstances(failure: &SeenFailure, summary: &CampaignSummary) -> String {
+fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> String {
     let mut parts = vec![failure.system.clone()];
     if failure.runs > 0 {
         let runs: u64 = summary.cases.iter().map(|case| case.runs).sum();

@@ -7,7 +7,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::markdown::runs;
-use super::{STATUSES, circumstances, extent, heading, of_status};
+use super::{STATUSES, describe_occurrences, extent, heading, of_status};
 use crate::html::{STYLE, render, tone};
 use crate::index::url_path;
 use crate::words::{self, visible};
@@ -55,7 +55,7 @@ fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateVal
             id => visible(&failure.id),
             tone => if failure.counts { "violation" } else { "neutral" },
             sentence => visible(&failure.sentence),
-            circumstances => visible(&circumstances(failure, summary)),
+            circumstances => visible(&describe_occurrences(failure, summary)),
             examples => TemplateValue::from_iter(failure.examples.iter().map(|run| example(run, summary))),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }

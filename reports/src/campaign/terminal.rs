@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
-use super::{STATUSES, circumstances, heading, logged, of_status};
+use super::{STATUSES, describe_occurrences, heading, logged, of_status};
 use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
@@ -18,7 +18,7 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
         let failures = of_status(summary, status);
         for failure in failures.iter().take(FAILURES_MAX) {
             let _ = writeln!(text, "{}: {}", heading(status), logged(&failure.id));
-            let _ = writeln!(text, "  {}", logged(&circumstances(failure, summary)));
+            let _ = writeln!(text, "  {}", logged(&describe_occurrences(failure, summary)));
             if status == FailureStatus::Gone {
                 continue;
             }

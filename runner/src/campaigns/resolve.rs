@@ -48,7 +48,7 @@ pub(super) fn resolve(
     check_flags(file)?;
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
         case_of(&case.flags, &case.name)
-            .map_err(|message| file.source.error(&culprit(combination, &case.name), message))
+            .map_err(|message| file.source.error(&error_span(combination, &case.name), message))
     });
     resolved.collect()
 }
@@ -121,7 +121,7 @@ fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
 
 /// Returns the position of an error in the file: the value without
 /// which the other ones are valid, or else the whole table.
-fn culprit(combination: &Combination<'_>, name: &str) -> Range<usize> {
+fn error_span(combination: &Combination<'_>, name: &str) -> Range<usize> {
     let guilty = (0..combination.chosen.len())
         .rev()
         .find(|index| case_of(&combination.words_without(Some(*index)), name).is_ok());

@@ -160,7 +160,11 @@ impl Exploration {
         properties.extend(parts.iter().map(reached));
         let states = grouped(parts.iter().map(|part| part.explored.progress.distinct).sum());
         let headline = match violations.first() {
-            Some((_, first)) => format!("{} (after {})", what_happened(first), plural(first.steps.len(), "step")),
+            Some((_, first)) => format!(
+                "{} (after {})",
+                describe_violation(first),
+                plural(first.steps.len(), "step")
+            ),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
             None if parts.iter().all(LayerResult::is_done) => {
                 format!("every invariant holds in all {states} states within the bounds")
@@ -274,8 +278,8 @@ fn reached(part: &LayerResult) -> Property {
     coverage(&format!("explored-{}", part.name), &title, verdict, detail)
 }
 
-/// Describes a violation, and names the leader that lacks an entry if there is only one.
-fn what_happened(violation: &Counterexample) -> String {
+/// Describes a violation. If exactly one leader lacks an entry, it names that leader.
+fn describe_violation(violation: &Counterexample) -> String {
     let nodes = violation
         .steps
         .last()
@@ -292,7 +296,10 @@ fn what_happened(violation: &Counterexample) -> String {
 }
 
 fn finding(settings: &Settings, violation: &Counterexample) -> Finding {
-    let sentence = format!("In the model, {}. Search limits: {settings}.", what_happened(violation));
+    let sentence = format!(
+        "In the model, {}. Search limits: {settings}.",
+        describe_violation(violation)
+    );
     Finding {
         context: format!("Shortest trace: {}.", in_one_line(&violation.steps)),
         picture: violation.steps.last().map(|last| picture(&last.state, settings.nodes)),

@@ -169,7 +169,7 @@ impl Content {
 
     /// Returns the number of pages that a write would allocate.
     pub(crate) fn pages_added(&self, offset: u64, length: u64) -> u64 {
-        let missing = pieces(offset, length, PAGE).filter(|piece| !self.has_page(piece.unit));
+        let missing = split_at_units(offset, length, PAGE).filter(|piece| !self.has_page(piece.unit));
         missing.count() as u64
     }
 
@@ -241,7 +241,7 @@ pub(crate) struct UnitRange {
 }
 
 /// Splits a range at the multiples of `unit`.
-pub(crate) fn pieces(offset: u64, length: u64, unit: u64) -> impl Iterator<Item = UnitRange> {
+pub(crate) fn split_at_units(offset: u64, length: u64, unit: u64) -> impl Iterator<Item = UnitRange> {
     let end = offset.saturating_add(length);
     let mut at = offset;
     std::iter::from_fn(move || {

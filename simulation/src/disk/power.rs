@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::content::{Content, SECTOR, pieces};
+use super::content::{Content, SECTOR, split_at_units};
 use super::settings::UnsyncedWeights;
 use super::state::{Change, DiskState, RngStream};
 use crate::draw::{below, chance};
@@ -60,9 +60,11 @@ impl DiskState {
                     } else if index == whole
                         && let Change::Write(offset, bytes) = change
                     {
-                        let sectors = pieces(offset, bytes.len() as u64, SECTOR).count() as u64;
+                        let sectors = split_at_units(offset, bytes.len() as u64, SECTOR).count() as u64;
                         let survive = below(self.rng(RngStream::Crash), sectors);
-                        let end = pieces(offset, bytes.len() as u64, SECTOR).take(survive as usize).last();
+                        let end = split_at_units(offset, bytes.len() as u64, SECTOR)
+                            .take(survive as usize)
+                            .last();
                         let end = end.map_or(0, |piece| piece.to);
                         self.counters.torn_writes += u64::from(end > 0);
                         if end > 0 {
@@ -82,7 +84,7 @@ impl DiskState {
                         Change::Write(offset, bytes) => {
                             let mut kept = 0;
                             let mut lost = 0;
-                            for piece in pieces(offset, bytes.len() as u64, SECTOR) {
+                            for piece in split_at_units(offset, bytes.len() as u64, SECTOR) {
                                 if chance(self.rng(RngStream::Crash), 0.5) {
                                     content.write(offset + piece.from as u64, bytes.slice(piece.from..piece.to));
                                     kept += 1;

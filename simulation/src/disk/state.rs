@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{OpenMode, Purpose, Stream, seeded};
 
-use super::content::{Content, SECTOR, pieces};
+use super::content::{Content, SECTOR, split_at_units};
 use super::durable::DurableChanges;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
@@ -251,7 +251,7 @@ impl DiskState {
             self.inode(number)?.unreadable.insert(byte / SECTOR);
         }
         let inode = self.inode(number)?;
-        let is_unreadable = pieces(offset, there, SECTOR).any(|piece| inode.unreadable.contains(&piece.unit));
+        let is_unreadable = split_at_units(offset, there, SECTOR).any(|piece| inode.unreadable.contains(&piece.unit));
         if fails || is_unreadable {
             self.counters.read_errors += 1;
             return Err(eio());
@@ -271,7 +271,7 @@ impl DiskState {
             }
         }
         let inode = self.inode(number)?;
-        for piece in pieces(offset, length, SECTOR) {
+        for piece in split_at_units(offset, length, SECTOR) {
             inode.unreadable.remove(&piece.unit);
             inode.flipped.retain(|(byte, _)| byte / SECTOR != piece.unit);
         }

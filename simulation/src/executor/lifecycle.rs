@@ -328,7 +328,7 @@ impl Kernel {
         };
         change(&mut lifecycle.host_clock, state.now);
         let shown = lifecycle.host_clock.monotonic(state.now);
-        state.timers.recheck(host, state.now);
+        state.timers.wake_all_timers(host, state.now);
         state.trace.record(Kind::Clock, state.now, host.number(), shown, &[]);
         true
     }

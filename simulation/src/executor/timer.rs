@@ -69,7 +69,7 @@ impl Timers {
     }
 
     /// Makes every timer on this clock due now, since the clock has changed: each sleeper checks the time again.
-    pub(super) fn recheck(&mut self, clock: Host, now: u64) {
+    pub(super) fn wake_all_timers(&mut self, clock: Host, now: u64) {
         let keys: Vec<_> = self
             .set
             .iter()

@@ -149,7 +149,7 @@ impl Kernel {
         lock(&self.network).silent.remove(&host);
     }
 
-    /// Removes the handlers of an ended incarnation and breaks its connections, without a reset if it is silent.
+    /// Removes the handlers of an ended incarnation and breaks its connections. Peers get a reset unless `is_silent`.
     pub(crate) fn break_connections(self: &Arc<Self>, owner: Owner, is_silent: bool) {
         let mut network = lock(&self.network);
         let service = network.services.remove(&owner.host);

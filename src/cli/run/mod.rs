@@ -10,7 +10,7 @@ use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated
 
 use self::tally::OutcomeCounts;
 use super::exit::{Exit, usage};
-use super::{complain, interrupt, progress, results, terminal};
+use super::{interrupt, print_error, progress, results, terminal};
 
 mod tally;
 
@@ -86,7 +86,7 @@ pub fn run(args: RunCommand) -> Exit {
                 }
             }
             Err(error) => {
-                complain(&error);
+                print_error(&error);
                 tally.count(RunOutcome::HarnessError, policy.code(RunOutcome::HarnessError));
             }
         }

@@ -291,7 +291,7 @@ impl<E: Env> Node<E> {
         } else if !results.members.1.is_empty() {
             results.members.1.iter().copied().collect()
         } else if self.inner.settings.joining.is_none() {
-            self.inner.settings.founders().map(|(id, _)| id.0).collect()
+            self.inner.settings.initial_members().map(|(id, _)| id.0).collect()
         } else {
             self.env()
                 .transport()

@@ -156,7 +156,7 @@ impl<E: Env> Node<E> {
                 }
                 continue;
             };
-            for id in self.overdue(term) {
+            for id in self.expired_leases(term) {
                 let command = Command {
                     operation: 0,
                     request: Some(command::Request::LeaseRevoke(LeaseRevokeRequest { id })),
@@ -205,7 +205,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the expired leases, as the leader of `term`.
-    fn overdue(&self, term: u64) -> Vec<i64> {
+    fn expired_leases(&self, term: u64) -> Vec<i64> {
         let mut kept = self.inner.deadlines.lock();
         let now = self.now();
         self.refresh(&mut kept, term, now);

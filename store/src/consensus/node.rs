@@ -204,7 +204,7 @@ impl<E: Env> Node<E> {
         let settings = Arc::new(settings);
         let start_error = |error: OpenError| settings.start_error(own, error);
         if let Some((_, owner)) = settings
-            .founders()
+            .initial_members()
             .find(|(id, peer)| *id == own && peer.name != settings.name)
         {
             return Err(start_error(DirectoryFault::foreign(&owner.name, &settings.name).into()));

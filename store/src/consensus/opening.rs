@@ -104,13 +104,13 @@ fn covered<E: Env>(snapshots: &SnapshotStore<E>) -> Result<Option<LogIndex>, Wal
 
 impl NodeSettings {
     /// The members of the initial cluster.
-    pub(super) fn founders(&self) -> impl Iterator<Item = (MemberId, &Peer)> {
+    pub(super) fn initial_members(&self) -> impl Iterator<Item = (MemberId, &Peer)> {
         self.peers.iter().map(|peer| (member_id(peer, &self.token), peer))
     }
 
     pub(super) fn introduce_founders<E: Env>(&self, env: &E) {
         if self.joining.is_none() {
-            for (id, peer) in self.founders() {
+            for (id, peer) in self.initial_members() {
                 env.transport().learn(id, &peer.peer_urls);
             }
         }

@@ -273,7 +273,7 @@ impl<E: Env> Node<E> {
         let bytes = match answer {
             Ok(bytes) => bytes,
             Err(CallError::Refused(_)) => return self.wait_for_successor(leader, term, deadline).await,
-            Err(CallError::TimedOut(_)) => return self.unanswered(),
+            Err(CallError::TimedOut(_)) => return self.outcome_without_response(),
         };
         match wire::decode(wire::PROPOSE, &bytes) {
             Ok(ProposeResponse::Applied { reply, term, index }) => match self.decode_reply(reply).await {
@@ -298,7 +298,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the outcome of a command that was sent to the leader and not answered: it may have been executed.
-    fn unanswered(&self) -> Attempt {
+    fn outcome_without_response(&self) -> Attempt {
         if self.has(Defect::ForwardTwice) {
             return Attempt::NotAppended;
         }

@@ -183,7 +183,7 @@ impl Export {
         buckets.insert("key", in_order(self.records));
         buckets.insert("lease", leases(&self.leases));
         let auth = self.auth.unwrap_or_default();
-        buckets.insert("auth", switches(&auth));
+        buckets.insert("auth", read_auth_settings(&auth));
         buckets.insert("authUsers", users(&auth));
         buckets.insert("authRoles", roles(&auth));
         buckets.insert("meta", meta(self.compacted, surroundings));
@@ -238,7 +238,7 @@ fn leases(leases: &[pb::Lease]) -> Vec<Record> {
 }
 
 /// The flag that enables authentication, and the revision of users and roles.
-fn switches(auth: &pb::Auth) -> Vec<Record> {
+fn read_auth_settings(auth: &pb::Auth) -> Vec<Record> {
     vec![
         named(AUTH_ENABLED, Bytes::copy_from_slice(&[u8::from(auth.enabled)])),
         named(

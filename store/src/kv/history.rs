@@ -99,7 +99,7 @@ impl History {
 
     /// Returns the versions visible at revision `compacted` or later.
     pub fn since(&self, compacted: i64) -> &[Version] {
-        &self.versions[self.forgotten(compacted)..]
+        &self.versions[self.compacted_version_count(compacted)..]
     }
 
     /// Returns the version that a change created.
@@ -112,7 +112,7 @@ impl History {
 
     /// Returns the number of versions that are invisible to reads and watchers from revision `compacted` on: all before
     /// the one visible there, and that one as well if it is a delete of an earlier revision.
-    fn forgotten(&self, compacted: i64) -> usize {
+    fn compacted_version_count(&self, compacted: i64) -> usize {
         let later = self.versions.partition_point(|version| version.main <= compacted);
         match later.checked_sub(1) {
             Some(seen) if !self.versions[seen].is_deleted() || self.versions[seen].main == compacted => seen,
@@ -122,7 +122,7 @@ impl History {
 
     /// Removes the versions that [`History::since`] leaves out. The caller must remove an empty history.
     pub fn forget(&mut self, compacted: i64) -> Vec<Version> {
-        match self.forgotten(compacted) {
+        match self.compacted_version_count(compacted) {
             0 => Vec::new(),
             forgotten => {
                 // The kept versions move to a new allocation, so that the capacity shrinks with them.

@@ -44,7 +44,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Revokes the access of other users to a data directory. Returns messages about changes and failures.
-pub(super) fn tighten(path: &Path) -> Vec<String> {
+pub(super) fn restrict_data_directory(path: &Path) -> Vec<String> {
     let mut said = Vec::new();
     let mut count = 0;
     let mut change = |path: &Path, mode: u32| match restrict(path, mode) {
@@ -122,7 +122,7 @@ mod tests {
         create_dir(&data).expect("is made");
         drop(open(&data.join("lock")).expect("is made"));
         assert_eq!((mode(&data), mode(&data.join("lock"))), (0o700, 0o600));
-        assert_eq!(tighten(&data), [""; 0]);
+        assert_eq!(restrict_data_directory(&data), [""; 0]);
 
         let old = root.path().join("old");
         fs::create_dir_all(old.join("wal")).expect("is made");
@@ -131,7 +131,7 @@ mod tests {
             fs::set_permissions(path, Permissions::from_mode(0o755)).expect("is set");
         }
         fs::set_permissions(old.join("wal/0000000000000001.wal"), Permissions::from_mode(0o644)).expect("is set");
-        assert_eq!(tighten(&old).len(), 1);
+        assert_eq!(restrict_data_directory(&old).len(), 1);
         assert_eq!((mode(&old), mode(&old.join("wal"))), (0o700, 0o700));
         assert_eq!(mode(&old.join("wal/0000000000000001.wal")), 0o600);
     }
@@ -141,7 +141,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a folder");
         fs::set_permissions(root.path(), Permissions::from_mode(0o755)).expect("is set");
         fs::write(root.path().join("thesis.tex"), "x").expect("is written");
-        let said = tighten(root.path());
+        let said = restrict_data_directory(root.path());
         assert!(said.len() == 1 && said[0].contains("chmod 700"), "{said:?}");
         assert_eq!(mode(root.path()), 0o755);
     }

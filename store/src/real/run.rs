@@ -385,7 +385,10 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
         Err(TryLockError::WouldBlock) => return Err(NodeError::DataDirLocked { path: path.to_owned() }),
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
-    for warning in privacy::tighten(path).into_iter().chain(unknown_files(path)) {
+    for warning in privacy::restrict_data_directory(path)
+        .into_iter()
+        .chain(unknown_files(path))
+    {
         tracing::warn!("{warning}");
     }
     Ok([folder, file])

@@ -130,7 +130,7 @@ impl<C: Consensus> AuthService<C> {
             }
             let role = kv.auth().role(&request.role).ok_or_else(ApiError::role_not_found)?;
             Ok::<_, ApiError>(if request.role == "root" {
-                vec![everything()]
+                vec![root_permission()]
             } else {
                 role.key_permission.clone()
             })
@@ -159,7 +159,7 @@ impl<C: Consensus> AuthService<C> {
 }
 
 /// Returns the permission of the role `root`, as etcd shows it.
-fn everything() -> Permission {
+fn root_permission() -> Permission {
     Permission {
         perm_type: permission::Type::Readwrite as i32,
         key: Vec::new().into(),

@@ -263,7 +263,7 @@ pub(super) async fn recover<E: Env>(
         }
         let mut scan = frame::scan(&bytes, recovered.next_batch, is_last);
         if is_last && !defects.is_empty() {
-            scan = misread(scan, &bytes, recovered.next_batch, defects);
+            scan = apply_planted_defects(scan, &bytes, recovered.next_batch, defects);
         }
         let scan = scan.map_err(|damage| corrupt(damage.offset, damage.what.to_owned()))?;
         let found = scan.next_batch - 1;
@@ -346,7 +346,12 @@ pub(super) async fn recover<E: Env>(
 }
 
 /// Planted defects `torn-record-accepted` and `damage-taken-for-the-end`: reinterprets the last segment.
-fn misread(scan: Result<Scan, Damage>, bytes: &[u8], first_batch: u64, defects: &Defects) -> Result<Scan, Damage> {
+fn apply_planted_defects(
+    scan: Result<Scan, Damage>,
+    bytes: &[u8],
+    first_batch: u64,
+    defects: &Defects,
+) -> Result<Scan, Damage> {
     match scan {
         Ok(mut scan) if scan.torn && defects.contains(&Defect::TornRecordAccepted) => {
             frame::accept_torn(bytes, &mut scan);

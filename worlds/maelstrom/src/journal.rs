@@ -49,10 +49,10 @@ impl Entry {
         Self {
             sent_ns,
             received_ns,
-            src: clipped(&message.src, 40),
-            dest: clipped(&message.dest, 40),
-            kind: clipped(message.body.kind().unwrap_or_default(), 40),
-            text: clipped(text, TEXT_CHARS_MAX),
+            src: truncate_chars(&message.src, 40),
+            dest: truncate_chars(&message.dest, 40),
+            kind: truncate_chars(message.body.kind().unwrap_or_default(), 40),
+            text: truncate_chars(text, TEXT_CHARS_MAX),
         }
     }
 
@@ -70,7 +70,7 @@ impl Entry {
 }
 
 /// Truncates a text to `chars_max` characters.
-pub(crate) fn clipped(text: &str, chars_max: usize) -> String {
+pub(crate) fn truncate_chars(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {
         return text.to_owned();
     }

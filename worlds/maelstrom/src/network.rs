@@ -19,7 +19,7 @@ use tribunal_maelstrom::{Body, Message, Value, excerpt};
 use tribunal_nemesis::links::Pair;
 use tribunal_world_process::{ProtocolErrors, ToolClock, ToolEnv};
 
-use crate::journal::{Entry, Journal, clipped};
+use crate::journal::{Entry, Journal, truncate_chars};
 use crate::services::{Service, Services};
 use crate::{Config, lock, numbers};
 
@@ -295,7 +295,7 @@ impl State {
             sent_ns: self.now_ns(),
         };
         if let Some(print) = self.config.log_sent {
-            print(&format!("send {}", clipped(&packet.text, PRINTED_CHARS_MAX)));
+            print(&format!("send {}", truncate_chars(&packet.text, PRINTED_CHARS_MAX)));
         }
         if matches!((from, to), (Address::Client(_), _) | (_, Address::Client(_))) {
             self.statistics.clients += 1;
@@ -357,7 +357,7 @@ impl State {
             _ => self.record(&packet, Some(self.now_ns())),
         }
         if let Some(print) = self.config.log_received {
-            print(&format!("receive {}", clipped(&packet.text, PRINTED_CHARS_MAX)));
+            print(&format!("receive {}", truncate_chars(&packet.text, PRINTED_CHARS_MAX)));
         }
         match packet.to {
             Address::Client(client) => self.deliver_to_client(client, packet),

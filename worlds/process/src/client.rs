@@ -298,7 +298,7 @@ impl Client for TonicClient {
 
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
         let channel = self.take_connection()?;
-        let answer = tokio::time::timeout(within, unpanicked(self.send(&channel, call, within))).await;
+        let answer = tokio::time::timeout(within, catch_panics(self.send(&channel, call, within))).await;
         self.ended(channel, answer)
     }
 
@@ -308,7 +308,7 @@ impl Client for TonicClient {
             service => service,
         };
         let channel = self.take_connection()?;
-        let answer = tokio::time::timeout(within, unpanicked(self.send_service(&channel, service, within))).await;
+        let answer = tokio::time::timeout(within, catch_panics(self.send_service(&channel, service, within))).await;
         self.ended(channel, answer)
     }
 }
@@ -364,7 +364,7 @@ pub(super) struct Panicked;
 
 /// Awaits `future` and catches its panics: tonic panics on a malformed `grpc-status-details-bin`, and no response of a
 /// node may end the run. The future is dropped afterwards, so an inconsistent state is never seen.
-pub(super) async fn unpanicked<F: Future>(future: F) -> Result<F::Output, Panicked> {
+pub(super) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, Panicked> {
     let mut future = pin!(future);
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
@@ -607,8 +607,8 @@ mod tests {
         let panicking = async {
             assert!(std::hint::black_box(false), "malformed");
         };
-        assert_eq!(unpanicked(panicking).await, Err(Panicked));
-        assert_eq!(unpanicked(async { 7 }).await, Ok(7));
+        assert_eq!(catch_panics(panicking).await, Err(Panicked));
+        assert_eq!(catch_panics(async { 7 }).await, Ok(7));
     }
 
     #[test]

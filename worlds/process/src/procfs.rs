@@ -9,7 +9,7 @@ pub use tribunal_agent::Process;
 use crate::sock_diag;
 
 /// Returns the descendants of these processes, each with the pid of its ancestor among them.
-pub(super) fn followers(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
+pub(super) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
     let roots = leaders.iter().filter_map(|pid| Process::with_pid(*pid).ok());
     let of_root = |root: Process| root.descendants().into_iter().map(move |process| (root.pid, process));
     roots.flat_map(of_root).collect()

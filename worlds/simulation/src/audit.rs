@@ -76,7 +76,7 @@ impl Audit {
             // Recovery is checked by what the disk did until now. A node that finds bit rot may refuse to start but must
             // not start with less data, so bit rot is no excuse here.
             let counters = self.simulator.disk_counters(node);
-            auditor.suspect(node, lies(counters, wiped.get(&node)));
+            auditor.suspect(node, data_loss_reason(counters, wiped.get(&node)));
             aside.remove(&node);
         }
         let moment = Moment {
@@ -165,7 +165,7 @@ impl Audit {
 
 /// Returns the reason why a node may lose acknowledged data, if there is one, from its disk's counters since the last
 /// wipe.
-fn lies(counters: DiskCounters, wiped: Option<&DiskCounters>) -> Option<String> {
+fn data_loss_reason(counters: DiskCounters, wiped: Option<&DiskCounters>) -> Option<String> {
     let before = wiped.map_or(0, |before| before.lying_syncs);
     (counters.lying_syncs > before).then(|| "its disk skipped a sync".to_owned())
 }
@@ -173,7 +173,7 @@ fn lies(counters: DiskCounters, wiped: Option<&DiskCounters>) -> Option<String> 
 /// Returns whether the contents of a disk can be relied on.
 fn is_honest(counters: DiskCounters, wiped: Option<&DiskCounters>) -> bool {
     let before = wiped.map_or(0, |before| before.bits_flipped);
-    lies(counters, wiped).is_none() && counters.bits_flipped == before
+    data_loss_reason(counters, wiped).is_none() && counters.bits_flipped == before
 }
 
 fn nanos(time: Duration) -> u64 {

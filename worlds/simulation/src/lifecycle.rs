@@ -283,13 +283,13 @@ impl Lifecycles {
     }
 
     /// Allows a node to exit by itself until it is pardoned, because its disk fails.
-    pub(super) fn excuse(&self, node: NodeId) {
+    pub(super) fn allow_exit(&self, node: NodeId) {
         self.lock().excused.insert(node, Duration::MAX);
     }
 
     /// Ends the permission after the repair of a disk. An earlier failure may still end the node, which is then
     /// restarted.
-    pub(super) fn pardon(&self, node: NodeId) {
+    pub(super) fn disallow_exit(&self, node: NodeId) {
         let until = self.simulator.now().saturating_add(GRACE);
         if let Some(excused) = self.lock().excused.get_mut(&node) {
             *excused = until.min(*excused);

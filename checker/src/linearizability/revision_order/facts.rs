@@ -402,7 +402,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns true if keys may have been deleted after a revision, up to another one, without being named.
-    fn hides(&self, after: u64, until: u64) -> bool {
+    fn may_hide_deletes(&self, after: u64, until: u64) -> bool {
         let next = self.hidden.partition_point(|revision| *revision <= after);
         self.hidden.get(next).is_some_and(|revision| *revision <= until)
     }

@@ -266,7 +266,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     fn descend_by_required(&mut self, mut leading: bool, mut below: u32) -> bool {
         let top = self.path.len() - 1;
         let (base, value) = (self.path[top].state.clone(), self.path[top].value);
-        let awaited = self.awaited(value);
+        let awaited = self.awaited_value(value);
         leading &= awaited != NONE;
         loop {
             self.scan += 1;
@@ -318,7 +318,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Returns the value that the operation with the first end waits for, or `NONE`; also `NONE` where few are open.
-    fn awaited(&self, value: u32) -> u32 {
+    fn awaited_value(&self, value: u32) -> u32 {
         let open = self.opens.last();
         if open.len() < MANY_OPEN {
             return NONE;

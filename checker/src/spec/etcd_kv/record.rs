@@ -55,7 +55,7 @@ impl Recorded for EtcdKv {
         let answered = match operation.function.as_str() {
             "read" => Some(TxnRet::one(true, read(input, &operation.output))),
             "write" if operation.output.is_null() => Some(TxnRet::one(true, Answer::Put { prev: None })),
-            "cas" => swapped(input, &operation.output),
+            "cas" => parse_cas_result(input, &operation.output),
             "txn" => txn_answer(&txn, &operation.output),
             _ => answer(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
         };
@@ -241,7 +241,7 @@ fn read(input: &Value, output: &Value) -> Answer {
     Answer::Range { kvs, count: None }
 }
 
-fn swapped(input: &Value, output: &Value) -> Option<TxnRet> {
+fn parse_cas_result(input: &Value, output: &Value) -> Option<TxnRet> {
     match (output.get("swapped")?.as_bool()?, output.get("actual")) {
         (true, None) => Some(TxnRet::one(true, Answer::Put { prev: None })),
         (false, Some(actual)) => Some(TxnRet::one(false, read(input, actual))),

@@ -99,7 +99,7 @@ impl Chains {
         // The chain of the initial value precedes all others. Two hubs per key keep the number of edges linear.
         let last_initial = |key: u32| self.last[accesses.version_count() + key as usize];
         for key in 0..accesses.keys() as u32 {
-            let (last, [all_read, all_written]) = (last_initial(key), states.hubs(key));
+            let (last, [all_read, all_written]) = (last_initial(key), states.chain_end_states(key));
             let readers = self.readers.get(last).iter();
             edges.extend(readers.map(|reader| (states.begin(*reader), all_read)));
             let writer = Some(self.writers[last as usize]).filter(|writer| *writer != INITIAL);
@@ -108,7 +108,7 @@ impl Chains {
         for node in accesses.nodes() {
             let blind = accesses.versions(node);
             for (_, key) in blind.filter(|(version, _)| self.chain_of[*version as usize] == *version) {
-                let (last, [all_read, all_written]) = (last_initial(key), states.hubs(key));
+                let (last, [all_read, all_written]) = (last_initial(key), states.chain_end_states(key));
                 if !self.readers.get(last).is_empty() {
                     edges.push((all_read, states.commit(node)));
                 }

@@ -123,7 +123,7 @@ impl States {
     }
 
     /// Returns the states after all reads and after all writes of the chain that starts with a key's initial value.
-    fn hubs(&self, key: u32) -> [u32; 2] {
+    fn chain_end_states(&self, key: u32) -> [u32; 2] {
         [self.first_hub + 2 * key, self.first_hub + 2 * key + 1]
     }
 }

@@ -106,7 +106,7 @@ impl<'a> Visibility<'a> {
         let mut overwrites = Vec::new();
         if let Some(order) = topological_by(&builder.build(), view, |node| estimates[node as usize]) {
             let ranks = Ranks::new(order);
-            overwrites = match self.overwrites(&ranks) {
+            overwrites = match self.cycle_closing_writes(&ranks) {
                 ControlFlow::Continue(overwrites) => overwrites,
                 ControlFlow::Break(missed) => return Some(self.missed_write(missed)),
             };
@@ -141,7 +141,7 @@ impl<'a> Visibility<'a> {
 
     /// Returns enough visible writes to close every cycle that all of them together would close. Breaks with a write
     /// that was certainly missed.
-    fn overwrites(&self, ranks: &Ranks) -> ControlFlow<VisibleWrite, Vec<VisibleWrite>> {
+    fn cycle_closing_writes(&self, ranks: &Ranks) -> ControlFlow<VisibleWrite, Vec<VisibleWrite>> {
         let mut overwrites = Vec::new();
         let mut add = |one: VisibleWrite| {
             // The order respects the ww dependencies, so for lists it is the version order.

@@ -102,7 +102,7 @@ impl Faults {
                 };
                 for (step, name) in steps {
                     add(step, &name, action, nodes(&row), &said);
-                    if is_done && lasts(&name) {
+                    if is_done && can_be_ended(&name) {
                         self.lasting.push((step, name));
                     } else if is_done {
                         add(step, &name, NemesisAction::Stop, Vec::new(), &said);
@@ -139,7 +139,7 @@ fn is_end(name: &str) -> bool {
 }
 
 /// Returns true if another action can end the fault.
-fn lasts(name: &str) -> bool {
+fn can_be_ended(name: &str) -> bool {
     ENDS.iter()
         .flat_map(|(_, begins)| begins.iter())
         .any(|begin| name.starts_with(begin))

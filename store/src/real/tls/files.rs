@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use super::refusal::{VERSION_1, is_version_1};
+use super::refusal::{VERSION_1, is_x509_v1_error};
 
 /// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,7 @@ pub(super) fn unfit(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError 
             key,
             &format_args!("it is not the key of the certificate in {}", cert.display()),
         ),
-        error if is_version_1(error) => unusable(cert, &format_args!("it is {VERSION_1}")),
+        error if is_x509_v1_error(error) => unusable(cert, &format_args!("it is {VERSION_1}")),
         error => unusable(cert, error),
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn identity(
     key: &Path,
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
     let chain = certificates(cert)?;
-    if let Some(warning) = exposure(key) {
+    if let Some(warning) = readable_key_warning(key) {
         tracing::warn!("{warning}");
     }
     let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unusable(key, &error))?;
@@ -135,7 +135,7 @@ pub(super) fn unreadable(path: &Path, source: io::Error) -> TlsError {
 }
 
 /// Returns a warning if every user can read a key. Its group may: Kubernetes mounts secrets that way.
-pub(super) fn exposure(key: &Path) -> Option<TlsError> {
+pub(super) fn readable_key_warning(key: &Path) -> Option<TlsError> {
     let mode = fs::metadata(key).ok()?.mode() & 0o777;
     (mode & 0o004 != 0).then(|| TlsError::OpenToOthers {
         path: key.to_owned(),

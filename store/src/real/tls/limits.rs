@@ -52,7 +52,10 @@ impl TlsLimits {
         let is_new = |version: &SupportedProtocolVersion| version.version == TLS13.version;
         let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
         let (fixed, free): (Vec<_>, Vec<_>) = provider.cipher_suites.iter().partition(|suite| is_new(suite.version()));
-        let chosen: Vec<_> = free.iter().filter(|suite| self.chooses(&name(suite))).collect();
+        let chosen: Vec<_> = free
+            .iter()
+            .filter(|suite| self.is_suite_enabled(&name(suite)))
+            .collect();
         if chosen.is_empty() {
             let known = free.iter().map(name).collect::<Vec<_>>().join(", ");
             return Err(TlsError::CipherSuites { known });
@@ -62,7 +65,7 @@ impl TlsLimits {
     }
 
     /// Returns true if a suite is chosen; Go has shorter names for those with ChaCha20.
-    fn chooses(&self, suite: &str) -> bool {
+    fn is_suite_enabled(&self, suite: &str) -> bool {
         let short = suite.strip_suffix("_SHA256").filter(|name| name.ends_with("POLY1305"));
         let mut chosen = self.cipher_suites.iter();
         chosen.any(|name| name == suite || Some(name.as_str()) == short)

@@ -23,7 +23,7 @@ pub(super) const VERSION_1: &str = "an X.509 version 1 certificate, which is not
     -extfile <(echo subjectAltName=DNS:HOST,IP:ADDRESS)";
 
 /// Returns true if a certificate was rejected for its version. The error has no public type.
-pub(super) fn is_version_1(error: &Error) -> bool {
+pub(super) fn is_x509_v1_error(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(_)) && format!("{error:?}").contains("UnsupportedCertVersion")
 }
 
@@ -118,7 +118,7 @@ fn date(time: UnixTime) -> String {
 fn why(cause: &Error, side: Side) -> String {
     let flags = side.prefix();
     match cause {
-        _ if is_version_1(cause) => format!("it shows {VERSION_1}"),
+        _ if is_x509_v1_error(cause) => format!("it shows {VERSION_1}"),
         Error::NoCertificatesPresented => {
             format!("it shows no certificate, and {flags}trusted-ca-file asks for one")
         }

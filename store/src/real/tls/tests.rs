@@ -347,7 +347,7 @@ fn a_key_that_all_users_can_read_is_only_a_warning() {
     for (mode, is_exposed) in [(0o600, false), (0o640, false), (0o660, false), (0o644, true)] {
         fs::set_permissions(&key, Permissions::from_mode(mode)).expect("set");
         open(&authority.files("server")).expect("accepted");
-        assert_eq!(files::exposure(&key).is_some(), is_exposed, "{mode:o}");
+        assert_eq!(files::readable_key_warning(&key).is_some(), is_exposed, "{mode:o}");
     }
 }
 

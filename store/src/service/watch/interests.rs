@@ -99,7 +99,7 @@ impl WatchedRanges {
                 state.seen
             };
             let mut woken = Vec::new();
-            let step = consensus.with_state(|kv| self.state().examine(kv, &mut examined, &mut woken));
+            let step = consensus.with_state(|kv| self.state().notify_interested_streams(kv, &mut examined, &mut woken));
             woken.into_iter().for_each(Waker::wake);
             match step {
                 Step::Idle => consensus.revised(Revision(seen)).await,
@@ -121,7 +121,7 @@ enum Step {
 
 impl State {
     /// Marks the streams that the next changes concern, and collects their wakers.
-    fn examine(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> Step {
+    fn notify_interested_streams(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> Step {
         let (newest, next) = (kv.revision().0, self.seen + 1);
         if newest < next {
             return Step::Idle;

@@ -56,7 +56,7 @@ impl Tree {
         let (was_paused, deadline) = (self.is_paused(), Instant::now() + STOP_WITHIN);
         while self.poll().is_none() {
             self.signal(Signal::SIGSTOP)?;
-            let done = self.halted().and_then(|processes| {
+            let done = self.wait_until_stopped().and_then(|processes| {
                 // An attempt goes on after a failure, so that every process that is out of the way is done with.
                 let results = processes.into_iter().map(|process| (process, act(process)));
                 let failures = results.filter_map(|(process, result)| result.err().filter(|_| process.is_alive()));
@@ -76,7 +76,7 @@ impl Tree {
     }
 
     /// Waits until no process of a tree that was sent SIGSTOP can run, and returns them.
-    fn halted(&self) -> io::Result<Vec<Process>> {
+    fn wait_until_stopped(&self) -> io::Result<Vec<Process>> {
         let deadline = Instant::now() + RETRY_AFTER;
         loop {
             let processes = self.programs();

@@ -31,7 +31,7 @@ use tribunal_disk::Control;
 use crate::job::Job;
 use crate::process::Process;
 use crate::user::{self, Ids};
-use crate::{FAILED, OWN_EXECUTABLE, cannot, exit_code, mounts, root, stage};
+use crate::{FAILED, OWN_EXECUTABLE, exit_code, mounts, root, stage, with_context};
 
 /// Exit code if the program exists but cannot be executed, as in a shell.
 pub const CANNOT_EXECUTE: u8 = 126;
@@ -111,7 +111,7 @@ pub(crate) fn keep_job() -> io::Result<u8> {
     user::switch(job, task.real_ids, &mut command)?;
     // After the mounts, which may cover the directory.
     if let Some(directory) = job.image_options.working_directory.as_ref().or(job.directory.as_ref()) {
-        std::env::set_current_dir(directory).map_err(cannot(format_args!("enter {directory:?}")))?;
+        std::env::set_current_dir(directory).map_err(with_context(format_args!("enter {directory:?}")))?;
     }
     command.env_remove(VARIABLE).envs(job.variables.iter().cloned());
     let leftovers = match (task.is_node, job.leaves_others) {
@@ -165,13 +165,13 @@ fn program(words: &[OsString]) -> Command {
 
 fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::Result<ExitStatus> {
     let (mut wakeups, is_swept) = watch_signals()?;
-    set_child_subreaper(true).map_err(cannot("become a subreaper"))?;
-    set_pdeathsig(SWEEP).map_err(cannot("request a death signal"))?;
+    set_child_subreaper(true).map_err(with_context("become a subreaper"))?;
+    set_pdeathsig(SWEEP).map_err(with_context("request a death signal"))?;
     // A parent outside of the PID namespace has the pid 0. Its death ends the whole namespace.
     if ![0, parent].contains(&getppid().as_raw().cast_unsigned()) {
         return Err(io::Error::other("the parent process has exited"));
     }
-    let own = Process::with_pid(process::id()).map_err(cannot("read /proc"))?;
+    let own = Process::with_pid(process::id()).map_err(with_context("read /proc"))?;
     // A script that signals its own group must not reach the keeper.
     let main = match command.process_group(0).spawn() {
         Ok(child) => Pid::from_raw(child.id().cast_signed()),

@@ -104,7 +104,7 @@ fn stage(name: &str) -> Command {
 }
 
 /// Returns a function that prefixes an error with the action that failed.
-fn cannot<E: Into<io::Error>>(action: impl std::fmt::Display) -> impl FnOnce(E) -> io::Error {
+fn with_context<E: Into<io::Error>>(action: impl std::fmt::Display) -> impl FnOnce(E) -> io::Error {
     move |error| {
         let error = error.into();
         io::Error::new(error.kind(), format!("cannot {action}: {error}"))

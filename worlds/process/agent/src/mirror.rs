@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use crate::cannot;
+use crate::with_context;
 
 /// Maximum number of files; a disk has six.
 const FILES_MAX: usize = 64;
@@ -36,7 +36,9 @@ impl Mirror {
     /// # Errors
     /// Returns an error if a file cannot be read. The next call then finds the same changes.
     pub fn read_changes(&mut self) -> io::Result<Changes> {
-        let now = self.read_files().map_err(cannot("read the controls of the disk"))?;
+        let now = self
+            .read_files()
+            .map_err(with_context("read the controls of the disk"))?;
         let removed = self.known.keys().filter(|name| !now.contains_key(*name));
         let mut changes: Changes = removed.map(|name| (name.clone(), None)).collect();
         let changed = now.iter().filter(|(name, now)| self.known.get(*name) != Some(now));
@@ -65,7 +67,7 @@ impl Mirror {
     pub fn write_changes(&mut self, changes: Changes) -> io::Result<()> {
         let mut changes = changes.into_iter().filter(|(name, _)| is_mirrored(name));
         let written = changes.try_for_each(|(name, contents)| self.write_file(name, contents));
-        written.map_err(cannot("write the controls of the disk"))
+        written.map_err(with_context("write the controls of the disk"))
     }
 
     fn write_file(&mut self, name: String, contents: Option<Vec<u8>>) -> io::Result<()> {

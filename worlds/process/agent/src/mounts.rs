@@ -12,9 +12,9 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
-use crate::cannot;
 use crate::job::Job;
 use crate::user::Ids;
+use crate::with_context;
 
 const NOTHING: Option<&str> = None;
 
@@ -59,7 +59,7 @@ pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
         }
         bind(Path::new(data), target)
     });
-    mounted.map_err(cannot(format_args!("mount the data directory at {target:?}")))
+    mounted.map_err(with_context(format_args!("mount the data directory at {target:?}")))
 }
 
 /// Lets a user pass through the directories above the job's paths that are closed to them, such as `/root`. Of such a

@@ -19,7 +19,7 @@ use nix::sys::prctl::set_child_subreaper;
 use crate::mirror::Mirror;
 use crate::serve::{Agent, SpawnMethod, kill_descendants, send};
 use crate::wire::{self, DATA, DISK, FILES, GREETING, Id, LEASE, Order, Reply, Setup};
-use crate::{CAN_SKEW_CLOCKS, cannot, sandbox};
+use crate::{CAN_SKEW_CLOCKS, sandbox, with_context};
 
 /// Size of the largest Ethernet frame.
 const FRAME_MAX: usize = 1 << 16;
@@ -100,7 +100,7 @@ impl Remote {
         let mut options = File::options();
         let file = options.create(true).append(true).mode(mode & 0o777 | 0o600).open(&path);
         let written = file.and_then(|mut file| file.write_all(bytes));
-        written.map_err(cannot(format_args!("write {path:?}")))
+        written.map_err(with_context(format_args!("write {path:?}")))
     }
 }
 
@@ -127,7 +127,7 @@ fn open(setup: &Setup) -> io::Result<(Directory, Option<File>)> {
         .parent()
         .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| private(&path));
-    created.map_err(cannot(format_args!("create {path:?}")))?;
+    created.map_err(with_context(format_args!("create {path:?}")))?;
     let directory = Directory {
         path: path.canonicalize()?,
         is_kept: setup.keeps_directory,

@@ -15,9 +15,9 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getppid, pivot_root};
 use serde::{Deserialize, Serialize};
 
-use crate::cannot;
 use crate::job::Job;
 use crate::mounts::{bind, make_private, make_read_only};
+use crate::with_context;
 
 /// The parts of the node's host that every image needs.
 const SYSTEM_PATHS: [&str; 3] = ["/proc", "/dev", "/sys"];
@@ -54,7 +54,9 @@ pub(crate) fn prepare(job: &Job) -> io::Result<()> {
     // The jobs of a node share its namespaces, which the agent is not in. A node without namespaces has no place for
     // lasting mounts, so each of its jobs gets new ones.
     if getppid().as_raw() != 0 {
-        make_private().map_err(cannot("create a mount namespace for the image; run `tribunal doctor`"))?;
+        make_private().map_err(with_context(
+            "create a mount namespace for the image; run `tribunal doctor`",
+        ))?;
     }
     // The node's commands may start at the same time.
     let lock = File::open(image)?;
@@ -68,13 +70,13 @@ pub(crate) fn prepare(job: &Job) -> io::Result<()> {
         // Not every directory can be a layer: without root, one that contains a mount point cannot.
         let mounted = mount_overlay(&File::open(project)?, "project", 0o777)
             .or_else(|_| bind(project, &view).and_then(|()| make_read_only(&view)));
-        mounted.map_err(cannot(format_args!("mount a private view of {project:?}")))?;
+        mounted.map_err(with_context(format_args!("mount a private view of {project:?}")))?;
     }
     for (volume, storage) in volumes(image, job).filter(|(_, storage)| !storage.exists()) {
         fs::create_dir_all(&storage)?;
         let contents = image.join(relative(volume));
         if contents.is_dir() {
-            copy_tree(&contents, &storage).map_err(cannot(format_args!("fill the volume {volume:?}")))?;
+            copy_tree(&contents, &storage).map_err(with_context(format_args!("fill the volume {volume:?}")))?;
         }
     }
     Ok(())
@@ -100,27 +102,30 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
     shared.sort();
     let hosts = fs::read(HOSTS).unwrap_or_default();
 
-    make_private().map_err(cannot("create a mount namespace for the image; run `tribunal doctor`"))?;
+    make_private().map_err(with_context(
+        "create a mount namespace for the image; run `tribunal doctor`",
+    ))?;
     // The new layer is mounted over the image, which stays reachable through its descriptor.
     let lower = File::open(image)?;
     mount_memory(image)?;
-    mount_overlay(&lower, "root", 0o755)
-        .map_err(cannot("mount the image, which needs overlayfs and Linux 5.11 or later"))?;
+    mount_overlay(&lower, "root", 0o755).map_err(with_context(
+        "mount the image, which needs overlayfs and Linux 5.11 or later",
+    ))?;
     let root = image.join("root");
     fs::create_dir(root.join(OLD_ROOT))?;
-    pivot_root(&root, &root.join(OLD_ROOT)).map_err(cannot("enter the image"))?;
+    pivot_root(&root, &root.join(OLD_ROOT)).map_err(with_context("enter the image"))?;
     std::env::set_current_dir("/")?;
     fs::create_dir_all("/etc")?;
-    fs::write(HOSTS, hosts).map_err(cannot("write /etc/hosts in the image"))?;
+    fs::write(HOSTS, hosts).map_err(with_context("write /etc/hosts in the image"))?;
     fs::set_permissions(HOSTS, Permissions::from_mode(0o644))?;
     for (target, source) in shared {
         let source = Path::new(OLD_ROOT).join(relative(&source));
         let mounted = fs::create_dir_all(target).and_then(|()| bind(&source, target));
-        mounted.map_err(cannot(format_args!("mount {target:?} in the image")))?;
+        mounted.map_err(with_context(format_args!("mount {target:?} in the image")))?;
     }
     for path in READ_ONLY_PATHS.map(Path::new).into_iter().filter(|path| path.is_dir()) {
         let protected = bind(path, path).and_then(|()| make_read_only(path));
-        protected.map_err(cannot(format_args!("make {path:?} read-only in the image")))?;
+        protected.map_err(with_context(format_args!("make {path:?} read-only in the image")))?;
     }
     umount2(OLD_ROOT, MntFlags::MNT_DETACH)?;
     fs::remove_dir(OLD_ROOT)?;

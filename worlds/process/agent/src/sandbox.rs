@@ -17,7 +17,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 
 use crate::user::Ids;
-use crate::{cannot, mounts, stage};
+use crate::{mounts, stage, with_context};
 
 /// The environment variable that turns the namespaces of nodes off, if it is `off`.
 pub const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
@@ -54,21 +54,23 @@ pub(crate) fn prepare() -> io::Result<Option<Ids>> {
         let stderr = String::from_utf8_lossy(&probe.stderr);
         return Err(io::Error::other(stderr.trim().trim_start_matches("tribunal: ")));
     }
-    Ids::ROOT.appear()?;
+    Ids::ROOT.enter_user_namespace()?;
     Ok(Some(own))
 }
 
 /// Tries every step that an ordinary user's node needs.
 pub(crate) fn probe() -> io::Result<u8> {
     let own = Ids::own();
-    Ids::ROOT.appear().map_err(cannot("create a user namespace"))?;
+    Ids::ROOT
+        .enter_user_namespace()
+        .map_err(with_context("create a user namespace"))?;
     let mut init = enter(&[])?;
-    let nested = own.appear();
+    let nested = own.enter_user_namespace();
     drop(init.stdin.take());
     init.wait()?;
     match nested {
         // This process has no entry in the new `/proc`. It is enough that the namespace was created.
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot("nest user namespaces")(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(with_context("nest user namespaces")(error)),
         _ => Ok(0),
     }
 }
@@ -113,8 +115,8 @@ impl Sandbox {
 
 /// Creates the namespaces for the calling thread's children, and returns their process 1.
 fn enter(needed: &[PathBuf]) -> io::Result<Child> {
-    mounts::make_private().map_err(cannot("create a mount namespace"))?;
-    unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(cannot("create a PID namespace"))?;
+    mounts::make_private().map_err(with_context("create a mount namespace"))?;
+    unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(with_context("create a PID namespace"))?;
     let needed = needed.iter().filter(|path| path.starts_with("/dev/shm"));
     let mut init = stage("init")
         .env(NEEDED_VARIABLE, std::env::join_paths(needed).unwrap_or_default())
@@ -142,8 +144,10 @@ pub(crate) fn init() -> io::Result<u8> {
     let outer_pid = fs::read_link("/proc/self")
         .ok()
         .and_then(|link| link.to_str()?.parse().ok());
-    let mounted = mounts::mount_proc().map_err(cannot("mount /proc"));
-    if let Err(error) = mounted.and_then(|()| mounts::mount_shared_memory(&needed).map_err(cannot("mount /dev/shm"))) {
+    let mounted = mounts::mount_proc().map_err(with_context("mount /proc"));
+    if let Err(error) =
+        mounted.and_then(|()| mounts::mount_shared_memory(&needed).map_err(with_context("mount /dev/shm")))
+    {
         write!(io::stdout(), "{error}")?;
         return Ok(1);
     }

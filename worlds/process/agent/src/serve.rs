@@ -17,7 +17,6 @@ use nix::sys::prctl::{set_child_subreaper, set_pdeathsig};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{Id as WaitId, WaitPidFlag, waitid, waitpid};
 
-use crate::cannot;
 use crate::job::Job;
 use crate::keeper::KeeperTask;
 use crate::process::Process;
@@ -26,6 +25,7 @@ use crate::sandbox::Sandbox;
 use crate::tree::{Shape, Tree};
 use crate::user::Ids;
 use crate::wire::{self, GREETING, Id, Order, Reply};
+use crate::with_context;
 
 /// Interval between checks whether a command has printed something or exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
@@ -260,7 +260,10 @@ impl Agent {
         let (logging, logged) = mpsc::channel();
         if self.remote.is_none() {
             let log = File::options().create(true).append(true).open(&job.log);
-            return Ok((log.map_err(cannot(format_args!("open {:?}", job.log)))?.into(), logged));
+            return Ok((
+                log.map_err(with_context(format_args!("open {:?}", job.log)))?.into(),
+                logged,
+            ));
         }
         let ((mut output, log), replies) = (io::pipe()?, self.replies.clone());
         thread::Builder::new().spawn(move || {

@@ -12,7 +12,7 @@ use nix::unistd::{getegid, geteuid, setgid, setgroups, setuid};
 use serde::{Deserialize, Serialize};
 
 use crate::job::Job;
-use crate::{cannot, mounts};
+use crate::{mounts, with_context};
 
 /// A user id and a group id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ impl Ids {
     }
 
     /// Moves this process into a new user namespace in which it has these ids. It must have no other threads.
-    pub(crate) fn appear(self) -> io::Result<()> {
+    pub(crate) fn enter_user_namespace(self) -> io::Result<()> {
         let own = Self::own();
         unshare(CloneFlags::CLONE_NEWUSER)?;
         fs::write("/proc/self/setgroups", "deny")?;
@@ -123,7 +123,7 @@ pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) ->
             }
             Ok(())
         }
-        Some(ids) => ids.appear().map_err(cannot(format_args!(
+        Some(ids) => ids.enter_user_namespace().map_err(with_context(format_args!(
             "run as user {} without root or user namespaces",
             job.user.as_deref().unwrap_or_default()
         ))),
@@ -141,7 +141,7 @@ pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
     // An entry point that starts as root gives the data to the store's user itself.
     let is_image_root = job.image.is_some() && ids.user == 0;
     if !is_image_root && ids.can_be_taken() && (is_thorough || is_foreign()) {
-        change_owner(Path::new(data), ids).map_err(cannot(format_args!("change the owner of {data:?}")))?;
+        change_owner(Path::new(data), ids).map_err(with_context(format_args!("change the owner of {data:?}")))?;
     }
     Ok(())
 }

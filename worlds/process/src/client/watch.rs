@@ -14,7 +14,7 @@ use tribunal_proto::etcdserverpb::watch_client::WatchClient;
 use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tribunal_workload::{Failure, WatchStream};
 
-use super::{ANSWER_BYTES_MAX, failure, unpanicked};
+use super::{ANSWER_BYTES_MAX, catch_panics, failure};
 
 /// A watch stream on a client's connection.
 pub(super) struct GrpcWatches {
@@ -53,7 +53,7 @@ impl WatchStream for GrpcWatches {
     }
 
     async fn receive(&mut self) -> Result<Option<WatchResponse>, Failure> {
-        let received = unpanicked(async {
+        let received = catch_panics(async {
             loop {
                 match &mut self.state {
                     State::Opening(opening) => self.state = State::Open(Box::new(opening.await?.into_inner())),

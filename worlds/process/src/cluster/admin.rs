@@ -21,7 +21,7 @@ use tribunal_workload::Failure;
 use super::active::ActiveFaults;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
-use crate::client::{failure, unpanicked};
+use crate::client::{catch_panics, failure};
 use crate::env::{ToolEnv, ToolRuntime};
 use tribunal_world::operator::{
     ANSWER_WITHIN, AdminApi, AdminError, Change, ChangeHandle, Membership, Operator, PendingEffect, RemovalPermit,
@@ -126,7 +126,7 @@ impl AdminApi for ProcessAdmin {
         let Some(channel) = self.monitor.channels.get(&node).cloned() else {
             return Err(AdminError::not_sent(format!("there is no {node}")));
         };
-        let answer = unpanicked(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
+        let answer = catch_panics(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
         match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(AdminError::from(format!(
@@ -197,7 +197,7 @@ pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> RemovalPermit 
     let mut others = supervisor.layout.members();
     others.retain(|member| *member != node);
     drop(supervisor.reap());
-    departure(
+    may_remove_member(
         node,
         others.len(),
         others.iter().filter(|member| supervisor.is_reachable(**member)).count(),
@@ -205,7 +205,7 @@ pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> RemovalPermit 
 }
 
 /// Returns whether a member may be removed if `present` of the `others` are reachable.
-fn departure(node: NodeId, others: usize, present: usize) -> RemovalPermit {
+fn may_remove_member(node: NodeId, others: usize, present: usize) -> RemovalPermit {
     if others == 0 {
         return RemovalPermit::Never(format!("{node} is the only member"));
     }
@@ -248,11 +248,11 @@ mod tests {
 
     #[test]
     fn a_member_leaves_when_a_majority_of_the_others_is_there() {
-        let now = |others, present| departure(NodeId(1), others, present) == RemovalPermit::Now;
+        let now = |others, present| may_remove_member(NodeId(1), others, present) == RemovalPermit::Now;
         assert!(now(1, 1) && now(2, 2) && now(4, 3));
         assert!(!now(2, 1) && !now(4, 2) && !now(1, 0));
-        assert!(matches!(departure(NodeId(1), 0, 0), RemovalPermit::Never(_)));
-        let RemovalPermit::Later(why) = departure(NodeId(3), 2, 1) else {
+        assert!(matches!(may_remove_member(NodeId(1), 0, 0), RemovalPermit::Never(_)));
+        let RemovalPermit::Later(why) = may_remove_member(NodeId(3), 2, 1) else {
             panic!("one of two is no majority");
         };
         assert_eq!(why, "1 of the 2 members other than n3 are up, but a majority needs 2");

@@ -33,7 +33,7 @@ impl Subnet {
     }
 
     /// Returns the addresses for hosts from the top down. Engines assign them from the bottom up.
-    fn descending(self) -> impl Iterator<Item = Ipv4Addr> {
+    fn addresses_from_top(self) -> impl Iterator<Item = Ipv4Addr> {
         let last = self.first | (u32::MAX >> self.prefix);
         (self.first + 2..last).rev().map(Ipv4Addr::from_bits)
     }
@@ -99,7 +99,7 @@ pub(super) fn rewrite(
         .find_map(|pool| Subnet::parse(pool["subnet"].as_str()?));
     // Finds the addresses that the file assigns, to services and to gateways.
     let text = config.to_string();
-    let mut free = given.unwrap_or(spare).descending();
+    let mut free = given.unwrap_or(spare).addresses_from_top();
     let mut allocate = || {
         let address = free.find(|address| !text.contains(&format!("\"{address}\"")));
         address.ok_or_else(|| ComposeError::SubnetTooSmall(network.clone()))

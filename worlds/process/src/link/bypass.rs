@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use tribunal_history::NodeId;
 
 use super::Pair;
-use crate::procfs::{Process, followers, parse_address};
+use crate::procfs::{Process, descendants, parse_address};
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
@@ -39,7 +39,7 @@ pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
     let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
     let roots = processes.values().map(|process| (process.pid, *process));
     let mut owners = BTreeMap::new();
-    for (root, process) in roots.chain(followers(&nodes.keys().copied().collect())) {
+    for (root, process) in roots.chain(descendants(&nodes.keys().copied().collect())) {
         owners.extend(process.sockets().into_iter().map(|inode| (inode, nodes[&root])));
     }
     let mut sockets = Vec::new();

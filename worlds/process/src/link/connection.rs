@@ -96,7 +96,7 @@ async fn hang(table: &LinkTable, mut rules: RulesReceiver, out: Route, back: Rou
     loop {
         tokio::select! {
             biased;
-            () = healed(&mut rules, [out, back]) => break,
+            () = wait_until_healed(&mut rules, [out, back]) => break,
             read = dialler.read(&mut buffer), if taken < BUFFER_BYTES => match read {
                 // The dialler has given up.
                 Ok(0) | Err(_) => return,
@@ -161,7 +161,7 @@ async fn pump(
                 Ok(length) if length > 0 => rest = &rest[length..],
                 // The receiver is gone; the sender may only learn that once the reverse link is healed.
                 _ => {
-                    healed(&mut rules, [reverse, reverse]).await;
+                    wait_until_healed(&mut rules, [reverse, reverse]).await;
                     return Err(ConnectionReset);
                 }
             }
@@ -177,7 +177,7 @@ pub(super) async fn hold(
     length: usize,
 ) -> Result<(), ConnectionReset> {
     table.count(route, |blocked| blocked.bytes += length as u64);
-    healed(&mut rules, [route, route]).await;
+    wait_until_healed(&mut rules, [route, route]).await;
     Err(ConnectionReset)
 }
 
@@ -193,7 +193,7 @@ async fn cut(rules: &mut RulesReceiver, route: Route) {
 }
 
 /// Waits until neither route is cut, or the rules can no longer change.
-async fn healed(rules: &mut RulesReceiver, routes: [Route; 2]) {
+async fn wait_until_healed(rules: &mut RulesReceiver, routes: [Route; 2]) {
     // If the rules can no longer change, the proxy is stopping, and the caller resets the connection.
     let _ = rules
         .wait_for(|rules| !routes.iter().any(|route| route.is_cut(rules)))

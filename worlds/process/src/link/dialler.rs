@@ -21,7 +21,7 @@ use tribunal_history::NodeId;
 
 use super::{PROXY, ProxyState};
 use crate::harness::Harness;
-use crate::procfs::{Process, followers, socket_inodes};
+use crate::procfs::{Process, descendants, socket_inodes};
 
 /// The two ends of a connection: the dialler's address, and the dialled one.
 pub(super) type AddressPair = (SocketAddr, SocketAddr);
@@ -97,7 +97,7 @@ fn diallers(
     };
     let mut holders = scan(known);
     if inodes.values().any(|inode| !holders.contains_key(inode)) {
-        *known = followers(&nodes.keys().copied().collect());
+        *known = descendants(&nodes.keys().copied().collect());
         holders = scan(known);
     }
     let holder = |(ends, inode): (AddressPair, u64)| holders.get(&inode).map(|node| (ends, *node));

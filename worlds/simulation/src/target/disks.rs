@@ -82,7 +82,7 @@ impl SimTarget {
             return;
         }
         for &node in nodes {
-            self.lifecycles.excuse(node);
+            self.lifecycles.allow_exit(node);
             let path = match effect {
                 DiskEffect::BitRot { .. } => self.any_file(node),
                 DiskEffect::LatentSector { .. } => Some(String::new()),
@@ -142,7 +142,7 @@ impl SimTarget {
                 _ => false,
             };
             if !self.in_force.iter().any(fails) {
-                self.lifecycles.pardon(node);
+                self.lifecycles.disallow_exit(node);
             }
         }
         if let DiskEffect::LyingSync { .. } = effect {

@@ -25,7 +25,7 @@ pub(super) struct DiskCopy {
 
 impl SimTarget {
     /// Kills nodes, modifies their directories, and starts them again.
-    pub(super) fn tamper(&mut self, effect: FolderEffect, nodes: &[NodeId]) {
+    pub(super) fn modify_directories(&mut self, effect: FolderEffect, nodes: &[NodeId]) {
         for &node in nodes {
             // Its machine may have lost the last records of how far the log was durable. A start writes them again, and
             // until then the store cannot notice that its log was removed.

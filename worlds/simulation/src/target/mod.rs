@@ -299,7 +299,7 @@ impl Target for SimTarget {
             Fault::Crash { outage, moment, .. } => return self.crash(nodes, *outage, moment),
             Fault::Pause { .. } => return self.pause(nodes),
             Fault::Disk { effect, .. } => self.damage(*effect, nodes),
-            Fault::Folder { effect, .. } => self.tamper(*effect, nodes),
+            Fault::Folder { effect, .. } => self.modify_directories(*effect, nodes),
             Fault::Clock { effect, .. } => self.turn_clocks(*effect, nodes, false),
             Fault::Isolate { .. }
             | Fault::Split { .. }
@@ -405,7 +405,7 @@ impl Target for SimTarget {
             self.simulator.mend(node);
             self.lifecycles.resume(node);
             self.lifecycles.restart(node);
-            self.lifecycles.pardon(node);
+            self.lifecycles.disallow_exit(node);
         }
         // A replacement may have been given up while another member was unavailable.
         let settled: Vec<NodeId> = self.membership.settled().into_iter().collect();

@@ -154,7 +154,7 @@ impl<'a> Facts<'a> {
                 needed.dues.push(due);
                 needed.keys.push((key, KeyMismatch::Source(due)));
             }
-            if let Some(count) = self.tally(key, revision - 1)
+            if let Some(count) = self.count_missing_puts(key, revision - 1)
                 && let Some(version) = now.as_ref().and_then(|now| now.version)
                 && count.possible.first() == Some(&gap)
             {
@@ -191,7 +191,7 @@ impl<'a> Facts<'a> {
             .iter()
             .zip(gap + 1..)
             .take_while(|(gap, _)| **gap <= fact.revision);
-        !until.any(|(_, gap)| self.may_change(key, gap)) && !self.hides(self.gaps[gap], fact.revision)
+        !until.any(|(_, gap)| self.may_change(key, gap)) && !self.may_hide_deletes(self.gaps[gap], fact.revision)
     }
 
     /// Returns why a key does not fit in a state whose newest revision is that of a gap; `None` if it fits.
@@ -208,7 +208,7 @@ impl<'a> Facts<'a> {
         if let Some(due) = self.missing(key, now.as_ref(), gap, used) {
             return Some(KeyMismatch::Source(due));
         }
-        let miscount = self.miscount(key, now.as_ref(), revision);
+        let miscount = self.version_count_conflict(key, now.as_ref(), revision);
         if miscount.is_some() {
             return miscount;
         }
@@ -234,8 +234,8 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns a misfit if too few or too many revisions are left for the version that a key is read with next.
-    fn miscount(&self, key: u32, now: Option<&Kv>, revision: u64) -> Option<KeyMismatch<'_>> {
-        let count = self.tally(key, revision)?;
+    fn version_count_conflict(&self, key: u32, now: Option<&Kv>, revision: u64) -> Option<KeyMismatch<'_>> {
+        let count = self.count_missing_puts(key, revision)?;
         let created = count.created;
         let Some(now) = now.filter(|now| now.created == Some(created)) else {
             return Some(KeyMismatch::Key(KeyAspect::Numbers));
@@ -246,7 +246,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Determines how an existing key gets from a revision to the version that it is read with next.
-    fn tally(&self, key: u32, revision: u64) -> Option<VersionCount> {
+    fn count_missing_puts(&self, key: u32, revision: u64) -> Option<VersionCount> {
         // Otherwise every gap would scan the rest of a history that shows no versions.
         if !self.has_numbers {
             return None;
