@@ -43,7 +43,8 @@ mod transactions;
 
 use foreign::Origin;
 use initial::{put_first, write_function};
-use mapping::{MappingArgument, Reading};
+use mapping::Reading;
+use tribunal_history::import::Mapping;
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
@@ -65,8 +66,11 @@ pub struct CheckArgs {
     model: Option<String>,
     /// Meanings of the fields, function numbers and error words in another tool's history: a TOML file, or entries such
     /// as 'functions.2="delete"'
-    #[arg(long, value_parser = mapping::parse, value_name = "FILE", conflicts_with = "follow")]
-    mapping: Option<MappingArgument>,
+    #[arg(long, value_name = "FILE", conflicts_with = "follow")]
+    mapping: Option<String>,
+    /// The entries that `mapping` has or names, once they are loaded.
+    #[arg(skip)]
+    mapping_entries: Mapping,
     /// Initial value of each register, key or counter; for etcd-kv, the store's initial revision
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
@@ -108,7 +112,7 @@ pub struct CheckArgs {
 impl CheckArgs {
     fn read_options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
-        options.mapping = self.mapping.clone().map(|given| given.mapping).unwrap_or_default();
+        options.mapping = self.mapping_entries.clone();
         options.is_for_model = self.model.is_some();
         // An export keeps the times as numbers.
         options.has_labels = self.export.format().is_none();
@@ -117,7 +121,7 @@ impl CheckArgs {
 
     fn report_extras(&self) -> ReportExtras<'_> {
         let mut extras = ReportExtras::default();
-        extras.mapping = self.mapping.as_ref().map(|given| given.text.as_str());
+        extras.mapping = self.mapping.as_deref();
         extras
     }
 
@@ -146,7 +150,11 @@ fn model(text: &str) -> Result<ConsistencyModel, String> {
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
-pub fn run(args: CheckArgs) -> Exit {
+pub fn run(mut args: CheckArgs) -> Exit {
+    if let Some(argument) = &args.mapping {
+        let loaded = mapping::load(argument).with_context(|| format!("--mapping {}", shell_word(argument)));
+        args.mapping_entries = loaded.map_err(usage)?;
+    }
     args.spec
         .as_deref()
         .map_or(Ok(()), require_specification)

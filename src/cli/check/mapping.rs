@@ -15,23 +15,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Most other readings of a file that are checked. With more, the user is asked at once.
 const READINGS_MAX: usize = 16;
 
-/// The argument of `--mapping`, as it was typed and as it was parsed.
-#[derive(Clone, Debug)]
-pub struct MappingArgument {
-    pub text: String,
-    pub mapping: Mapping,
-}
-
-/// Parses the argument of `--mapping`: the path of a TOML file, or entries such as `functions.2="delete"`.
-pub fn parse(argument: &str) -> Result<MappingArgument, String> {
-    let mapping = load(argument).map_err(|error| format!("{error:#}"))?;
-    Ok(MappingArgument {
-        text: argument.to_owned(),
-        mapping,
-    })
-}
-
-fn load(argument: &str) -> anyhow::Result<Mapping> {
+/// Loads the argument of `--mapping`: the path of a TOML file, or entries such as `functions.2="delete"`.
+pub fn load(argument: &str) -> anyhow::Result<Mapping> {
     let document: toml::Table = if argument.contains('=') && !Path::new(argument).exists() {
         let example = "expected a file, or TOML entries such as 'fields.sku=\"key\", functions.2=\"delete\"'";
         let inline: toml::Value = format!("{{{argument}}}").parse().ok().context(example)?;
