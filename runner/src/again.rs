@@ -175,6 +175,8 @@ pub fn write_with(
         duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
         disk: None,
     };
+    // The run that recorded the history has put the same finding first.
+    crate::headline::cause_first(&mut findings);
     let mut draft = ReportDraft::new(run, events, counts.end_ns);
     (draft.properties, draft.findings, draft.operations) = (properties, findings, counts.functions);
     draft.commands = vec![format!(
