@@ -13,7 +13,7 @@ pub struct Entry {
     pub does: &'static str,
     /// Proof of its effect, in one line.
     pub proof: &'static str,
-    /// The worlds that support it: `process`, `simulation`; none for a kind that only schedules know.
+    /// The worlds that support it: `process`, `simulation`; empty for a kind that no world injects.
     pub worlds: &'static [&'static str],
     /// True if it needs root.
     pub needs_root: bool,

@@ -86,7 +86,7 @@ pub(crate) fn resolve(
         workload,
     };
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
-    // Ten a second is what any working store manages under faults. At a low rate, a quarter of the requests suffices.
+    // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
     let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / profile.slowdown;
     let checks = CheckSpec {
         history: history_checks(&request, &*clients.workload, registry)?,

@@ -61,7 +61,7 @@ pub(super) fn random_part(run: &FailingRun, finding: Option<&Finding>, rng: &mut
     plan
 }
 
-/// Returns some of these items in their order: none, all, or any number between, small ones as often as large ones.
+/// Returns a random subset in the original order. Small subsets are as likely as large ones.
 fn random_subset<T: Clone>(items: &[T], rng: &mut ChaCha8Rng) -> Vec<T> {
     let halvings = rng.random_range(0..=items.len().checked_ilog2().map_or(0, |log| log + 1));
     let mut chosen: Vec<usize> = (0..items.len()).collect();

@@ -85,7 +85,7 @@ impl<'a> Worker<'a> {
 impl Drop for Worker<'_> {
     fn drop(&mut self) {
         lock(&self.sweep.processes).remove(&self.child.id());
-        // Its results are on disk, and a running seed is not needed. Both calls fail only if it is already gone.
+        // The worker has saved every result that it reported. Both calls fail only if it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -81,7 +81,7 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// Returns what a fault would need that this host does not have; none if the fault is possible.
     fn lacks(&self, fault: FaultKind) -> Option<String>;
 
-    /// Returns the path under which the node's commands find a path of the run directory or the system's directory.
+    /// Translates a path in the run directory or the system's directory to the one that the node's commands see.
     fn locate(&self, path: &Path) -> PathBuf {
         path.to_owned()
     }

@@ -1,4 +1,4 @@
-//! The list in which each kind of fault keeps those that are in effect.
+//! The list of active faults that each kind of fault keeps.
 
 use std::sync::{Mutex, MutexGuard};
 
