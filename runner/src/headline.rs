@@ -1,30 +1,16 @@
 //! Orders the findings of a run, and says in one line what the first one shows.
 
-use tribunal_checker::{Consistency, ConsistencyModel, durability};
+use tribunal_checker::{Consistency, ConsistencyModel};
 use tribunal_history::{AnomalyClass, Finding};
 
 /// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
 /// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
-/// except for lost writes and updates that follow from another finding.
+/// except for a lost update under a lock.
 pub(crate) fn cause_first(findings: &mut [Finding]) {
     let seen_by_clients = findings.iter().filter(|finding| !finding.operations.is_empty());
     let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
-    let is_of_transactions = |finding: &&Finding| {
-        Consistency::OF_TRANSACTIONS
-            .iter()
-            .any(|model| ConsistencyModel::named(&finding.property) == Some((*model).into()))
-    };
-    let first_anomaly_ns = findings
-        .iter()
-        .filter(is_of_transactions)
-        .map(|finding| finding.time_ns)
-        .min();
-    // An update under a lock is lost because two clients held it, and the final reads only confirm an earlier anomaly.
-    let is_symptom = |finding: &Finding| match finding.property.as_str() {
-        "lock" => finding.class == AnomalyClass::LostUpdate,
-        durability::ID => first_anomaly_ns.is_some_and(|ns| ns < finding.time_ns),
-        _ => false,
-    };
+    // An update under a lock is lost because two clients held it.
+    let is_symptom = |finding: &Finding| finding.property == "lock" && finding.class == AnomalyClass::LostUpdate;
     findings.sort_by_key(|finding| match (finding.operations.is_empty(), finding.class) {
         (true, AnomalyClass::BrokenPromise) if first_seen_ns.is_none_or(|ns| finding.time_ns <= ns) => 0,
         (false, _) if is_symptom(finding) => 2,
@@ -109,8 +95,7 @@ mod tests {
 
         for (one, other, expected) in [
             (("lock", LostUpdate, 1), ("lock", WrongAnswer, 2), WrongAnswer),
-            (("durability", LostWrite, 9), ("serializable", G0, 2), G0),
-            (("durability", LostWrite, 1), ("serializable", G0, 2), LostWrite),
+            (("durability", LostWrite, 9), ("serializable", G0, 2), LostWrite),
         ] {
             let mut findings = [one, other].map(|(property, class, time_ns)| Finding {
                 operations: vec![read.clone()],
