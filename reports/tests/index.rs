@@ -83,7 +83,7 @@ fn concurrent_updates_lose_no_run() {
 fn a_row_has_the_name_the_seed_and_the_faults_but_no_absolute_path() {
     let runs = tempfile::tempdir().expect("a directory");
     let (mut report, _) = support::failing();
-    report.run.system = "/home/me/bin/echo-node".to_owned();
+    report.run.system = "/opt/nodes/echo-node".to_owned();
     add(runs.path(), "nightly/a", &report);
     let text = page(runs.path());
     for part in ["<strong>nightly<", "\"Seed\">11<", " faults: isolate", ">echo-node "] {

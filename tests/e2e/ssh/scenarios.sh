@@ -41,7 +41,7 @@ traces() {
   local host
   for host in "$@"; do
     nsenter -t "$(cat "$HOSTS/$host/pid")" -p -m ps -eo args= | grep -vE '^(ps |bash -ec serve|sshd|.*<defunct>)'
-    find "$HOSTS/$host/home" -maxdepth 4 -path '*/.cache/tribunal/*' -type d
+    find "$HOSTS/$host/users" -maxdepth 4 -path '*/.cache/tribunal/*' -type d
   done
 }
 
@@ -84,16 +84,16 @@ leaves_the_users_files_alone() {
   system ops none
   echo mine >"$directory/notes"
   sed -i "s#^ssh.upload.*#ssh.upload = ['*.py', 'notes']\nssh.directory = '~/data'#; s#-S server.py#-S careless.py . server.py#" "$file"
-  mkdir "$HOSTS/db1/home/ops/data"
-  echo mine >"$HOSTS/db1/home/ops/data/notes"
-  checksum() { tar --sort=name --mtime=@0 -cP "$directory" "$HOSTS/db1/home/ops/data" | sha256sum; }
+  mkdir "$HOSTS/db1/users/ops/data"
+  echo mine >"$HOSTS/db1/users/ops/data/notes"
+  checksum() { tar --sort=name --mtime=@0 -cP "$directory" "$HOSTS/db1/users/ops/data" | sha256sum; }
   local before
   before=$(checksum)
   for _ in 1 2; do
     expect 0 '^PASS' run --system "$file" --nemesis none --time-limit 1s --min-ok 1
   done
-  [ "$(checksum)" = "$before" ] || fail "files have changed: $(ls -lR "$directory" "$HOSTS/db1/home/ops")"
-  [ -d "$HOSTS/db2/home/ops/data" ] || fail "~ is not the home directory: $(ls -A "$HOSTS/db2/home/ops")"
+  [ "$(checksum)" = "$before" ] || fail "files have changed: $(ls -lR "$directory" "$HOSTS/db1/users/ops")"
+  [ -d "$HOSTS/db2/users/ops/data" ] || fail "~ is not the home directory: $(ls -A "$HOSTS/db2/users/ops")"
 }
 
 works_without_privileges() {
