@@ -279,7 +279,7 @@ fn from_events(name: &str, operations: usize, specification: &str, events: &[Eve
     );
 }
 
-/// Checks each file by itself, and prints the sum of the best of five runs, like the reference figures.
+/// Checks each file separately, and prints the sum of the best of five runs, like the reference figures.
 fn porcupine() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/porcupine");
     for (kind, extension) in [("jepsen", "log"), ("kv", "txt")] {

@@ -96,7 +96,7 @@ fn the_engine_agrees_with_exact_sets_on_wider_histories() {
     );
 }
 
-/// The checker checks each key by itself; here all keys are checked together.
+/// The checker checks each key separately; here all keys are checked together.
 #[test]
 fn checking_by_key_agrees_with_checking_all_keys_at_once() {
     let mut rng = ChaCha8Rng::seed_from_u64(3);

@@ -62,7 +62,7 @@ impl<'a> InvariantResults<'a> {
     }
 }
 
-/// Checks a history by an invariant, each key by itself.
+/// Checks a history by an invariant, each key separately.
 pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let model = Consistency::Invariant;
     only(&[model], I::NAME, options)?;

@@ -217,7 +217,11 @@ fn a_revision_without_an_answer_is_that_of_an_indeterminate_request() {
     let read = |end: String| checked(&[PUT, lost, next, ("n3", "range", r#"{"key":"k1"}"#, end.as_str())]).outcome;
     assert_eq!(read(after("5")), Outcome::Pass);
     assert_eq!(read(after("1")), Outcome::Fail, "that is not what the request wrote");
-    assert_eq!(checked(&[PUT, lost, next]).outcome, Outcome::Pass, "nobody looked");
+    assert_eq!(
+        checked(&[PUT, lost, next]).outcome,
+        Outcome::Pass,
+        "the key was never read"
+    );
     assert_eq!(checked(&[PUT, lost]).outcome, Outcome::Pass, "it never happened");
 }
 

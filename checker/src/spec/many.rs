@@ -1,6 +1,6 @@
 //! The objects of all keys as one object: the slow way to check a history with keys.
 //!
-//! The checker checks each key by itself because linearizability is local. This type does not, which is what
+//! The checker checks each key separately because linearizability is local. This type does not, which is what
 //! stateright's tester needs, and a test that checks that very claim.
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 //! [`Recorded`] and can be selected by name; see [`register`].
 //!
 //! Where operations name a key, the object is the one under that key: linearizability is local (Herlihy and Wing 1990,
-//! theorem 1), so each key is checked by itself. [`Many`] combines the objects of all keys again for tools without keys.
+//! theorem 1), so each key is checked separately. [`Many`] combines the objects of all keys again for tools without keys.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -263,7 +263,7 @@ pub trait Recorded: Spec {
     /// A description in one line.
     const SUMMARY: &'static str;
     /// True if there may be several objects, told apart by the `"key"` in the input, which the specification itself
-    /// ignores. Each of them is checked by itself.
+    /// ignores. Each of them is checked separately.
     const HAS_KEYS: bool = false;
 
     /// Parses the operation, and its result if it succeeded.

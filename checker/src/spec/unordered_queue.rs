@@ -5,7 +5,7 @@
 //! | `enqueue` | `{"value":3}` | null |
 //! | `dequeue` | null | the value |
 //!
-//! Without an order, each value is an object of its own, with a number of copies in the queue, and is checked by itself.
+//! Without an order, each value is an object of its own, with a number of copies in the queue, and is checked separately.
 //! A dequeue of an empty queue concerns all values at once; it must be recorded as a definite failure, as Jepsen does,
 //! and says nothing. Nor does an indeterminate dequeue: removing a copy never makes another operation legal.
 //!

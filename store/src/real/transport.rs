@@ -606,15 +606,15 @@ pub(super) async fn ask_to_join(
     within: Duration,
     dialer: Option<TlsDialer>,
 ) -> Result<(JoinResponse, PeerAddresses), String> {
-    let nobody = LocalMember {
+    let joiner = LocalMember {
         member: MemberId(0),
         incarnation: 0,
         seq: AtomicU64::new(0),
         silence: within,
         dialer,
     };
-    let connection = connect(&nobody, MemberId(0), url).await?;
-    let question = nobody.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
+    let connection = connect(&joiner, MemberId(0), url).await?;
+    let question = joiner.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
     let mut client = connection.client.clone();
     let answer = timeout(within, client.call(question)).await;
     let answer = answer.map_err(|_| format!("{url} did not answer within {within:?}"))?;

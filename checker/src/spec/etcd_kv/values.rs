@@ -11,7 +11,7 @@ use tribunal_history::{Operation, Value};
 use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, bounds};
 use crate::spec::{Class, Fields, ParseOperation, Recorded, Spec};
 
-/// Values under keys. If `LOCAL`, each operation concerns one key, and each key is checked by itself.
+/// Values under keys. If `LOCAL`, each operation concerns one key, and each key is checked separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Values<const LOCAL: bool>(BTreeMap<Key, Value>);
 

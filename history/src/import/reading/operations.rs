@@ -33,13 +33,13 @@ const CLIENTS_USUAL: usize = 10;
 pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_model: bool) -> Result<usize, RowError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.of_clients().all(|head| head.ending.is_some());
-    let anonymous = || rows.of_clients().filter(|head| head.who == ProcessKey::Nobody);
+    let anonymous = || rows.of_clients().filter(|head| head.who == ProcessKey::Anonymous);
     let first_anonymous = anonymous()
         .find(|head| !is_transaction(head))
         .map(|head| rows.row(head).at);
     if anonymous().any(|head| head.ending.is_none()) || first_anonymous.is_some() && has_ends_only {
         let all = ProcessKey::Number(clients.next());
-        for head in rows.heads.iter_mut().filter(|head| head.who == ProcessKey::Nobody) {
+        for head in rows.heads.iter_mut().filter(|head| head.who == ProcessKey::Anonymous) {
             head.who = all;
         }
     } else if let Some(at) = first_anonymous {
@@ -53,7 +53,7 @@ pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_mod
     for (index, head) in rows.heads.iter().enumerate() {
         match (head.who, head.ending) {
             (ProcessKey::Nemesis, _) => {}
-            (ProcessKey::Nobody, _) => first.push(index),
+            (ProcessKey::Anonymous, _) => first.push(index),
             (client, ending) => match (last.insert(client, index), ending) {
                 (None, Some(_)) => {
                     first.push(index);
@@ -77,7 +77,7 @@ pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_mod
     }
     let mut heads = std::mem::take(&mut rows.heads);
     for &index in &first {
-        if heads[index].who == ProcessKey::Nobody {
+        if heads[index].who == ProcessKey::Anonymous {
             heads[index].who = ProcessKey::Number(clients.next());
         }
     }

@@ -101,9 +101,9 @@ fn whole(rows: &mut Rows, clients: &mut Clients) {
         let is_end = |head: &&RowHeader| head.ending.is_some() && head.who != ProcessKey::Nemesis;
         let end = rows.heads.get(begin + 1).filter(is_end);
         let (until, is_over) = (end.and_then(RowHeader::time_ns), end.is_some());
-        let who = match busy.get(&client).filter(|_| client != ProcessKey::Nobody) {
+        let who = match busy.get(&client).filter(|_| client != ProcessKey::Anonymous) {
             Some((who, Some(until))) if Some(*until) < begun => *who,
-            None if client != ProcessKey::Nobody => client,
+            None if client != ProcessKey::Anonymous => client,
             _ => ProcessKey::Number(match client {
                 ProcessKey::Number(number) => clients.next_for(number),
                 _ => clients.next(),
@@ -171,7 +171,7 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
     // Rows without a process belong to one client.
     let of = |head: &RowHeader| match head.who {
         ProcessKey::Number(number) => Some(number),
-        ProcessKey::Nobody => Some(u32::MAX),
+        ProcessKey::Anonymous => Some(u32::MAX),
         ProcessKey::Name(_) | ProcessKey::Nemesis => None,
     };
     let (positions, marks): (Vec<u32>, Vec<TimedRow<'_>>) = (0..)
@@ -191,7 +191,7 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
     drop(marks);
     for &(mark, client) in &ordered {
         let head = &mut rows.heads[positions[mark as usize] as usize];
-        if head.who != ProcessKey::Nobody || client != u32::MAX {
+        if head.who != ProcessKey::Anonymous || client != u32::MAX {
             head.who = ProcessKey::Number(client);
         }
     }

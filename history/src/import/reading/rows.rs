@@ -61,7 +61,7 @@ pub(super) enum ProcessKey {
     Number(u32),
     /// A process with a name, by the number of the name.
     Name(u32),
-    Nobody,
+    Anonymous,
     Nemesis,
 }
 
@@ -182,7 +182,7 @@ impl Rows {
             who: match &row.who {
                 Who::Number(number) => ProcessKey::Number(*number),
                 Who::Name(name) => ProcessKey::Name(self.names.number(name)),
-                Who::Nobody => ProcessKey::Nobody,
+                Who::Nobody => ProcessKey::Anonymous,
                 Who::Nemesis => ProcessKey::Nemesis,
             },
             index: row.index.unwrap_or(NONE),
@@ -214,7 +214,7 @@ impl Rows {
             who: match head.who {
                 ProcessKey::Number(number) => Who::Number(number),
                 ProcessKey::Name(name) => Who::Name(self.name(name).into()),
-                ProcessKey::Nobody => Who::Nobody,
+                ProcessKey::Anonymous => Who::Nobody,
                 ProcessKey::Nemesis => Who::Nemesis,
             },
             ending: head.ending,

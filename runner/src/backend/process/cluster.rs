@@ -174,7 +174,7 @@ impl World for TestWorld<'_> {
     }
 }
 
-/// Describes a node that exited by itself.
+/// Describes a node that exited unexpectedly.
 fn describe_exit(exit: &UnexpectedExit) -> String {
     format!(
         "{} exited unexpectedly ({}); the last line of its log: {}",

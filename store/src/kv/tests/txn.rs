@@ -321,7 +321,7 @@ fn a_command_without_a_request_is_refused() {
     assert_eq!(kv, filled());
 }
 
-/// All members apply the transaction alike, even if its response does not fit, or nobody waits for it.
+/// All members apply the transaction alike, even if its response does not fit, or no client waits for it.
 #[test]
 fn a_transaction_whose_answer_is_too_large_takes_effect() {
     let mut kv = Kv::new();

@@ -145,13 +145,13 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
         .await
         .expect_err("expired");
     assert!(late.starts_with("its certificate has expired"), "{late}");
-    let nobody = TlsFiles {
+    let anonymous = TlsFiles {
         cert_file: None,
         key_file: None,
         ..authority.files("server")
     };
-    let nobody = meet(&server, &dialer(nobody)).await.expect_err("no certificate");
-    assert!(nobody.starts_with("it shows no certificate"), "{nobody}");
+    let anonymous = meet(&server, &dialer(anonymous)).await.expect_err("no certificate");
+    assert!(anonymous.starts_with("it shows no certificate"), "{anonymous}");
 
     let other = Authority::new();
     other.sign("mallory", 2999);

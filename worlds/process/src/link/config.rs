@@ -130,6 +130,6 @@ mod tests {
         let lost = (0..1_000).filter(|_| config.latency(rng) >= RETRANSMISSION).count();
         assert!((400..600).contains(&lost), "{lost} of 1000");
         config.add(LinkEffect::Loss { percent: 100 });
-        assert!(config.latency(rng) < Duration::from_secs(7), "no loss is for ever");
+        assert!(config.latency(rng) < Duration::from_secs(7), "no loss is permanent");
     }
 }
