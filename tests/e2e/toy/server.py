@@ -4,6 +4,7 @@ The node n1 holds the data and logs each change; the others forward to it. Reque
 Maelstrom's messages, one JSON object on each line.
 """
 
+import collections
 import copy
 import itertools
 import json
@@ -21,6 +22,8 @@ lock = threading.Lock()
 state: Body = {}
 cache: dict[str, Body] = {}
 local_ids = itertools.count()
+recent_writes: collections.deque[Body] = collections.deque(maxlen=30)
+must_resend = threading.Event()
 
 
 def error(code: int) -> Body:
@@ -105,17 +108,27 @@ class Node(socketserver.StreamRequestHandler):
             return {"type": "generate_ok", "id": f"{name}-{next(local_ids)}"}
         if bug == "read-then-write" and not is_read(body):
             return self.read_then_write(body)
-        reply = self.forward(body)
+        reply = self.forward_with_retries(body) if bug == "retries" else self.forward(body)
         if reply.get("code") not in (0, 11):
             if bug == "stale-reads" and is_read(body):
                 cache[json.dumps(body)] = reply
             return reply
-        if bug == "retries":
-            retried = self.forward(body)
-            return reply if retried["type"] == "error" else retried
         if bug == "timeout-is-failure":
             return error(11)
         return cache.get(json.dumps(body), reply)
+
+    def forward_with_retries(self, body: Body) -> Body:
+        """After an error, sends the recent writes again, because it does not track which of them arrived."""
+        reply = self.forward(body)
+        if not is_read(body) and reply.get("code") != 11:
+            recent_writes.append(body)
+        if reply.get("code") in (0, 11):
+            must_resend.set()
+        elif must_resend.is_set():
+            must_resend.clear()
+            for write in list(recent_writes):
+                self.forward(write)
+        return reply
 
     def read_then_write(self, body: Body) -> Body:
         old = self.forward({"type": "snapshot"}).get("value")
