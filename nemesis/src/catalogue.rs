@@ -54,7 +54,7 @@ impl Entry {
             }
             FaultKind::LyingSync => "It affects 10 or 100% of the syncs.",
             FaultKind::ClockDrift => "They deviate by 2 to 30%.",
-            FaultKind::ClockJump => "Both clocks jump by 50 ms to one minute, as after a suspend.",
+            FaultKind::ClockJump => "All clocks jump by 50 ms to one minute, as when a paused virtual machine resumes.",
             FaultKind::WallJump => "It moves by half a second to one day.",
             FaultKind::MemberReplace => "The new member has a new ID.",
             FaultKind::Compact => "It keeps the last 0 to 100 revisions.",
@@ -154,9 +154,12 @@ pub fn group_notes(group: &str) -> &'static str {
         }
         "clock" => {
             "In runs on real processes, Tribunal patches the code that reads the time in the node's memory (x86-64 \
-             only). The machine's clock and `CLOCK_BOOTTIME` never change. The kernel's timers still use the \
-             unmodified clock. If a node's clock is ahead, a thread that sleeps until an absolute time therefore \
-             oversleeps by that amount. The timers of Go and Tokio are not affected. The `lease` workload leaves \
+             only). This includes `CLOCK_BOOTTIME`. The machine's clock never changes, and the kernel's timers still \
+             use it. If a node's clock is ahead, a thread that sleeps until an absolute time therefore oversleeps \
+             by that amount. The timers of Go and Tokio are not affected.\n\nA slow monotonic clock would end such \
+             sleeps early, which Linux never does. Tribunal therefore speeds up the clocks of the other nodes \
+             instead, or the node's own if it has no peers. A node whose monotonic clock is ahead is restarted when \
+             the fault ends. The `lease` workload leaves \
              out `clock-drift` and `clock-jump`, because leases assume that clocks run at the same speed."
         }
         "membership" => {

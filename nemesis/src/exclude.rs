@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use tribunal_history::{Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
+use tribunal_history::{ClockEffect, Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
 
 use crate::overlap::fault_name;
 use crate::resolve::with_select;
@@ -144,6 +144,14 @@ pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
                 let Some(select) = exclusion.instead_of(step.fault.select(), nodes) else {
                     continue;
                 };
+                // A slow clock is modeled on all other nodes, which include the excluded ones.
+                if let Fault::Clock {
+                    effect: ClockEffect::Drift { ppm },
+                    ..
+                } = &mut step.fault
+                {
+                    *ppm = ppm.saturating_abs();
+                }
                 active.retain(|(end_ms, _)| *end_ms > step.at_ms);
                 let together = active.iter().map(|(_, width)| width).sum::<u16>() + node_count(&select, nodes);
                 // Damage must stay on the faulty minority, which may include the leader.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tribunal_history::{Fault, FaultKind, NodeId};
+use tribunal_history::{ClockEffect, Fault, FaultKind, NodeId};
 
 use crate::links::{CUT, Pair, pairs};
 
@@ -55,6 +55,17 @@ impl ResourceKind {
     }
 }
 
+/// Returns true for a slow clock. On real processes, the clocks of the other nodes are sped up instead.
+fn skews_other_nodes(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Clock {
+            effect: ClockEffect::Drift { ppm: ..0 },
+            ..
+        }
+    )
+}
+
 impl Footprint {
     /// Returns the footprint of `fault` on `nodes`, in a cluster of `all`.
     pub fn of(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> Self {
@@ -62,6 +73,7 @@ impl Footprint {
         let links = pairs(fault, nodes, all).into_iter();
         let mut resources: BTreeSet<Resource> = match ResourceKind::of(kind) {
             _ if matches!(fault, Fault::DirectedLink { effect: CUT, .. }) => links.map(Resource::Cut).collect(),
+            _ if skews_other_nodes(fault) => all.iter().copied().map(Resource::Process).collect(),
             ResourceKind::Process => hit.clone().map(Resource::Process).collect(),
             ResourceKind::Disk => hit.clone().map(Resource::Disk).collect(),
             ResourceKind::Clients => hit.clone().map(Resource::Clients).collect(),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use nix::time::{ClockId, clock_gettime};
 use tribunal_env::Clock;
 
@@ -27,28 +28,27 @@ impl Clock for RealClock {
     }
 }
 
-/// The machine's monotonic time, even while a fault skews this process. It is derived from `CLOCK_BOOTTIME`, which such
-/// faults leave alone.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct UnskewedClock {
-    /// The time that the machine has spent suspended, by which the two clocks differ.
-    suspended: Duration,
-}
+/// The machine's monotonic time, even while a fault skews the clocks of this process. It is derived from the time that
+/// is left on a timer, which the kernel reports by the true clock.
+#[derive(Debug)]
+pub(super) struct UnskewedClock(Option<TimerFd>);
 
 impl UnskewedClock {
-    /// Compares the two clocks. Call this before the node serves, because a fault may skew it from then on.
-    pub(super) fn calibrate() -> Self {
-        let difference = |_| {
-            let monotonic = read(ClockId::CLOCK_MONOTONIC);
-            read(ClockId::CLOCK_BOOTTIME).saturating_sub(monotonic)
-        };
-        // The thread may be preempted between the two readings.
-        let suspended = (0..5).map(difference).min().unwrap_or_default();
-        Self { suspended }
+    /// The time since boot at which the timer expires: more than a century.
+    const EXPIRY: Duration = Duration::from_secs(1 << 32);
+
+    /// Sets the timer. A process that cannot have one uses its own clock, which is right unless a fault skews it.
+    pub(super) fn new() -> Self {
+        let expiry = Expiration::OneShot(Self::EXPIRY.into());
+        let timer = TimerFd::new(timerfd::ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC).ok();
+        Self(timer.filter(|timer| timer.set(expiry, TimerSetTimeFlags::TFD_TIMER_ABSTIME).is_ok()))
     }
 
-    pub(super) fn now(self) -> Duration {
-        read(ClockId::CLOCK_BOOTTIME).saturating_sub(self.suspended)
+    pub(super) fn now(&self) -> Duration {
+        match self.0.as_ref().map(TimerFd::get) {
+            Some(Ok(Some(Expiration::OneShot(left)))) => Self::EXPIRY.saturating_sub(left.into()),
+            _ => read(ClockId::CLOCK_MONOTONIC),
+        }
     }
 }
 

@@ -49,7 +49,7 @@ impl RealEnv {
                 transport,
                 clock: RealClock::new(),
                 evidence,
-                evidence_clock: UnskewedClock::calibrate(),
+                evidence_clock: UnskewedClock::new(),
                 seed,
                 incarnation,
             }),

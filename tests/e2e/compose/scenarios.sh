@@ -53,6 +53,7 @@ verdicts() {
   for kind in pause kill isolate; do
     zgrep -q "\"action\":\"effective\",\"kind\":\"$kind\"" runs/run/latest/history.jsonl.gz || fail "$kind had no effect"
   done
+  grep -q 'Sometimes: n2 starts' runs/run/latest/report.json || fail "the assertion of n2 is missing"
   is_clean || fail "left after a run: $(labeled)"
   BUG=stale-reads expect 1 "${run[@]}" --nemesis isolate --nemesis-interval 2s --time-limit 2m --fail-fast
 }

@@ -252,12 +252,18 @@ async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
     let mut run = start().await;
     for (effect, is_restarted) in [
         (ClockEffect::WallJump { by_ms: 60_000 }, false),
-        (ClockEffect::Drift { ppm: -300_000 }, false),
+        (ClockEffect::Drift { ppm: -300_000 }, true),
         (ClockEffect::Drift { ppm: 300_000 }, true),
         (ClockEffect::Jump { by_ms: 60_000 }, true),
     ] {
         let fault = Fault::Clock { select: ANY, effect };
         let proof = run.begin(&fault, &[N1]).await;
+        let is_slow = matches!(effect, ClockEffect::Drift { ppm: ..0 });
+        assert_eq!(
+            proof.starts_with("the clocks of n2 and n3 run faster"),
+            is_slow,
+            "{proof}"
+        );
         run.succeeds(N1, put("k")).await;
         run.end(&fault, &[N1]).await;
         let pid = proof.rsplit(' ').next().expect("a pid");

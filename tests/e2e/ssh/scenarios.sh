@@ -75,6 +75,7 @@ passes_and_finds_the_bug() {
   system ops none
   expect 0 'faults that took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
     --time-limit 12s --rate 40 --seed 1 --verbose
+  grep -q 'Sometimes: n2 starts' runs/run/latest/report.json || fail "the assertion of n2 is missing"
   is_clean_within 0 db1 db2 db3
   system ops stale-reads
   expect 1 'stale' run --system "$file" --nemesis isolate --nemesis-interval 1s --time-limit 60s --fail-fast --rate 100 --seed 1

@@ -159,6 +159,10 @@ class Server(socketserver.ThreadingTCPServer):
     daemon_threads = True
 
 
+if (name, bug) == ("n2", "none") and "ANTITHESIS_SDK_LOCAL_OUTPUT" in os.environ:
+    started = {"assert_type": "sometimes", "message": "n2 starts", "hit": True, "must_hit": True, "condition": True}
+    with open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "w") as output:
+        json.dump({"antithesis_assert": started}, output)
 if name == "n1":
     log = os.open(os.path.join(data, "log"), os.O_CREAT | os.O_APPEND | os.O_RDWR)
     with open(log, "rb", closefd=False) as file:

@@ -79,8 +79,11 @@ use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::network::NetworkMode;
 use crate::system::{DiskMode, Snapshots, System};
 
-/// Start of the names of the files in a node's directory to which an Antithesis SDK writes assertions.
+/// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
 pub const ASSERTIONS_PREFIX: &str = "assertions-";
+
+/// The directory in a node's directory that holds the assertions of its processes while they run.
+pub(crate) const ASSERTIONS_INBOX: &str = "assertions";
 
 /// Interval between checks for something that usually takes milliseconds, such as the exit of a killed node.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

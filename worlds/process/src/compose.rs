@@ -4,6 +4,7 @@
 //! everything in it carries a label that names this process. The engine starts, kills and pauses the containers. The
 //! switch is attached from outside, with a TUN device in each container, so the images need nothing.
 
+mod assertions;
 mod container;
 mod engine;
 mod error;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tribunal_history::{FaultKind, NodeId};
 
+use self::assertions::ContainerAssertions;
 use self::container::Container;
 use self::engine::Engine;
 pub use self::engine::EngineKind;
@@ -68,7 +70,7 @@ pub(crate) struct Project {
     /// The id of each node's container, once they have started.
     containers: OnceLock<BTreeMap<NodeId, String>>,
     /// Dropped in this order, so that the containers are gone before their files.
-    cleanup: Mutex<Option<(Janitor, PrivateMounts)>>,
+    cleanup: Mutex<Option<(Janitor, PrivateMounts, ContainerAssertions)>>,
 }
 
 impl Project {
@@ -108,12 +110,14 @@ impl Project {
         let config = engine.compose(&name, &options, &["config", "--format", "json"], engine::TIMEOUT)?;
         let mut config: Value = serde_json::from_str(&config)?;
         let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
-        let isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
+        let mut isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
+        let assertions = ContainerAssertions::attach(&mut isolated.config, &settings.services, run_dir);
+        let assertions = assertions.map_err(ComposeError::io("create the directories for assertions"))?;
         for image in &isolated.native_images {
             engine.check_architecture(image)?;
         }
         Ok(Self {
-            cleanup: Mutex::new(Some((Janitor::start(&engine, &owner)?, mounts))),
+            cleanup: Mutex::new(Some((Janitor::start(&engine, &owner)?, mounts, assertions))),
             engine,
             name,
             settings: settings.clone(),
@@ -212,6 +216,13 @@ impl Project {
         {
             self.harness
                 .log(|| tracing::warn!("cannot save the logs of the services: {error}"));
+        }
+        if let Some((janitor, _mounts, assertions)) = cleanup {
+            drop(janitor);
+            if let Err(error) = assertions.collect() {
+                self.harness
+                    .report(format_args!("cannot collect the assertions: {error}"));
+            }
         }
     }
 

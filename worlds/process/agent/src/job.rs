@@ -19,6 +19,8 @@ pub struct Job {
     pub(crate) data: Option<OsString>,
     pub(crate) data_at: Option<OsString>,
     pub(crate) disk_control: Option<OsString>,
+    /// The directory in which the job's processes write assertions, and the file that gets them afterwards.
+    pub(crate) assertions: Option<(OsString, OsString)>,
     pub(crate) image: Option<OsString>,
     pub(crate) image_options: ImageOptions,
     pub(crate) leaves_others: bool,
@@ -78,6 +80,19 @@ impl Job {
         self
     }
 
+    /// Collects the assertions of the job's processes in the new directory `inbox`. They are appended to `file` before
+    /// the job counts as ended.
+    #[must_use]
+    pub fn assertions(mut self, inbox: impl Into<PathBuf>, file: impl Into<PathBuf>) -> Self {
+        self.assertions = Some((absolute(inbox), absolute(file)));
+        self
+    }
+
+    /// Returns the file that gets the job's assertions.
+    pub fn assertions_file(&self) -> Option<&Path> {
+        self.assertions.as_ref().map(|(_, file)| Path::new(file))
+    }
+
     /// Runs the job with the unpacked image in `root` as its root directory. It gets the image's `environment` and its
     /// own variables, and inherits none.
     #[must_use]
@@ -111,13 +126,12 @@ impl Job {
         self
     }
 
-    /// Replaces the paths of the working directory, the data and the disk, for a job that runs on another machine.
+    /// Replaces the paths of the working directory, the data, the disk and the assertions, for a job that runs on another machine.
     #[must_use]
     pub fn relocated(mut self, locate: impl Fn(&Path) -> PathBuf) -> Self {
-        for path in [&mut self.directory, &mut self.data, &mut self.disk_control]
-            .into_iter()
-            .flatten()
-        {
+        let inbox = self.assertions.as_mut().map(|(inbox, _)| inbox);
+        let paths = [&mut self.directory, &mut self.data, &mut self.disk_control];
+        for path in paths.into_iter().flatten().chain(inbox) {
             *path = locate(Path::new(path)).into();
         }
         self

@@ -65,6 +65,8 @@ pub(crate) struct KeeperTask {
     pub(crate) real_ids: Option<Ids>,
     /// The pid of the process that starts this one.
     pub(crate) parent: u32,
+    /// For a command, the pid of the process that serves the node's volatile disk, as the keeper sees it.
+    pub(crate) disk_server: Option<u32>,
 }
 
 impl KeeperTask {
@@ -93,6 +95,9 @@ pub fn keep(parent: u32, words: &[OsString]) -> u8 {
 pub(crate) fn keep_job() -> io::Result<u8> {
     let task = KeeperTask::read()?;
     let (job, parent) = (&task.job, task.parent);
+    if let Some(server) = task.disk_server {
+        mounts::join(server, job).map_err(with_context("enter the node's volatile disk"))?;
+    }
     root::prepare(job)?;
     if task.is_node || job.user.is_some() {
         user::hand_over_data(job, task.is_node)?;

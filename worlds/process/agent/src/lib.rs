@@ -24,6 +24,7 @@
     reason = "a process of its own, with real time and threads: it supervises other programs"
 )]
 
+mod assertions;
 mod clocks;
 mod job;
 mod keeper;
@@ -44,6 +45,7 @@ use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+pub use assertions::AssertionInbox;
 pub use job::Job;
 pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
 pub use mirror::{Changes, Mirror};

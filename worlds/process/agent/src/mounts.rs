@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::job::Job;
@@ -28,6 +28,24 @@ pub(crate) fn make_private() -> io::Result<()> {
         MsFlags::MS_REC | MsFlags::MS_SLAVE,
         NOTHING,
     )?)
+}
+
+/// Moves this process into the mount namespace of a disk server, so that a command sees the same files and sockets as
+/// the node. If the server has exited, the node is down, and the directory below the disk has all that is left.
+pub(crate) fn join(server: u32, job: &Job) -> io::Result<()> {
+    let open = |kind| File::open(format!("/proc/{server}/ns/{kind}"));
+    let (Ok(users), Ok(mounts)) = (open("user"), open("mnt")) else {
+        return Ok(());
+    };
+    // The server of an ordinary user's node without namespaces has a user namespace of its own.
+    if Ids::own().user != 0 {
+        // Fault commands often need `sudo`, which does not work there.
+        if job.leaves_others {
+            return Ok(());
+        }
+        setns(users, CloneFlags::CLONE_NEWUSER)?;
+    }
+    Ok(setns(mounts, CloneFlags::CLONE_NEWNS)?)
 }
 
 /// Mounts the `/proc` of the caller's PID namespace.

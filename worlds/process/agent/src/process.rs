@@ -90,6 +90,13 @@ impl Process {
         Pid::from_raw(self.pid.cast_signed())
     }
 
+    /// Returns the pid that the process has in its own PID namespace.
+    pub(crate) fn innermost_pid(&self) -> Option<u32> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
+        let pids = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
+        pids.split_whitespace().next_back()?.parse().ok()
+    }
+
     /// Returns all descendants, parents before their children.
     pub fn descendants(&self) -> Vec<Self> {
         let by_parent = (!Path::new("/proc/thread-self/children").exists()).then(all_by_parent);

@@ -16,7 +16,9 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::prctl::{set_child_subreaper, set_pdeathsig};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{Id as WaitId, WaitPidFlag, waitid, waitpid};
+use tribunal_disk::Control;
 
+use crate::assertions::AssertionInbox;
 use crate::job::Job;
 use crate::keeper::KeeperTask;
 use crate::process::Process;
@@ -38,6 +40,9 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of replies that may wait for the connection. More output blocks its program, and more packets are lost.
 const QUEUE_MAX: usize = 512;
+
+/// Maximum size of the assertions of one incarnation on another machine. They must fit into a message.
+const ASSERTION_BYTES_MAX: usize = 64 << 20;
 
 /// Runs the agent on standard input and output. `prepared` is the result of `sandbox::prepare`.
 pub(crate) fn serve(prepared: io::Result<Option<Ids>>) -> io::Result<u8> {
@@ -178,7 +183,21 @@ impl Agent {
             .ok_or_else(|| io::Error::other("the agent is local"))
     }
 
-    fn start(&mut self, id: Id, job: Job) -> io::Result<()> {
+    fn start(&mut self, id: Id, mut job: Job) -> io::Result<()> {
+        let inbox = job
+            .assertions
+            .as_ref()
+            .map(|(inbox, _)| AssertionInbox::create(inbox.into()));
+        let inbox = inbox
+            .transpose()
+            .map_err(with_context("create the directory for assertions"))?;
+        if let Some((name, path)) = inbox.as_ref().map(|inbox| AssertionInbox::variable(inbox.path())) {
+            job = job.env(name, path);
+        }
+        let file = job
+            .assertions_file()
+            .filter(|_| self.remote.is_none())
+            .map(Path::to_owned);
         let (log, logged) = self.open_log(id, &job)?;
         let (mut receipts, writer) = io::pipe()?;
         fcntl(&receipts, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
@@ -199,7 +218,16 @@ impl Agent {
                         let reason = format!("the node's {helper} failed ({})", ExitStatus::from_raw(status));
                         send(&replies, 0, Reply::Failed(reason));
                     }
-                    return (Some(status), Vec::new());
+                    let assertions = inbox.map_or(Ok(Vec::new()), |inbox| collect(inbox, file.as_deref()));
+                    let assertions = assertions.unwrap_or_else(|error| {
+                        send(
+                            &replies,
+                            0,
+                            Reply::Failed(format!("cannot collect the assertions: {error}")),
+                        );
+                        Vec::new()
+                    });
+                    return (Some(status), assertions);
                 }
                 thread::sleep(POLL_INTERVAL);
             }
@@ -278,6 +306,12 @@ impl Agent {
     /// Starts a job. A node's program comes with the pipe for the receipts of its helpers, and a command without one.
     fn spawn(&mut self, job: Job, log: OwnedFd, receipts: Option<PipeWriter>) -> io::Result<Tree> {
         let is_node = receipts.is_some();
+        let disk = job.disk_control.as_ref().map(Control::new);
+        let needs_disk = !is_node && disk.is_none();
+        let disk_server = lock(&self.jobs)
+            .values()
+            .filter(|_| needs_disk)
+            .find_map(Tree::disk_server);
         let sandbox = match &mut self.sandbox {
             Some(sandbox) => sandbox,
             empty => empty.insert(match self.method {
@@ -299,6 +333,7 @@ impl Agent {
                     is_node,
                     real_ids: prepared.as_ref().ok().copied().flatten(),
                     parent: 0,
+                    disk_server: disk_server.and_then(|server| server.innermost_pid()),
                 };
                 (task.command("keep")?, shape)
             }
@@ -316,7 +351,7 @@ impl Agent {
         let receipts = receipts.filter(|_| matches!(self.method, SpawnMethod::Keepers(_)));
         command.stdin(receipts.map_or_else(Stdio::null, Stdio::from));
         command.stdout(output).stderr(log).process_group(0);
-        Tree::new(sandbox.spawn(command)?, shape)
+        Ok(Tree::new(sandbox.spawn(command)?, shape)?.on_disk(disk))
     }
 
     /// Returns whether orphans become children of this process: it is a subreaper, and there is no process 1 below it.
@@ -350,6 +385,22 @@ impl Agent {
 pub(crate) fn send(replies: &mpsc::SyncSender<(Id, Reply)>, id: Id, reply: Reply) {
     // This fails only once Tribunal has gone. The end of the input then stops the agent.
     let _ = replies.send((id, reply));
+}
+
+/// Moves a node's assertions to `file`. Without one, they are returned.
+fn collect(inbox: AssertionInbox, file: Option<&Path>) -> io::Result<Vec<u8>> {
+    let mut all = Vec::new();
+    match file {
+        Some(file) => inbox.append_to(file)?,
+        None => inbox.collect(|bytes| match all.len() < ASSERTION_BYTES_MAX {
+            true => all.write_all(bytes),
+            false => Err(io::Error::other(format!(
+                "they exceed {} MiB",
+                ASSERTION_BYTES_MAX >> 20
+            ))),
+        })?,
+    }
+    Ok(all)
 }
 
 /// Sends a signal to a job. A process that has exited, or that has changed its user, cannot be signaled. The second case

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use tribunal_disk::Control;
 
 use crate::keeper::{DISK_RECEIPT, KEEPER_RECEIPT, SWEEP};
 use crate::process::{Process, ProcessState};
@@ -42,6 +43,8 @@ pub struct Tree {
     shape: Shape,
     /// The program's first process, once it has been seen.
     first: Option<Process>,
+    /// The controls of the job's disk, if it has one.
+    disk: Option<Control>,
     is_paused: bool,
     is_killed: bool,
     status: Option<ExitStatus>,
@@ -62,10 +65,21 @@ impl Tree {
             root,
             shape,
             first: None,
+            disk: None,
             is_paused: false,
             is_killed: false,
             status: None,
         })
+    }
+
+    pub(crate) fn on_disk(self, disk: Option<Control>) -> Self {
+        Self { disk, ..self }
+    }
+
+    /// Returns the process that serves the disk of a program that has started and has not been killed.
+    pub(crate) fn disk_server(&self) -> Option<Process> {
+        let is_up = self.first.is_some() && !self.is_killed && self.status.is_none();
+        (is_up && self.shape == Shape::KeptOnDisk).then(|| self.root.descendants().first().copied())?
     }
 
     /// Returns the child process, which may have exited.
@@ -182,9 +196,17 @@ impl Tree {
 
     /// Kills all processes at once, as a power failure does: none of them sees another one exit.
     fn kill(&mut self) -> io::Result<()> {
-        self.is_killed = true;
+        let is_first = !std::mem::replace(&mut self.is_killed, true);
         // The kill follows even if a process cannot be stopped, and returns the same error.
         let _ = self.stop();
+        // The kernel writes back a program's mapped pages when it exits. A disk that stands in for the real one must
+        // outlive the program to receive them.
+        if let Some(disk) = self.disk.as_ref().filter(|disk| is_first && disk.keeps_all_writes())
+            && let programs @ [_, ..] = &self.programs()[..]
+            && disk.announce_kill().is_ok()
+        {
+            return self.send(programs.iter().copied(), Signal::SIGKILL);
+        }
         let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helpers()).collect();
         // Stopped, the disk server cannot sync when it sees the program exit. The kill reports any error.
         let _ = self.send(helpers.clone(), Signal::SIGSTOP);

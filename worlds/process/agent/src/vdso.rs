@@ -8,7 +8,10 @@
 //! A forked child inherits the copy; a program that is executed later gets the true clocks.
 //!
 //! The kernel still wakes sleepers by the true clocks: a thread that sleeps until an absolute time of a clock that is
-//! ahead wakes late. Not covered: machines other than x86-64, and time stamps that the kernel makes.
+//! ahead wakes late, as Linux allows. On a monotonic clock that is behind, it would wake early, which Linux never does,
+//! so Tribunal does not slow these clocks down.
+//!
+//! Not covered: machines other than x86-64, and time stamps that the kernel makes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -186,10 +189,9 @@ impl Image {
 
 /// Returns the offset, the ppm, and the origins of clocks 0 to 7. Times are in nanoseconds.
 fn parameters(skew: Skew) -> io::Result<Vec<u8>> {
-    // The ids of `CLOCK_REALTIME` and its coarse variant; and of these and the monotonic clocks.
-    // `CLOCK_BOOTTIME` stays true, so that the evidence of different nodes can be ordered.
+    // The ids of `CLOCK_REALTIME` and its coarse variant; and of these, the monotonic clocks and `CLOCK_BOOTTIME`.
     const WALL: &[i32] = &[0, 5];
-    const ALL: &[i32] = &[0, 1, 4, 5, 6];
+    const ALL: &[i32] = &[0, 1, 4, 5, 6, 7];
     let (offset_ms, ppm, clocks) = match skew {
         Skew::Drift(ppm) => (0, ppm.into(), ALL),
         Skew::Jump(by_ms) => (by_ms.cast_signed(), 0, ALL),
@@ -287,10 +289,15 @@ mod tests {
 
     const SECOND: i128 = 1_000_000_000;
 
-    /// Reads the wall clock and the monotonic clock, in nanoseconds.
-    fn clocks() -> [i128; 2] {
+    /// Reads the wall clock and the monotonic clocks, in nanoseconds.
+    fn clocks() -> [i128; 3] {
         let read = |clock: ClockId| Duration::from(clock.now().expect("a clock")).as_nanos() as i128;
-        [ClockId::CLOCK_REALTIME, ClockId::CLOCK_MONOTONIC].map(read)
+        [
+            ClockId::CLOCK_REALTIME,
+            ClockId::CLOCK_MONOTONIC,
+            ClockId::CLOCK_BOOTTIME,
+        ]
+        .map(read)
     }
 
     /// A child that prints its clocks for each line of input, and exits at the end of the input.
@@ -343,7 +350,7 @@ mod tests {
         if std::env::var_os("TRIBUNAL_CLOCK_READER").is_some() {
             return io::stdin()
                 .lines()
-                .for_each(|_| eprintln!("{} {}", clocks()[0], clocks()[1]));
+                .for_each(|_| eprintln!("{} {} {}", clocks()[0], clocks()[1], clocks()[2]));
         }
         let mut this_test = Command::new(std::env::current_exe().expect("our program"));
         this_test
@@ -357,10 +364,10 @@ mod tests {
             let process = Process::with_pid(reader.0.id()).expect("it runs");
             reader.shows(|_, time| [time; 2]);
             for (effect, offsets, ppm) in [
-                (Skew::WallJump(-86_400_500), [-86_400 * SECOND - SECOND / 2, 0], 0),
-                (Skew::Jump(60_000), [60 * SECOND; 2], 0),
-                (Skew::Drift(300_000), [0; 2], 300_000),
-                (Skew::Drift(-300_000), [0; 2], -300_000),
+                (Skew::WallJump(-86_400_500), [-86_400 * SECOND - SECOND / 2, 0, 0], 0),
+                (Skew::Jump(60_000), [60 * SECOND; 3], 0),
+                (Skew::Drift(300_000), [0; 3], 300_000),
+                (Skew::Drift(-300_000), [0; 3], -300_000),
             ] {
                 let earliest = clocks();
                 let patch = Patch::new(effect).expect("the clocks are read");

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Changes, Job, ProcessState, Skew};
 
 /// The line that an agent prints before its first message.
-pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 1\n");
+pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 2\n");
 
 /// The time without a message after which an agent on another machine kills everything that it started, and exits.
 pub const LEASE: Duration = Duration::from_secs(4);
@@ -120,7 +120,7 @@ pub enum Reply {
     Ended {
         /// The status from wait(2); none if the command timed out.
         status: Option<i32>,
-        /// The standard output of a command.
+        /// The standard output of a command, or the assertions of a program on another machine.
         output: Vec<u8>,
     },
     /// The living processes of a job.

@@ -18,6 +18,7 @@ pub(crate) const TRAPS: &str = "traps.json";
 pub(crate) const HELD: &str = "held.json";
 pub(crate) const POINTS: &str = "points.json";
 pub(crate) const WRITE_THROUGH: &str = "write-through";
+pub(crate) const KILLED: &str = "killed";
 pub(crate) const SYNC_REQUEST: &str = "sync";
 
 /// The directory with the control files of a disk.
@@ -77,6 +78,24 @@ impl Control {
     /// If the setting cannot be written.
     pub fn keep_all_writes(&self) -> io::Result<()> {
         fs::write(self.0.join(WRITE_THROUGH), "")
+    }
+
+    /// Returns true after [`Control::keep_all_writes`].
+    pub fn keeps_all_writes(&self) -> bool {
+        self.0.join(WRITE_THROUGH).exists()
+    }
+
+    /// Tells a disk that outlives its program that the program is being killed. Until the next mount, traps hold
+    /// nothing, so that the program can exit. An operation that is held before its effect fails.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn announce_kill(&self) -> io::Result<()> {
+        fs::write(self.0.join(KILLED), "")
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.0.join(KILLED).exists()
     }
 
     /// Asks the disk to make everything durable. It has done so once [`Control::is_sync_pending`] returns false.

@@ -267,12 +267,16 @@ impl Filesystem for Disk {
         _: FileHandle,
         offset: u64,
         bytes: &[u8],
-        _: WriteFlags,
+        origin: WriteFlags,
         flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let (written, length) = (self.lock().write(number, offset, bytes), bytes.len() as u32);
+        let (mut written, length) = (self.lock().write(number, offset, bytes), bytes.len() as u32);
+        // A kill stops the program's own writes, but not the writeback of pages that it has already changed.
+        if written == Err(Errno::EINTR) && origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            written = self.lock().write(number, offset, bytes);
+        }
         let reply = move |result| answer!(reply, result, () => reply.written(length));
         // The kernel follows a write with `O_DSYNC` by a sync, unless it is direct and asynchronous.
         if written.is_ok() && OFlag::from_bits_retain(flags.0).contains(OFlag::O_DSYNC | OFlag::O_DIRECT) {

@@ -14,7 +14,7 @@ use nix::libc::{EDQUOT, EIO, EMFILE, ENFILE, ENOMEM, ENOSPC};
 use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use crate::control::{Control, WRITE_THROUGH};
+use crate::control::Control;
 use crate::faults::FaultInjector;
 use crate::journal::{Journal, NameChange};
 use crate::nodes::{InodeTable, OpenFile};
@@ -52,7 +52,7 @@ pub(crate) struct DiskState {
 /// Crash points.
 impl DiskState {
     /// Passes the point before an operation. A power failure there reverts the name changes that are not durable.
-    fn before(&mut self, operation: &str, paths: &[&Path]) {
+    fn before(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
         let revert = || match self.journal.revert() {
             Ok(0) => String::new(),
             Ok(1) => "1 unsynced name change was reverted".to_owned(),
@@ -60,6 +60,11 @@ impl DiskState {
             Err(error) => format!("some unsynced name changes were reverted ({error})"),
         };
         self.traps.pass(&format!("before {operation}"), paths, revert);
+        if self.traps.is_killed() {
+            Err(Errno::EINTR)
+        } else {
+            Ok(())
+        }
     }
 
     /// Passes the point after an operation, before its response. A power failure there keeps all name changes.
@@ -79,7 +84,7 @@ impl DiskState {
         Self {
             nodes: InodeTable::new(root),
             injector: FaultInjector::new(control.clone()),
-            is_write_through: control.folder().join(WRITE_THROUGH).exists(),
+            is_write_through: control.keeps_all_writes(),
             traps: Traps::new(control),
             journal: Journal::default(),
         }
@@ -94,7 +99,7 @@ impl DiskState {
 
     pub(crate) fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         let (name, range) = (self.name(number), offset..offset.saturating_add(bytes.len() as u64));
-        self.before("write", &[&name]);
+        self.before("write", &[&name])?;
         let open = self.nodes.file(number)?;
         self.injector
             .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
@@ -115,7 +120,7 @@ impl DiskState {
 
     fn truncate(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
         let name = self.name(number);
-        self.before("truncate", &[&name]);
+        self.before("truncate", &[&name])?;
         // Extending a file leaves a hole, which takes no space.
         self.injector.on_write(|| false)?;
         // A file can be truncated by path, without being open.
@@ -155,7 +160,7 @@ impl DiskState {
     /// Begins a sync of a file or directory, and returns how long it takes.
     pub(crate) fn begin_sync(&mut self, number: INodeNo) -> Result<Duration, Errno> {
         let name = self.name(number);
-        self.before("sync", &[&name]);
+        self.before("sync", &[&name])?;
         let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
         let has_work = is_changed || !self.journal.is_empty() && !self.is_write_through;
         self.injector.on_sync(has_work).map_err(|()| Errno::EIO)
@@ -274,7 +279,7 @@ impl DiskState {
     ) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
         let below = self.nodes.below(&path);
-        self.before("create", &[&path]);
+        self.before("create", &[&path])?;
         self.injector.on_write(|| true)?;
         make(&below).map_err(errno)?;
         let made = fs::symlink_metadata(&below).map_err(errno)?;
@@ -312,7 +317,7 @@ impl DiskState {
         if flags.contains(RenameFlags::RENAME_NOREPLACE) && target.is_some() {
             return Err(Errno::EEXIST);
         }
-        self.before("rename", &[&to, &from]);
+        self.before("rename", &[&to, &from])?;
         self.injector.on_write(|| false)?;
         let replaced = target.as_ref().and_then(|target| self.keep(&new, target));
         fs::rename(&old, &new).map_err(errno)?;
@@ -332,7 +337,7 @@ impl DiskState {
         let path = self.nodes.path(parent)?.join(name);
         let below = self.nodes.below(&path);
         let metadata = fs::symlink_metadata(&below).map_err(errno)?;
-        self.before("delete", &[&path]);
+        self.before("delete", &[&path])?;
         self.injector.on_write(|| false)?;
         let deleted = self.keep(&below, &metadata);
         let remove = if metadata.is_dir() {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use glob::{MatchOptions, Pattern};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{Control, HELD, POINTS, TRAPS, WatchedFile};
+use crate::control::{Control, HELD, KILLED, POINTS, TRAPS, WatchedFile};
 
 /// Longest time for which an operation is held.
 const HOLD_MAX: Duration = Duration::from_secs(10);
@@ -86,11 +86,15 @@ pub(crate) struct Traps {
     matched: BTreeMap<u64, u32>,
     points: BTreeMap<String, u64>,
     flushed: Instant,
+    /// True if a held operation was released because its program is being killed.
+    is_killed: bool,
 }
 
 impl Traps {
     pub(crate) fn new(control: Control) -> Self {
+        control.remove(KILLED);
         Self {
+            is_killed: false,
             traps: WatchedFile::new(&control, TRAPS),
             matched: BTreeMap::new(),
             points: control.points(),
@@ -104,9 +108,15 @@ impl Traps {
         self.traps.get().is_some()
     }
 
+    /// Returns true if the program was killed at the last point, so that the operation must not go on.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed
+    }
+
     /// Passes a point, and blocks while a trap holds it. The first of `paths` names the point, and a trap may match any
     /// of them. `cut_power` damages the disk as a power failure would, and describes what it did.
     pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce() -> String) {
+        self.is_killed = false;
         let Some(traps) = self.traps.get() else { return };
         let path = if paths[0].as_os_str().is_empty() {
             Path::new(".")
@@ -162,9 +172,16 @@ impl Traps {
 
     /// Waits until the trap is removed. Returns true if the power is to be cut instead.
     fn hold(&mut self, held: &Held) -> bool {
+        if self.control.is_killed() {
+            return false;
+        }
         self.control.publish(HELD, held);
         let deadline = Instant::now() + HOLD_MAX;
         while Instant::now() < deadline {
+            if self.control.is_killed() {
+                self.is_killed = true;
+                return false;
+            }
             match self.traps.get().into_iter().flatten().find(|trap| trap.id == held.trap) {
                 Some(trap) if trap.cuts_power => return true,
                 Some(_) => thread::sleep(HOLD_INTERVAL),

@@ -57,13 +57,10 @@ impl Launcher {
         if layout.config.own_disks {
             job = job.disk(layout.disk_control(node.id).folder());
         }
-        // Some SDKs truncate this file when they start, so each incarnation has its own.
-        let assertions = layout
-            .directory(node.id)
-            .join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
-        let assertions = std::path::absolute(&assertions).unwrap_or(assertions);
-        self.host(node.id)
-            .start(job.env("ANTITHESIS_SDK_LOCAL_OUTPUT", assertions))
+        let directory = layout.directory(node.id);
+        let assertions = directory.join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
+        let job = job.assertions(directory.join(super::ASSERTIONS_INBOX), assertions);
+        self.host(node.id).start(job)
     }
 
     /// Returns the job that starts a node of etcd or of the bundled store.

@@ -271,11 +271,7 @@ impl Connection {
         let mut listener: ReplyListener = match &order {
             Order::Start(job) | Order::Run { job, .. } => {
                 state.flush();
-                Box::new(logging(
-                    job.log().to_owned(),
-                    state.harness.clone().unwrap_or_default().0,
-                    listener,
-                ))
+                Box::new(logging(job, state.harness.clone().unwrap_or_default().0, listener))
             }
             _ => Box::new(listener),
         };
@@ -413,22 +409,34 @@ fn write_orders(orders: &mpsc::Receiver<(Id, Order)>, mut input: impl Write, fra
     }
 }
 
-/// Returns a listener that appends a job's output to its log, and passes all other replies on.
-fn logging(log: PathBuf, harness: Harness, mut listener: impl FnMut(Reply) -> bool) -> impl FnMut(Reply) -> bool {
-    let mut file = None;
-    move |reply| {
-        let Reply::Log(bytes) = reply else {
-            return listener(reply);
-        };
-        let file = file.get_or_insert_with(|| File::options().create(true).append(true).open(&log));
+/// Returns a listener that appends a job's output and its assertions to their files, and passes all other replies on.
+fn logging<L: FnMut(Reply) -> bool>(
+    job: &Job,
+    harness: Harness,
+    mut listener: L,
+) -> impl FnMut(Reply) -> bool + use<L> {
+    let mut log = (job.log().to_owned(), None);
+    let mut assertions = job.assertions_file().map(|path| (path.to_owned(), None));
+    let append = move |(path, file): &mut (PathBuf, Option<io::Result<File>>), bytes: &[u8]| {
+        let file = file.get_or_insert_with(|| File::options().create(true).append(true).open(&path));
         if let Ok(Err(error)) | Err(error) = &file
             .as_mut()
-            .map(|file| file.write_all(&bytes))
+            .map(|file| file.write_all(bytes))
             .map_err(|error| error.kind().into())
         {
-            harness.report(format_args!("cannot write {log:?}: {error}"));
+            harness.report(format_args!("cannot write {path:?}: {error}"));
         }
-        true
+    };
+    move |reply| {
+        match (&reply, &mut assertions) {
+            (Reply::Log(bytes), _) => {
+                append(&mut log, bytes);
+                return true;
+            }
+            (Reply::Ended { output, .. }, Some(assertions)) if !output.is_empty() => append(assertions, output),
+            _ => {}
+        }
+        listener(reply)
     }
 }
 
