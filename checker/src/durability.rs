@@ -11,7 +11,7 @@
 //! | `counter` | every final read is less than the acknowledged additions allow |
 //! | `bank` | no final read is within what the acknowledged and the indeterminate transfers allow |
 //!
-//! `total-queue` uses its own drain to find lost values.
+//! `total-queue` uses its own drain to find lost values, and the checks of eventual consistency have their own rules.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -24,7 +24,6 @@ use tribunal_history::{
 
 use crate::explain::{Anomaly, client, labelled, seconds};
 use crate::invariants::bank::for_each_balance;
-use crate::invariants::{Invariant as _, TotalQueue};
 use crate::spec::fields::{self, brief};
 
 /// The id of the property.
@@ -93,7 +92,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
 
 /// Returns true if finding lost writes is the purpose of the specification itself, so that it needs no rule here.
 pub fn is_part_of(specification: &str) -> bool {
-    specification == TotalQueue::NAME
+    crate::convergence::applies_to(specification)
 }
 
 /// Returns true if [`check`] would fail on these operations, which may differ from those in `events`.

@@ -84,10 +84,13 @@ pub mod budget;
 pub mod check;
 #[doc(hidden)]
 pub mod consistency;
+#[doc(hidden)]
+pub mod convergence;
 mod counters;
 #[doc(hidden)]
 pub mod durability;
 mod entries;
+mod eventual;
 #[doc(hidden)]
 pub mod explain;
 mod faults;

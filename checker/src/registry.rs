@@ -7,6 +7,7 @@ use tribunal_history::Event;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
+use crate::eventual::{self, Replicated};
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
 use crate::objects::check_by;
@@ -87,6 +88,13 @@ const fn guarantee<G: Guarantee>() -> Specification {
     }
 }
 
+const fn eventually<R: Replicated>() -> Specification {
+    Specification {
+        property: Some(eventual::PROPERTY),
+        ..offline(R::NAME, R::SUMMARY, Invariant, eventual::check::<R>)
+    }
+}
+
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
 static ALL: &[Specification] = &[
     Specification {
@@ -118,6 +126,9 @@ static ALL: &[Specification] = &[
             requests::check,
         )
     },
+    eventually::<eventual::Counter>(),
+    eventually::<eventual::Register>(),
+    eventually::<eventual::Set>(),
     Specification {
         follow: Some(online::fifo),
         ..specification::<FifoQueue>()

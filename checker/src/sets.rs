@@ -1,4 +1,7 @@
-//! Checks a set: first that no read has an element twice, then linearizability.
+//! Checks a set: first that no read has an element twice, then linearizability. Session guarantees have a check of
+//! their own.
+
+mod sessions;
 
 use std::collections::HashSet;
 
@@ -14,6 +17,9 @@ use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 /// Checks a history of sets. A duplicate violates every model, and comes first among the findings.
 pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    if let Some(verdict) = sessions::check(events, options)? {
+        return Ok(verdict);
+    }
     let mut verdict = check_by(reader::<Set>(), events, options)?;
     if verdict.outcome == Outcome::Pass {
         return Ok(verdict);

@@ -12,7 +12,7 @@ fn json(text: &str) -> Value {
 
 /// Builds a history from lines of `PROCESS FUNCTION INPUT OUTPUT`, where the output may be `info` or `fail`. A line
 /// `--` starts the final reads.
-fn history(lines: &str) -> Vec<Event> {
+pub(crate) fn history(lines: &str) -> Vec<Event> {
     let mut history = History::default();
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let [process, function, input, output] = line.split(' ').collect::<Vec<_>>()[..] else {

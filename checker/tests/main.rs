@@ -6,6 +6,7 @@ mod check;
 mod differential;
 mod direct;
 mod durability;
+mod eventual;
 mod formats;
 mod layers;
 mod minimise;

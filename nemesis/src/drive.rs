@@ -15,7 +15,11 @@
 //! [`Triggers`] add steps while the run goes on, numbered after those of the schedule. Such a step never ends another
 //! fault; it is skipped instead. A step of the schedule may also wait for an event, which delays all later steps.
 //!
+//! With [`AdaptiveTiming`], the driver also waits for the store, which makes the run longer.
+//!
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
+
+mod adapt;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -26,6 +30,7 @@ use std::time::Duration;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
+pub use self::adapt::{AdaptiveTiming, StoreObserver};
 use crate::footprint::Footprint;
 use crate::overlap::can_overlap;
 use crate::placement::{Placement, PlacementError};
@@ -101,6 +106,18 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     time_limit: Duration,
     stop: &AtomicBool,
 ) -> NemesisResult {
+    drive_with(env, target, recorder, (schedule, None), time_limit, stop).await
+}
+
+/// Like [`drive()`]. With a timing, the schedule and its time limit are extended by the time that the store needs.
+pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
+    env: &E,
+    target: &mut T,
+    recorder: &R,
+    (schedule, timing): (&Schedule, Option<&mut AdaptiveTiming<'_>>),
+    time_limit: Duration,
+    stop: &AtomicBool,
+) -> NemesisResult {
     let began = env.clock().monotonic();
     let mut driver = Driver {
         env,
@@ -110,6 +127,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
         steps: schedule.steps.clone(),
         scheduled: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
         waits_since: None,
+        timing,
         stop,
         began,
         end: began.saturating_add(time_limit),
@@ -124,7 +142,7 @@ pub async fn drive<E: Env, T: Target, R: NemesisRecorder>(
     }
 }
 
-struct Driver<'a, E, T, R> {
+struct Driver<'a, 't, E, T, R> {
     env: &'a E,
     target: &'a mut T,
     recorder: &'a R,
@@ -135,6 +153,7 @@ struct Driver<'a, E, T, R> {
     scheduled: u32,
     /// The time since which the next step has been waiting for its event.
     waits_since: Option<Duration>,
+    timing: Option<&'a mut AdaptiveTiming<'t>>,
     stop: &'a AtomicBool,
     /// The time from which the steps' times count. Waiting for an event moves it.
     began: Duration,
@@ -151,6 +170,8 @@ struct ActiveStep {
     footprint: Footprint,
     /// The event that started it; empty if it started at its time.
     cause: String,
+    /// The time from which it was fully applied.
+    started: Duration,
     ends: Duration,
     /// The proof, or the reason why there is none so far.
     effect: Effect,
@@ -165,7 +186,7 @@ enum NextAction {
     Stop(usize),
 }
 
-impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
+impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     async fn run(&mut self) {
         let (count, mut started) = (self.scheduled, 0);
         self.notify(|triggers| triggers.open(self.end.saturating_sub(self.began)));
@@ -193,9 +214,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                     self.start(started, Some(node)).await;
                     started += 1;
                 }
-                (None, Some(NextAction::Start(number))) => started += u32::from(self.start_or_wait(number).await),
+                (None, Some(NextAction::Start(number))) => {
+                    self.await_recovery(number).await;
+                    if self.timing.is_none() || !self.stopped() {
+                        started += u32::from(self.start_or_wait(number).await);
+                    }
+                }
                 (None, Some(NextAction::CheckEffect(index))) => self.check_effect(index).await,
-                (None, Some(NextAction::Stop(index))) => self.finish(index).await,
+                (None, Some(NextAction::Stop(index))) => self.finish_on_time(index).await,
                 (None, None) => {}
             }
         }
@@ -360,6 +386,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, E, T, R> {
                     footprint: self.target.footprint(&step.fault, &nodes),
                     nodes,
                     cause,
+                    started: self.now(),
                     ends,
                     effect: Effect::NotYet(String::new()),
                     next_check: self.now(),

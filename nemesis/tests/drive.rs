@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
+use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver, drive_with};
 use tribunal_nemesis::{Effect, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive};
 
 /// Calls to the target and the recorder, in order, each with its time in milliseconds.
@@ -493,5 +494,93 @@ fn drawn_schedules_run_as_they_are_written() {
             .collect();
         let planned: Vec<u64> = schedule.steps.iter().map(|step| step.at_ms).collect();
         assert_eq!(started, planned, "seed {seed}");
+    }
+}
+
+/// A store whose leader n2 is replaced at one time, and that acknowledges writes from another on; both in seconds.
+struct SlowStore {
+    world: World,
+    fails_over_at: u64,
+    serves_from: u64,
+}
+
+impl StoreObserver for SlowStore {
+    fn leader(&self) -> Option<NodeId> {
+        Some(NodeId(if self.world.now().as_secs() < self.fails_over_at {
+            2
+        } else {
+            3
+        }))
+    }
+
+    fn has_acknowledged(&self, _since: Duration, _except: &[NodeId]) -> bool {
+        self.world.now().as_secs() >= self.serves_from
+    }
+
+    fn is_starting(&self) -> bool {
+        false
+    }
+
+    fn notice(&self, _text: &str) {}
+}
+
+#[test]
+fn adaptive_timing_waits_for_writes_and_failovers_within_their_bounds() {
+    let pause = Fault::Pause {
+        select: Select::Leader { otherwise: NodeId(3) },
+    };
+    let schedule = schedule(vec![step(1000, 2000, kill_leader()), step(5000, 2000, pause)]);
+    for (fails_over_at, serves_from, failover_within, expected) in [
+        // A fast store keeps the schedule.
+        (2, 0, Some(30), [1, 3, 5, 7]),
+        (20, 0, Some(30), [1, 21, 23, 25]),
+        // Only the first fault waits for a failover that never comes, and none if no failover is expected.
+        (999, 0, Some(30), [1, 33, 35, 37]),
+        (999, 0, None, [1, 3, 5, 7]),
+        // A power failure waits for the first acknowledged write.
+        (999, 4, None, [4, 6, 8, 10]),
+        (999, 999, None, [16, 18, 20, 22]),
+    ] {
+        let (lines, delay) = support::run(async {
+            let world = World::new(1);
+            let diary = Diary {
+                world: world.clone(),
+                lines: Arc::default(),
+            };
+            let mut target = Fake {
+                diary: diary.clone(),
+                habits: Habits::default(),
+                active: Vec::new(),
+            };
+            let store = SlowStore {
+                world: world.clone(),
+                fails_over_at,
+                serves_from,
+            };
+            let seconds = Duration::from_secs;
+            let mut timing = AdaptiveTiming::new(&store, seconds(15), failover_within.map(seconds));
+            let stop = AtomicBool::new(false);
+            drive_with(
+                &world,
+                &mut target,
+                &diary,
+                (&schedule, Some(&mut timing)),
+                seconds(10),
+                &stop,
+            )
+            .await;
+            (diary.lines(), timing.delay())
+        });
+        let calls = lines
+            .iter()
+            .filter(|line| line.contains(" start ") || line.contains(" stop "));
+        let times: Vec<u64> = calls
+            .map(|line| line[..5].trim().parse::<u64>().expect("a time") / 1000)
+            .collect();
+        assert_eq!(
+            (&times[..], delay.as_secs()),
+            (&expected[..], expected[3] - 7),
+            "{lines:#?}"
+        );
     }
 }

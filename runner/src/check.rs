@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, explain};
+use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, convergence, explain};
 use tribunal_history::operation::pair;
 use tribunal_history::{
     AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value,
@@ -186,7 +186,12 @@ impl CheckResult {
     pub(crate) fn of_checker(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
         let checked = judgement.as_ref().map_or(model.into(), Judgement::model);
-        let summary = format!("{} on {keys}", checked.adjective());
+        let summary = match &judgement {
+            Ok(judgement) if convergence::is_eventual(&judgement.specification) => {
+                format!("eventually consistent on {keys}")
+            }
+            _ => format!("{} on {keys}", checked.adjective()),
+        };
         let mut findings = Vec::new();
         Self {
             property: consistent(model, judgement, &mut findings),

@@ -63,12 +63,18 @@ pub struct ClientContext<'a> {
     pub(crate) world: &'a ProcessWorld<'a>,
     pub(crate) number: u32,
     pub(crate) node: Node,
+    pub(crate) workload: &'a str,
 }
 
 impl ClientContext<'_> {
     /// Returns the node to which the client sends its requests.
     pub fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns the name of the run's workload.
+    pub fn workload(&self) -> &str {
+        self.workload
     }
 
     /// Returns the client's number, which is unique in the run.
@@ -96,7 +102,8 @@ impl ClientFactory for SystemClient {
     }
 
     fn client(&self, context: &ClientContext<'_>) -> BoxClient {
-        BoxClient::new(context.world.honest_client(context.number, context.node.id))
+        let client = context.world.honest_client(context.number, context.node.id);
+        BoxClient::new(client.for_workload(context.workload))
     }
 }
 

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::num::NonZeroU32;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tribunal_checker::convergence;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
+use tribunal_nemesis::drive::{NemesisResult, drive_with};
 use tribunal_workload::{Client as _, ClientIndex, Generator, Recorder as _, RegisterSettings, Settings, Worker};
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::backend::{ActiveRun, ReplicaComparison};
+use super::nemesis::timing::{RunObserver, TimingBounds};
 use super::recorder::Recorder;
 use super::spec::RunSpec;
 use super::verdict::Observations;
@@ -67,7 +70,15 @@ impl<'a, W: World> Phases<'a, W> {
             seen.progress = Some(progress.await).filter(|_| !self.stopped());
         }
         let clock = self.world.env().clock();
-        let catch_up = CATCH_UP_TIME * u32::from(self.spec.checks.allows_stale_reads());
+        let converging = self
+            .spec
+            .checks
+            .specification()
+            .filter(|name| convergence::applies_to(name));
+        if let Some(specification) = converging {
+            self.await_convergence(specification, &keys, seen).await;
+        }
+        let catch_up = CATCH_UP_TIME * u32::from(converging.is_none() && self.spec.checks.allows_stale_reads());
         let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
         while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
@@ -92,13 +103,54 @@ impl<'a, W: World> Phases<'a, W> {
         }
         // There are no writes from here on.
         let mut rest = Agreement::default();
-        self.members(self.spec.config.op_timeout)
+        self.members(self.spec.config.op_timeout())
             .rest(self.world.env(), bound, &mut rest)
             .await;
         if let Some(difference) = &mut rest.difference {
             difference.seen = self.recorder.elapsed();
         }
         seen.agreement = Some(seen.agreement.take().unwrap_or_default().and(rest));
+    }
+
+    /// Reads through every node until the final reads would miss nothing, or until that has not come closer for the
+    /// liveness bound. Replicas catch up meanwhile, and a queue redelivers its messages.
+    async fn await_convergence(&self, specification: &str, keys: &BTreeSet<String>, seen: &mut Observations) {
+        let (clock, bound) = (self.world.env().clock(), self.spec.checks.liveness_bound);
+        let places = (self.spec.clients.count..).zip(self.world.nodes());
+        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        for state in &mut clients {
+            state.generator.defer_drain();
+        }
+        self.start_clients(&mut clients).await;
+        let (mut fewest, mut since) = (usize::MAX, clock.monotonic());
+        while !self.stopped() {
+            let tasks = clients.into_iter().map(|mut state| {
+                let keys = keys.clone();
+                state.process = state.recorder.new_process();
+                self.world.spawn(state.lane.index, async move {
+                    let (worker, generator) = state.work();
+                    tribunal_workload::final_reads(worker, generator, &keys, bound).await;
+                    state
+                })
+            });
+            clients = join(tasks.collect(), seen).await;
+            let missing = match self.recorder.events() {
+                Ok(events) => convergence::missing(specification, &events),
+                Err(error) => return seen.harness_errors.push(format!("cannot read the history: {error}")),
+            };
+            if missing < fewest {
+                (fewest, since) = (missing, clock.monotonic());
+            }
+            let waited = clock.monotonic().saturating_sub(since);
+            if missing == 0 || waited >= bound {
+                return;
+            }
+            // Each round reads the whole history, so the rounds get rarer.
+            let next = clock.monotonic() + (waited / 2).max(POLL_INTERVAL).min(bound - waited);
+            while !self.stopped() && clock.monotonic() < next {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+        }
     }
 
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
@@ -112,9 +164,18 @@ impl<'a, W: World> Phases<'a, W> {
         if let Some(first) = clients.first_mut() {
             self.set_up(first, seen).await;
         }
-        let limit = self.spec.time_limit;
+        // With adaptive timing, the end is not known yet, so the clients work until they are told to stop.
+        let extended = self
+            .spec
+            .nemesis
+            .adaptive_timing
+            .map(|bounds| (bounds, Arc::<AtomicBool>::default()));
+        let limit = extended.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
+            if let Some((_, is_over)) = &extended {
+                state.stop = Arc::clone(is_over);
+            }
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.work();
                 tribunal_workload::work(worker, generator, limit).await
@@ -125,7 +186,10 @@ impl<'a, W: World> Phases<'a, W> {
         let watching = is_watched.then(|| self.watch(&over));
         let mut target = self.world.target();
         let env = self.world.env();
-        let driven = tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.stop).await;
+        let driven = match &extended {
+            Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
+            None => tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.stop).await,
+        };
         let mut keys = BTreeSet::new();
         for report in join(tasks, seen).await {
             keys.extend(report.keys);
@@ -142,6 +206,32 @@ impl<'a, W: World> Phases<'a, W> {
                 .push(format!("a fault could not be undone: {error}"));
         }
         keys
+    }
+
+    /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
+    async fn drive_adaptively(
+        &self,
+        target: &mut W::Target,
+        schedule: &Schedule,
+        bounds: TimingBounds,
+        is_over: &AtomicBool,
+    ) -> NemesisResult {
+        let (env, recorder, progress) = (self.world.env(), self.recorder, self.progress);
+        let (began, limit, end) = (env.clock().monotonic(), self.spec.time_limit, OnceLock::new());
+        let drive = async {
+            let observer = RunObserver { recorder, progress };
+            let mut timing = bounds.timing(&observer);
+            let driven = drive_with(env, target, recorder, (schedule, Some(&mut timing)), limit, self.stop).await;
+            end.get_or_init(|| began + limit + timing.delay());
+            driven
+        };
+        let stop_clients = async {
+            while !self.stopped() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+            is_over.store(true, Ordering::SeqCst);
+        };
+        futures_util::future::join(drive, stop_clients).await.0
     }
 
     /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
@@ -243,7 +333,7 @@ impl<'a, W: World> Phases<'a, W> {
             process: ProcessId(number),
             lane,
             settings: Settings {
-                operation_timeout: self.spec.config.op_timeout,
+                operation_timeout: self.spec.config.op_timeout(),
                 ..Settings::at_rate(self.spec.clients.rate, self.spec.clients.count)
             },
             stop: self.stop.clone(),

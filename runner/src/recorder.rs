@@ -5,6 +5,7 @@
 //! drops them from memory: a crash of the tool loses the last moments at most, never the order, and a long run takes no
 //! more memory than a short one. The file is read back at the end.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
@@ -53,6 +54,11 @@ struct RecordingState {
     counts: Counts,
     closed: bool,
     following: OnlineCheck,
+    /// For each node, the latest start of a write that it has acknowledged.
+    acknowledged: BTreeMap<NodeId, Duration>,
+    /// The nodes that have been started and are not ready yet.
+    starting: BTreeSet<NodeId>,
+    first_start: Option<Duration>,
 }
 
 /// Checks the history while it is recorded.
@@ -195,6 +201,34 @@ impl Recorder {
         self.lock().counts.clone()
     }
 
+    /// Returns true if a node that is not in `except` has acknowledged a write that began after `since`.
+    pub(crate) fn has_acknowledged(&self, since: Duration, except: &[NodeId]) -> bool {
+        let state = self.lock();
+        let mut writes = state.acknowledged.iter();
+        writes.any(|(node, began)| *began >= since && !except.contains(node))
+    }
+
+    /// Returns true if a node has been started and is not ready yet.
+    pub(crate) fn has_starting_node(&self) -> bool {
+        !self.lock().starting.is_empty()
+    }
+
+    /// Returns the time since the first node was started, which excludes the build.
+    pub(crate) fn since_first_start(&self) -> Duration {
+        let first = self.lock().first_start;
+        first.map_or(Duration::ZERO, |first| self.elapsed().saturating_sub(first))
+    }
+
+    /// Returns all events so far. No client may be at work.
+    pub(crate) fn events(&self) -> io::Result<Vec<Event>> {
+        self.flush()?;
+        let state = self.lock();
+        match state.writer {
+            Some(_) => tribunal_history::jsonl::read(&self.shared.path).map_err(io::Error::other),
+            None => Ok(state.events.clone()),
+        }
+    }
+
     /// Returns the time on the recorder's clock at which the recording began.
     pub(crate) fn origin(&self) -> Duration {
         self.shared.began
@@ -285,6 +319,12 @@ impl WorkloadRecorder for Recorder {
         });
     }
 
+    fn write_acknowledged(&self, node: NodeId, began: Duration) {
+        let mut state = self.lock();
+        let latest = state.acknowledged.entry(node).or_default();
+        *latest = began.max(*latest);
+    }
+
     fn new_process(&self) -> ProcessId {
         let mut state = self.lock();
         let process = ProcessId(u32::try_from(state.clients.len()).unwrap_or(u32::MAX));
@@ -318,6 +358,14 @@ impl NemesisRecorder for Recorder {
 
 impl ClusterRecorder for Recorder {
     fn node(&self, node: NodeId, incarnation: Incarnation, state: NodeState, detail: &str) {
+        {
+            let mut recording = self.lock();
+            recording.first_start.get_or_insert_with(|| self.elapsed());
+            match state {
+                NodeState::Started => recording.starting.insert(node),
+                _ => recording.starting.remove(&node),
+            };
+        }
         self.add(|seq, time_ns, _| {
             Event::Node(NodeEvent {
                 seq,

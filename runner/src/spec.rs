@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_checker::{Consistency, Options};
+use tribunal_checker::{Consistency, Options, convergence};
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
@@ -15,6 +15,7 @@ use tribunal_world_process::{NetworkMode, System};
 
 use crate::backend::{DiskModel, SystemTraits};
 use crate::extensions::Extensions;
+use crate::nemesis::timing::TimingBounds;
 use crate::nemesis::triggers::TriggerSet;
 use crate::{Check, ClientFactory, Entries, Fault, RunConfig, Workload};
 
@@ -83,6 +84,8 @@ pub(crate) struct NemesisSpec {
     /// The user's sequence, from which `fixed_schedule` was drawn.
     pub sequence: Option<DrawnSequence>,
     pub triggers: TriggerSet,
+    /// Present if the faults wait for the store, which extends the time limit.
+    pub adaptive_timing: Option<TimingBounds>,
 }
 
 /// The conditions of a pass.
@@ -189,6 +192,7 @@ impl RunSpec {
     pub fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.functions().cloned();
+        context.read_share = self.system.read_share;
         context.is_simulated = self.system.has_virtual_time;
         context.allows_stale_reads = self.checks.allows_stale_reads();
         if self.system.may_hold_old_data {
@@ -218,6 +222,7 @@ impl NemesisSpec {
             exclusions: Vec::new(),
             sequence: None,
             triggers: TriggerSet::default(),
+            adaptive_timing: None,
         }
     }
 
@@ -246,7 +251,8 @@ impl CheckSpec {
     pub fn allows_stale_reads(&self) -> bool {
         let real_time = [Consistency::Linearizable, Consistency::StrongSnapshotIsolation];
         let model = self.options.consistency;
-        model.is_some_and(|model| !real_time.iter().any(|strong| model.implies(*strong)))
+        self.specification().is_some_and(convergence::is_eventual)
+            || model.is_some_and(|model| !real_time.iter().any(|strong| model.implies(*strong)))
     }
 }
 

@@ -11,7 +11,7 @@ use std::{env, io};
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, online, watches};
+use tribunal_checker::{CheckError, ConsistencyModel, HistoryVerdict, convergence, online, watches};
 use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Guess, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
@@ -23,7 +23,7 @@ use super::exit::{Exit, Fatal, usage};
 use super::export::ExportArgs;
 use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
-use super::values::{consistency, positive_duration, size, value};
+use super::values::{positive_duration, size, value};
 use super::{results, say_if_slow, terminal};
 use tribunal_reports::shell_word;
 use tribunal_runner::ExternalModel;
@@ -39,6 +39,7 @@ mod foreign;
 mod initial;
 mod mapping;
 mod model;
+mod promised;
 mod transactions;
 
 use foreign::Origin;
@@ -138,6 +139,9 @@ impl CheckArgs {
 
 /// Parses the name of a consistency model.
 fn model(text: &str) -> Result<ConsistencyModel, String> {
+    if text == convergence::EVENTUAL {
+        return Err("use --spec eventual-set, eventual-counter or eventual-register instead".to_owned());
+    }
     if let Some([weaker, stronger]) = ConsistencyModel::closest_to(text) {
         return Err(format!(
             "Tribunal does not check this model of Elle. The closest ones are {weaker}, which is weaker, and {stronger}, \
@@ -306,7 +310,14 @@ fn verdict_of_rank(worst: u8) -> &'static str {
 fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress) -> Result<(RunOutcome, u8), Fatal> {
     let (history, manifest) = locate(given).map_err(usage)?;
     run_dir::writable(&args.runs_dir, "check")?;
-    let models = models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
+    let args = &CheckArgs {
+        spec: args
+            .spec
+            .clone()
+            .or_else(|| promised::eventual_of_run(args, &history, manifest.as_ref()?)),
+        ..args.clone()
+    };
+    let models = promised::models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
     let args = &CheckArgs {
         consistency: args
             .consistency
@@ -667,26 +678,6 @@ pub(super) fn say_if_truncated(stream: &Stream, history: &Path) {
 /// Returns the specification of the run that recorded a history.
 fn of_run(manifest: &Manifest) -> Option<String> {
     Some(specification(manifest.config.get("workload")?))
-}
-
-/// Returns the consistency models that a run was checked against, unless the flags request something else.
-fn models_of_run(args: &CheckArgs, history: &Path, manifest: Option<&Manifest>) -> anyhow::Result<Vec<Consistency>> {
-    let manifest = manifest.filter(|_| args.spec.is_none() && args.consistency.is_none());
-    let names = manifest.and_then(|manifest| manifest.config.get("consistency"));
-    if manifest.is_some() && names.is_none() {
-        return Ok(Vec::from_iter(guarantee_of_run(history)));
-    }
-    let models = names.into_iter().flat_map(|names| names.split(',')).map(consistency);
-    models
-        .collect::<Result<_, _>>()
-        .map_err(|error| anyhow!("run.json: {error}"))
-}
-
-/// Returns the model that a run's system file guaranteed, which only the report records.
-fn guarantee_of_run(history: &Path) -> Option<Consistency> {
-    let report = Report::load(&found(history.parent()?, &["report.json"]).ok()??).ok()?;
-    let mut models = report.properties.iter().filter_map(|one| Consistency::named(&one.id));
-    models.find(|model| model.is_weaker() || model.is_of_transactions())
 }
 
 /// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.

@@ -22,9 +22,9 @@ pub struct DoctorArgs {
     /// System file to diagnose, such as toy/store.toml [default: try every fault on this machine]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// How long to wait for each response of the client
-    #[arg(long, default_value = "1s", value_parser = super::values::positive_duration, value_name = "TIME")]
-    op_timeout: Duration,
+    /// How long to wait for each response of the client [default: 1s, or that of the system file]
+    #[arg(long, value_parser = super::values::positive_duration, value_name = "TIME")]
+    op_timeout: Option<Duration>,
     /// Directory for the logs of nodes and clients
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
@@ -54,7 +54,9 @@ pub fn run(args: &DoctorArgs) -> Exit {
         _ => answer!("       {text}"),
     };
     let interrupted = interrupt::flag()?;
-    let Some(diagnosis) = check_system(file, args.op_timeout, &args.runs_dir, &interrupted, &print)? else {
+    let op_timeout = args.op_timeout.or(file.details().map_err(usage)?.timeouts.operation);
+    let op_timeout = op_timeout.unwrap_or(tribunal_runner::RunConfig::DEFAULT_OP_TIMEOUT);
+    let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };
     if diagnosis.problems > 0 {

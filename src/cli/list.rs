@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use tribunal_checker::ConsistencyModel;
+use tribunal_checker::{ConsistencyModel, convergence};
 use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
 
@@ -128,6 +128,7 @@ pub fn run(args: ListArgs) -> u8 {
             .collect(),
         ListTopic::Models => ConsistencyModel::all()
             .map(|model| row(model.name(), model.summary()))
+            .chain([row(convergence::EVENTUAL, convergence::SUMMARY)])
             .collect(),
         ListTopic::Systems => systems(),
         ListTopic::Runs => runs(&args.runs_dir),

@@ -25,6 +25,7 @@ mod monitoring;
 mod network;
 mod own_store;
 mod process_world;
+mod promises;
 mod received;
 mod requests;
 mod simulation_world;

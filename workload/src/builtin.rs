@@ -50,7 +50,7 @@ impl definition::Workload for Workload {
                     keys: settings.keys,
                     functions,
                 };
-                let messages = Messages::new(*self, settings, context.lane);
+                let messages = Messages::new(*self, settings, context.lane).with_read_share(context.read_share);
                 if is_contended {
                     return Box::new(ContentionGenerator::of(messages, context));
                 }

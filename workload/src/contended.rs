@@ -34,6 +34,9 @@ const READS_AFTER_TIMEOUT: usize = 12;
 /// Number of writes after a failure before which a client reads its own key.
 const CAREFUL_WRITES: u32 = 4;
 
+/// Number of reads by which a client may differ from the requested share before it corrects that.
+const READ_SLACK: f64 = 2.0;
+
 /// A generator of operations on registers.
 pub(crate) trait Registers: Generator {
     /// Makes a compare-and-set that expects the value that this client saw last, or a write if that is not possible.
@@ -65,6 +68,9 @@ pub(crate) struct ContentionGenerator<G> {
     has_timed_out: bool,
     /// Number of upcoming writes before which the client reads its own key.
     careful_writes: u32,
+    read_share: Option<f64>,
+    /// Number of reads so far in excess of that share.
+    excess_reads: f64,
 }
 
 impl<G: Registers> ContentionGenerator<G> {
@@ -79,6 +85,8 @@ impl<G: Registers> ContentionGenerator<G> {
             pending: VecDeque::new(),
             has_timed_out: false,
             careful_writes: 0,
+            read_share: context.read_share,
+            excess_reads: 0.0,
         }
     }
 
@@ -96,6 +104,8 @@ impl<G: Registers> ContentionGenerator<G> {
             return (self.keys + (root - 1) * u64::from(self.lane.count) + index, &[Write]);
         }
         match rng.random_range(0..100) {
+            _ if self.excess_reads < -READ_SLACK => (any, &[Read]),
+            _ if self.excess_reads > READ_SLACK => (any, &[Write]),
             ..15 => (any, &[Read]),
             _ if self.has_timed_out => (0, &[Write]),
             15..55 if self.careful_writes > 0 => {
@@ -117,6 +127,10 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
             self.key = key_name(key);
             self.pending.extend(actions);
         }
+        let is_read = matches!(self.pending.front(), Some(Action::Read));
+        self.excess_reads += self
+            .read_share
+            .map_or(0.0, |share| f64::from(u8::from(is_read)) - share);
         match self.pending.pop_front() {
             Some(Action::Write) => self.registers.write(&self.key),
             Some(Action::Update) => self.registers.update(&self.key),

@@ -103,6 +103,8 @@ pub struct GeneratorContext {
     pub is_simulated: bool,
     /// True if the consistency model allows stale reads, so that only the final reads can show a lost write.
     pub allows_stale_reads: bool,
+    /// The share of the operations that read, from 0 to 1, if the system file sets one.
+    pub read_share: Option<f64>,
 }
 
 impl GeneratorContext {
@@ -116,6 +118,7 @@ impl GeneratorContext {
             functions: None,
             is_simulated: false,
             allows_stale_reads: false,
+            read_share: None,
         }
     }
 }

@@ -131,6 +131,9 @@ pub trait Generator: Send + 'static {
         true
     }
 
+    /// Makes the reads of a queue stop when it is empty, without recording that no value is left.
+    fn defer_drain(&mut self) {}
+
     /// Returns the time to wait before a key that is not [drained](Self::is_read_out) is read again.
     fn reread_delay(&self) -> Duration {
         Duration::ZERO

@@ -11,6 +11,7 @@
 //! | `set` | `add {element}`, `read` | `add_ok`, `read_ok {value: […]}` | g-set |
 //! | `counter` | `add {delta}`, `read` | `add_ok`, `read_ok {value}` | pn-counter |
 //! | `queue` | `enqueue {value}`, `dequeue` | `enqueue_ok`, `dequeue_ok {value}`, null if it is empty | |
+//! | | `receive` and `ack {value}`, in place of `dequeue` | `receive_ok {value}`, `ack_ok` | |
 //! | `unique-ids` | `generate` | `generate_ok {id}` | unique-ids |
 //! | `append` | `txn {txn: [["r", key, null], ["append", key, value]]}` | `txn_ok {txn}` with the results of reads | txn-list-append |
 //! | `bank` | `transfer {from, to, amount}`, `read` | `transfer_ok`, `read_ok {value: {account: balance}}` | |
@@ -74,7 +75,19 @@ const REGISTER: [Function; 3] = [
     },
 ];
 const COUNTER: [Function; 2] = [reads("read", 50), writes("add", 50)];
-const QUEUE: [Function; 2] = [writes("enqueue", 60), writes("dequeue", 40)];
+const QUEUE: [Function; 4] = [
+    writes("enqueue", 60),
+    writes("dequeue", 40),
+    // These two replace `dequeue`. An `ack` follows each `receive` of a value, so it is never drawn.
+    Function {
+        is_optional: true,
+        ..reads("receive", 40)
+    },
+    Function {
+        is_optional: true,
+        ..writes("ack", 0)
+    },
+];
 const UNIQUE_IDS: [Function; 1] = [writes("generate", 1)];
 const APPEND: [Function; 1] = [writes("txn", 1)];
 const BANK: [Function; 2] = [reads("read", 50), writes("transfer", 50)];
@@ -149,6 +162,11 @@ pub struct Messages {
     is_empty: bool,
     /// True if a drain has confirmed that the queue is empty.
     is_drained: bool,
+    /// True if reads stop at an empty queue without a drain.
+    defers_drain: bool,
+    /// The value that was received and is to be acknowledged next.
+    received: Option<Value>,
+    read_share: Option<f64>,
 }
 
 impl Messages {
@@ -163,7 +181,30 @@ impl Messages {
             seen: BTreeMap::new(),
             is_empty: false,
             is_drained: false,
+            defers_drain: false,
+            received: None,
+            read_share: None,
         }
+    }
+
+    /// Sets the share of the operations that read, from 0 to 1. For a queue, those are the ones that take a value.
+    #[must_use]
+    pub fn with_read_share(self, read_share: Option<f64>) -> Self {
+        Self { read_share, ..self }
+    }
+
+    /// Returns the request that takes a value from the queue.
+    fn take_request(&self) -> &'static str {
+        if self.supports("receive") { "receive" } else { "dequeue" }
+    }
+
+    /// Makes the next operation of a queue's consumer.
+    fn consume(&self) -> Op {
+        let Some(value) = &self.received else {
+            return self.on_object(self.take_request(), Value::Null, Body::of_type(self.take_request()));
+        };
+        let body = Body::of_type("ack").with("value", json!(value));
+        self.on_object("ack", Value::map([("value", value.clone())]), body)
     }
 
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
@@ -202,7 +243,8 @@ impl Messages {
 
     fn supports(&self, function: &str) -> bool {
         let functions = self.settings.functions.as_ref();
-        functions.is_none_or(|functions| functions.contains(function))
+        let is_default = !["receive", "ack"].contains(&function);
+        functions.map_or(is_default, |functions| functions.contains(function))
     }
 
     fn wire_key(&self, key: &str) -> String {
@@ -258,7 +300,9 @@ impl Messages {
         let steps: Vec<_> = (0..rng.random_range(1..=STEPS_MAX))
             .map(|_| {
                 let key = self.any_key(rng);
-                let value = rng.random_bool(0.5).then(|| self.values.fresh());
+                let value = rng
+                    .random_bool(1.0 - self.read_share.unwrap_or(0.5))
+                    .then(|| self.values.fresh());
                 (key, value)
             })
             .collect();
@@ -300,10 +344,9 @@ impl Messages {
         match (self.workload, op.function) {
             (Workload::Queue, "drain") => match field("value")? {
                 Value::Null => Ok(Value::List(Vec::new())),
-                // The element has left the queue, but a drain cannot record it, so the result is indeterminate.
-                value => Err(BadReply(format!("the queue was empty, and then returned {value}"))),
+                value => Ok(Value::List(vec![value])),
             },
-            (_, "read" | "dequeue") => field("value"),
+            (_, "read" | "dequeue" | "receive") => field("value"),
             (_, "generate") => field("id"),
             (_, "txn") => self.lists(op, &field("txn")?),
             (_, "cas") => Ok(Value::map([("swapped", true.into())])),
@@ -332,7 +375,14 @@ impl Registers for Messages {
 
 impl Generator for Messages {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let is_there = |function: &&Function| self.supports(function.name);
+        if self.received.is_some() {
+            return self.consume();
+        }
+        let is_read = self.read_share.map(|share| rng.random_bool(share));
+        let is_there = |function: &&Function| {
+            let reads = function.access == Access::Read || function.name == "dequeue";
+            self.supports(function.name) && is_read.is_none_or(|is_read| is_read == reads)
+        };
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
         let total: u32 = there.iter().map(|function| function.weight).sum();
         let mut draw = rng.random_range(0..total.max(1));
@@ -351,10 +401,14 @@ impl Generator for Messages {
                 // The client knows no value to compare with yet.
                 None => self.read(&key),
             },
-            (_, "dequeue") => self.on_object("dequeue", Value::Null, Body::of_type("dequeue")),
+            (_, "dequeue" | "receive") => self.consume(),
             (_, "read") => self.read(&key),
             _ => self.write(&key),
         }
+    }
+
+    fn is_mid_sequence(&self) -> bool {
+        self.received.is_some()
     }
 
     fn read(&self, key: &str) -> Op {
@@ -366,8 +420,11 @@ impl Generator for Messages {
             Workload::Append => self.txn(&[(key.to_owned(), None)]),
             // The last dequeue found nothing. A drain confirms that the queue is empty, so that missing elements are
             // lost.
-            Workload::Queue if self.is_empty => self.on_object("drain", Value::Null, Body::of_type("dequeue")),
-            Workload::Queue => self.on_object("dequeue", Value::Null, Body::of_type("dequeue")),
+            Workload::Queue if self.is_empty && !self.defers_drain => {
+                let input = Value::map([("via", self.take_request().into())]);
+                self.on_object("drain", input, Body::of_type(self.take_request()))
+            }
+            Workload::Queue => self.consume(),
             Workload::UniqueIds => self.on_object("generate", Value::Null, Body::of_type("generate")),
             _ => self.on_object("read", Value::Null, Body::of_type("read")),
         }
@@ -419,8 +476,10 @@ impl Generator for Messages {
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
+        // A value whose acknowledgment fails may be delivered again, which the check allows.
+        self.received = None;
         let Completion::Ok(reply) = completion else {
-            // The queue may not be empty after all, and only a dequeue can record the values that are left.
+            // The queue may not be empty after all.
             self.is_empty = false;
             return;
         };
@@ -433,8 +492,15 @@ impl Generator for Messages {
                 let written = op.input.get("value").and_then(Value::as_int);
                 self.seen.extend(written.map(|value| (op.key.clone(), value)));
             }
-            (Workload::Queue, "dequeue") => self.is_empty = reply.output.is_null(),
-            (Workload::Queue, "drain") => self.is_drained = true,
+            (Workload::Queue, "dequeue" | "receive" | "drain") => {
+                let value = match (op.function, &reply.output) {
+                    ("drain", values) => values.as_elements().and_then(<[Value]>::first),
+                    (_, value) => Some(value).filter(|value| !value.is_null()),
+                };
+                self.is_empty = value.is_none();
+                self.is_drained = self.is_empty && (op.function == "drain" || self.defers_drain);
+                self.received = value.filter(|_| self.supports("ack")).cloned();
+            }
             (Workload::Append, _) => self.leave_full_lists(&reply.output),
             (Workload::Bank, "read") => self.opening_total = self.opening_total.or(Some(total(&reply.output))),
             _ => {}
@@ -443,6 +509,10 @@ impl Generator for Messages {
 
     fn is_read_out(&self, _key: &str) -> bool {
         self.workload != Workload::Queue || self.is_drained
+    }
+
+    fn defer_drain(&mut self) {
+        self.defers_drain = true;
     }
 
     fn keys(&self) -> Vec<String> {

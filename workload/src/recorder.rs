@@ -1,5 +1,7 @@
 //! The interface for recording operations.
 
+use std::time::Duration;
+
 use tribunal_history::{Cause, MemberId, NodeId, ProcessId, Revision, Term, Value};
 
 /// The contents of a response.
@@ -33,6 +35,9 @@ pub trait Recorder: Clone + Send + Sync + 'static {
 
     /// Records a completion. Must be called after the response was decoded or the client gave up.
     fn completed(&self, process: ProcessId, completion: &Completion);
+
+    /// Notes that `node` has acknowledged a write that began at this time of the monotonic clock. This is not an event.
+    fn write_acknowledged(&self, _node: NodeId, _began: Duration) {}
 
     /// Returns an unused process number, for a client whose process retired with `info`.
     fn new_process(&self) -> ProcessId;

@@ -11,7 +11,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env, Purpose, Stream};
 use tribunal_history::{Cause, CauseCode, MemberId, ProcessId, Revision, Term, Value};
 use tribunal_proto::etcdserverpb::ResponseHeader;
 
-use crate::classify::classify;
+use crate::classify::{Access, classify};
 use crate::client::{Client, Failure, Response};
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op};
 use crate::recorder::{Completion, Recorder, Reply};
@@ -243,7 +243,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             self.processes += 1;
             self.retired = false;
         }
-        let within = self.worker.settings.operation_timeout;
+        let (within, began) = (self.worker.settings.operation_timeout, self.now());
         self.worker
             .recorder
             .invoked(self.worker.process, self.worker.client.node(), op.function, &op.input);
@@ -256,6 +256,11 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
                 self.counts.info += 1;
                 self.retired = true;
             }
+        }
+        if op.access != Access::Read && matches!(completion, Completion::Ok(_)) {
+            self.worker
+                .recorder
+                .write_acknowledged(self.worker.client.node(), began);
         }
         generator.observe(op, &completion);
         matches!(completion, Completion::Ok(_))

@@ -4,13 +4,18 @@
 //! |---|---|---|
 //! | `enqueue` | `{"value":3}` | null |
 //! | `dequeue` | null | the value; null if the queue was empty |
+//! | `receive` | null | like `dequeue`, but the value stays in the queue until it is acknowledged |
+//! | `ack` | `{"value":3}` | null |
 //! | `drain` | null | all remaining values, as a list |
+//! | `drain` | `{"via":"dequeue"}` or `{"via":"receive"}` | the value that one such request returned, as a list; only an empty one is a drain |
 //!
 //! Source: Jepsen's total-queue checker. The order does not matter, and a value may come out more than once: most
 //! queues guarantee *at least once* delivery. A value that a drain missed and no later operation returned may still
 //! have gone to an indeterminate dequeue, which removes one value, or to an indeterminate drain, which removes any
 //! number, if that operation began before the drain ended. Without a drain, the values left in the queue are not known, so
 //! the outcome is vacuous unless all of them came out.
+//!
+//! An indeterminate `receive` removes nothing, so it cannot hide a lost value.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +23,7 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{client, seconds};
+use crate::explain::{Anomaly, client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the total-queue workload.
@@ -46,7 +51,11 @@ impl Invariant for TotalQueue {
         for operation in operations {
             let fields = Fields::named(Self::NAME, operation);
             let is_done = operation.ending == Ending::Ok;
+            let via = operation.input.get("via").and_then(Value::as_text);
             match operation.function.as_str() {
+                "drain" if operation.ending == Ending::Info && via.is_some() => {
+                    dequeues.extend((via == Some("dequeue")).then_some(operation.invoked));
+                }
                 "enqueue" => {
                     values.entry(fields.value()?).or_default().ins.push(operation);
                 }
@@ -54,11 +63,12 @@ impl Invariant for TotalQueue {
                 "drain" if operation.ending == Ending::Info => {
                     open_drain.get_or_insert(operation.invoked);
                 }
-                "dequeue" if is_done && !operation.output.is_null() => {
+                "dequeue" | "receive" if is_done && !operation.output.is_null() => {
                     values.entry(&operation.output).or_default().outs.push(operation);
                 }
                 "drain" if is_done => {
-                    drains.push(operation);
+                    let is_empty = operation.output.as_elements().is_none_or(<[Value]>::is_empty);
+                    drains.extend((via.is_none() || is_empty).then_some(*operation));
                     match &operation.output {
                         Value::List(left) | Value::Set(left) => {
                             for value in left {
@@ -69,7 +79,7 @@ impl Invariant for TotalQueue {
                         _ => return Err(fields.wrong_output("a list of the remaining values as output")),
                     }
                 }
-                "dequeue" | "drain" => {}
+                "dequeue" | "receive" | "ack" | "drain" => {}
                 _ => return Err(fields.wrong_function("enqueue, dequeue or drain")),
             }
         }
@@ -167,6 +177,27 @@ impl Invariant for TotalQueue {
             ));
         }
         Ok(())
+    }
+}
+
+impl TotalQueue {
+    /// Returns the number of values that would be lost if a drain found the queue empty after these operations.
+    pub(crate) fn missing(mut operations: Vec<Operation>) -> usize {
+        let Some(last) = operations.iter().max_by_key(|operation| ended(operation)) else {
+            return 0;
+        };
+        operations.push(Operation {
+            function: "drain".to_owned(),
+            input: Value::Null,
+            invoked: Seq(ended(last).0 + 1),
+            ending: Ending::Ok,
+            completed: Some(Seq(ended(last).0 + 2)),
+            output: Value::Null,
+            ..last.clone()
+        });
+        let violations = super::check_each_key::<Self>(&operations).map(|(found, _)| found.violations);
+        let is_lost = |anomaly: &&Anomaly| anomaly.class == AnomalyClass::LostWrite;
+        violations.unwrap_or_default().iter().filter(is_lost).count()
     }
 }
 

@@ -169,7 +169,7 @@ fn lost_value(operations: &[Operation], at: usize) -> Option<ChangedOperations> 
         .filter(|_| operations[at].function == "enqueue")?;
     let changed = operations.iter().enumerate().filter_map(|(index, one)| {
         let output = match one.output.as_elements() {
-            _ if one.function == "dequeue" && one.output == *value => Value::Null,
+            _ if ["dequeue", "receive"].contains(&one.function.as_str()) && one.output == *value => Value::Null,
             Some(left) if left.contains(value) => {
                 Value::List(left.iter().filter(|one| *one != value).cloned().collect())
             }

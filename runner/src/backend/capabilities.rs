@@ -162,6 +162,8 @@ pub(crate) struct SystemTraits {
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The consistency model that the system guarantees for a workload, if it is not the strongest.
     pub guarantees: BTreeMap<String, String>,
+    /// The share of the operations that read, if it is not that of the workload.
+    pub read_share: Option<f64>,
     pub leadership: Leadership,
     pub replica_comparison: ReplicaComparison,
     /// The disk that the nodes have unless they use Tribunal's file system.
@@ -190,6 +192,7 @@ impl SystemTraits {
             has_configured_client: false,
             functions: BTreeMap::new(),
             guarantees: BTreeMap::new(),
+            read_share: None,
             leadership: Leadership::Elected,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,

@@ -71,7 +71,7 @@ impl MaelstromSettings {
             // For clients, a rate of 0 means no limit. At this one, the first operation is centuries away.
             rate: Some(self.rate.max(1e-10)),
             time_limit: Some(self.time_limit),
-            op_timeout: kind.timeout(cluster.latency),
+            op_timeout: Some(kind.timeout(cluster.latency)),
             // Maelstrom's own schedule replaces the one that would be drawn.
             nemesis: Some("none".to_owned()),
             consistency: models.first().map(|model| model.name().to_owned()),

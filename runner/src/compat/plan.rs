@@ -116,7 +116,7 @@ impl From<&Plan> for Test {
             config: RunConfig {
                 runs_dir: plan.runs_dir.clone(),
                 name: plan.name.clone(),
-                op_timeout: plan.op_timeout,
+                op_timeout: Some(plan.op_timeout),
                 nemesis_interval: plan.interval,
                 snapshot_count: plan.snapshots.count,
                 snapshot_catchup_entries: plan.snapshots.catchup_entries,
@@ -199,7 +199,7 @@ impl Test {
             clients: spec.clients.count,
             rate: spec.clients.rate,
             time_limit: spec.time_limit,
-            op_timeout: config.op_timeout,
+            op_timeout: config.op_timeout(),
             kinds: nemesis.kinds.clone(),
             faults,
             interval: config.nemesis_interval,

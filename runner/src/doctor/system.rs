@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
-use tribunal_workload::{Client as _, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Workload};
+use tribunal_workload::{
+    Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
+};
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
@@ -175,6 +177,19 @@ impl TestClient {
         }
     }
 
+    /// Repeats a read while its result is not the expected one, for at most `within`. Returns the last result.
+    async fn read_until(&mut self, read: &Op, within: Duration, is_expected: impl Fn(&Value) -> bool) -> OpResult {
+        let deadline = Instant::now() + within;
+        loop {
+            match self.perform(read).await {
+                OpResult::Done(output) if !is_expected(&output) && Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Repeats an operation until it succeeds, for as long as a store may need to recover.
     async fn eventually(&mut self, op: &Op) -> anyhow::Result<Value> {
         let deadline = Instant::now() + RECOVERS_WITHIN;
@@ -228,9 +243,13 @@ impl SystemCheck<'_> {
             count: 1_000,
         };
         self.clients += 1;
+        let settings = MessageSettings {
+            functions: self.file.functions().get(&workload).cloned(),
+            ..MessageSettings::default()
+        };
         TestClient {
-            client: self.world.honest_client(lane.index, node),
-            messages: Messages::new(workload, MessageSettings::default(), lane),
+            client: self.world.honest_client(lane.index, node).for_workload(workload.name()),
+            messages: Messages::new(workload, settings, lane),
             within: self.within,
         }
     }
@@ -328,12 +347,24 @@ impl SystemCheck<'_> {
                 .eventually(&read)
                 .await
                 .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
-            if !shows(&output, value_of(&write)) {
+            let has_write = |output: &Value| shows(output, value_of(&write));
+            let later = probe.read_until(&read, staleness(self.file, workload), has_write);
+            if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
                 bail!("an acknowledged write is missing on {node}; does the store sync before it responds?");
             }
         }
         Ok(())
     }
+}
+
+/// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
+fn staleness(file: &SystemFile, workload: Workload) -> Duration {
+    let is_weaker = file
+        .guarantees
+        .get(&workload)
+        .is_some_and(|model| model != "linearizable");
+    let recovery = file.details().ok().and_then(|details| details.timeouts.recovery);
+    recovery.unwrap_or(crate::resolve::DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
 }
 
 fn value_of(write: &Op) -> &Value {
@@ -367,15 +398,17 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
     }
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
-    let after = done(&read, probe.perform(&read).await)?;
     let (value, number) = (value_of(&write), |value: &Value| value.as_int().unwrap_or_default());
-    let is_right = match workload {
-        Workload::Counter => number(&after) == number(&before) + 1,
-        Workload::UniqueIds => after != before,
-        Workload::Append | Workload::Bank => after != before,
-        _ => shows(&after, value),
+    let is_right = |after: &Value| match workload {
+        // A stale first read may lack the increments through other nodes.
+        Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),
+        Workload::Counter => number(after) == number(&before) + 1,
+        Workload::UniqueIds | Workload::Append | Workload::Bank => *after != before,
+        _ => shows(after, value),
     };
-    if !is_right {
+    let after = probe.read_until(&read, staleness(file, workload), is_right).await;
+    let after = done(&read, after)?;
+    if !is_right(&after) {
         let hint = match (&after, value) {
             (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
                 ": that is a string, not the number"
@@ -387,6 +420,15 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
             read.function,
             write.function
         );
+    }
+    if has("ack") {
+        let reply = Reply {
+            output: after,
+            ..Reply::default()
+        };
+        probe.messages.observe(&read, &Completion::Ok(reply));
+        let ack = probe.messages.read(&key);
+        done(&ack, probe.perform(&ack).await)?;
     }
     if !has("cas") {
         return Ok(());
@@ -402,7 +444,8 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
             bail!("a cas whose `from` is not the value must return error 22, not {answer:?}");
         }
     }
-    let held = done(&read, probe.perform(&read).await)?;
+    let held = probe.read_until(&read, staleness(file, workload), |held| held == value_of(&swap));
+    let held = done(&read, held.await)?;
     match held == *value_of(&swap) {
         true => Ok(()),
         false => Err(anyhow!("read returned {held} after a cas to {}", value_of(&swap))),

@@ -3,4 +3,5 @@
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timing;
 pub(crate) mod triggers;

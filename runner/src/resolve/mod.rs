@@ -6,6 +6,7 @@
 mod nemesis;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod triggers;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
-use tribunal_checker::{Consistency, Options};
+use tribunal_checker::{Consistency, Options, convergence};
 use tribunal_world_process::{DiskMode, Snapshots};
 
 use crate::backend::{Capabilities, Defaults, Feature, SystemTraits};
@@ -25,7 +26,7 @@ use crate::spec::{CheckSpec, ClientSpec, ClusterSpec, NemesisSpec, OptionalReque
 use crate::{Check, ClientFactory, Profile, Protocol, Registry, RunConfig, Workload};
 
 const DEFAULT_WORKLOAD: &str = "register";
-const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
+pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
 
 /// Everything that the user asked for, with the files that it names already read.
 pub(crate) struct Request<'a> {
@@ -88,14 +89,15 @@ pub(crate) fn resolve(
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
     // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
     let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / profile.slowdown;
+    let (specification, consistency) = guarantee(config, &capabilities.system, &*clients.workload)?;
     let checks = CheckSpec {
-        history: history_checks(&request, &*clients.workload, registry)?,
+        history: history_checks(&request, clients.workload.name(), specification, registry)?,
         extensions: request.extensions.clone(),
         options: Options {
             time: Some(config.check_time),
             memory_bytes: config.check_memory,
             steps: config.check_steps,
-            consistency: consistency_model(config, &capabilities.system, clients.workload.name())?,
+            consistency,
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
@@ -119,6 +121,7 @@ pub(crate) fn resolve(
     };
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
+    timing::resolve(&mut spec)?;
     Ok(spec)
 }
 
@@ -186,12 +189,16 @@ fn client(
 /// Returns the checks of the history. The first is the system file's model, or else the workload's own check.
 fn history_checks(
     request: &Request<'_>,
-    workload: &dyn Workload,
+    name: &str,
+    specification: Option<&str>,
     registry: &Registry,
 ) -> anyhow::Result<Vec<Arc<dyn Check>>> {
-    let name = workload.name();
     let mut checks = Vec::from_iter(request.extensions.model(name));
-    let own = workload.specification().filter(|_| checks.is_empty());
+    ensure!(
+        checks.is_empty() || !specification.is_some_and(convergence::is_eventual),
+        "your model of {name} cannot be checked for eventual consistency; remove one of them"
+    );
+    let own = specification.filter(|_| checks.is_empty());
     let selected = request.selection.checks.iter().map(String::as_str);
     for check in own.into_iter().chain(selected).unique() {
         checks.push(registry.checks().get(check)?);
@@ -204,16 +211,28 @@ fn history_checks(
     Ok(checks)
 }
 
-/// Returns the model that the flag or else the system names; `None` for the strongest one.
-fn consistency_model(config: &RunConfig, system: &SystemTraits, workload: &str) -> anyhow::Result<Option<Consistency>> {
+/// Returns the specification and the model for what the flag or else the system guarantees. No model means the strongest.
+fn guarantee<'a>(
+    config: &RunConfig,
+    system: &SystemTraits,
+    workload: &'a dyn Workload,
+) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
+    let (own, workload) = (workload.specification(), workload.name());
     let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
         (Some(name), _) => ("--consistency".to_owned(), name),
         (None, Some(name)) => (format!("guarantees.{workload}"), name),
-        (None, None) => return Ok(None),
+        (None, None) => return Ok((own, None)),
     };
-    consistency(name)
-        .map(Some)
-        .map_err(|error| anyhow!("{source}: {error}"))
+    if name == convergence::EVENTUAL {
+        let eventual = own.and_then(convergence::eventual_specification);
+        ensure!(
+            eventual.is_some(),
+            "{source}: eventual consistency applies to set, counter and register, not to {workload}"
+        );
+        return Ok((eventual, None));
+    }
+    let model = consistency(name).map_err(|error| anyhow!("{source}: {error}"))?;
+    Ok((own, Some(model)))
 }
 
 /// Returns the value of `--nemesis`, or its default.
@@ -247,6 +266,7 @@ fn with_defaults(mut config: RunConfig, defaults: &Defaults, profile: &Profile) 
     config.workload.get_or_insert_with(|| DEFAULT_WORKLOAD.to_owned());
     config.concurrency.get_or_insert(defaults.concurrency);
     config.time_limit.get_or_insert(defaults.time_limit);
+    config.op_timeout = Some(config.op_timeout());
     config.liveness_bound.get_or_insert(DEFAULT_LIVENESS_BOUND);
     config.disk = config.disk.or(defaults.disk.map(str::to_owned));
     if !defaults.depend_on_seed {

@@ -1,7 +1,7 @@
 use tribunal_history::FaultKind;
 
 use super::*;
-use crate::backend::Probe;
+use crate::backend::{Leadership, Probe};
 use crate::program::program;
 
 /// Resolves flags for a backend with every fault of processes, after `change` has adjusted its capabilities.
@@ -95,5 +95,38 @@ fn the_command_that_repeats_a_run_has_only_the_flags_that_it_needs() {
     assert_eq!(
         command(&["--world=simulation", "--seed=9", "--time-limit=5s", "--nodes=3"]),
         format!("{program} run --nodes 3 --seed 9 --time-limit 5s --world simulation")
+    );
+}
+
+#[test]
+fn faults_adapt_unless_the_user_sets_their_times_and_a_repetition_does_the_same() {
+    let named = |flags: &[&str]| {
+        let spec = resolved(flags, |capabilities| capabilities.system.leadership = Leadership::Named);
+        spec.expect("valid flags")
+    };
+    for (flags, is_adaptive) in [
+        (&[][..], true),
+        (&["--time-limit=30s"], false),
+        (&["--time-limit=1m"], false),
+        (&["--nemesis-interval=3s"], false),
+        (&["--fault-timing=fixed"], false),
+        (&["--fault-timing=adaptive", "--time-limit=1m"], true),
+        (&["--trigger=pause on log ready"], false),
+    ] {
+        let spec = named(flags);
+        assert_eq!(spec.nemesis.adaptive_timing.is_some(), is_adaptive, "{flags:?}");
+        for recorded in [&spec.record.flags, &spec.record.changed_flags] {
+            let words = recorded
+                .iter()
+                .map(|(flag, value)| format!("--{flag}={value}"))
+                .collect_vec();
+            let again = named(&words.iter().map(String::as_str).collect_vec());
+            assert_eq!(again.nemesis.adaptive_timing, spec.nemesis.adaptive_timing, "{words:?}");
+            assert_eq!(again.schedule(), spec.schedule());
+        }
+    }
+    assert_eq!(
+        resolved(&[], |_| {}).expect("the defaults").nemesis.adaptive_timing,
+        None
     );
 }

@@ -20,7 +20,9 @@ use tribunal_world_process::Snapshots;
 pub use self::RunConfig as Settings;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
-use self::values::{PerNode, WorldName, duration_with_unit, nodes, per_node, positive_duration, rate, size};
+use self::values::{
+    FaultTiming, PerNode, WorldName, duration_with_unit, nodes, per_node, positive_duration, rate, size,
+};
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
 const VALUE_BYTES_MAX: i64 = 1 << 16;
@@ -73,9 +75,9 @@ pub struct RunConfig {
     /// How long to run the workload under faults, such as `90` (seconds) or `5m` [default: 30s; 60s in simulation]
     #[arg(help_heading = FAULTS, visible_alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
-    /// Client timeout; an operation that times out is indeterminate
-    #[arg(help_heading = CLIENTS, hide_short_help = true, long, default_value = "1s", value_parser = positive_duration, value_name = "TIME")]
-    pub(crate) op_timeout: Duration,
+    /// Client timeout; an operation that times out is indeterminate [default: 1s, or that of the system file]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
+    pub(crate) op_timeout: Option<Duration>,
     /// Faults to inject, such as `kill,partition`, `all` or `none`; see `tribunal list faults`
     ///
     /// Separate faults and groups of faults with commas, or name one sequence such as `late-acks`. By default, nodes
@@ -86,6 +88,10 @@ pub struct RunConfig {
     /// Mean time from the start of one fault to the next [default: 2s to 4s, so that every kind gets a turn]
     #[arg(help_heading = FAULTS, visible_alias = "fault-interval", hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) nemesis_interval: Option<Duration>,
+    /// Whether faults wait for the store [default: adaptive for a system file, unless --time-limit or
+    /// --nemesis-interval is set]
+    #[arg(help_heading = FAULTS, hide_short_help = true, long, value_enum, value_name = "TIMING")]
+    pub(crate) fault_timing: Option<FaultTiming>,
     /// Let up to N faults be active at the same time, from 1 to 4 [default: 1, or that of the system file]
     #[arg(help_heading = FAULTS, long, value_parser = clap::value_parser!(u16).range(1..=tribunal_nemesis::OVERLAP_MAX.into()), value_name = "N")]
     pub(crate) overlap: Option<u16>,
@@ -190,9 +196,18 @@ fn plain_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl RunConfig {
+    /// The timeout of an operation if neither a flag nor the system file sets one.
+    #[doc(hidden)]
+    pub const DEFAULT_OP_TIMEOUT: Duration = Duration::from_secs(1);
+
     /// Returns the system under test, as `--system` names it.
     pub(crate) fn system(&self) -> &str {
         self.system.as_deref().unwrap_or("builtin")
+    }
+
+    /// Returns the timeout of an operation.
+    pub(crate) fn op_timeout(&self) -> Duration {
+        self.op_timeout.unwrap_or(Self::DEFAULT_OP_TIMEOUT)
     }
 
     /// Returns the settings for snapshots and log compaction.

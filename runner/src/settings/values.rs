@@ -18,6 +18,16 @@ pub enum WorldName {
     Simulation,
 }
 
+/// The values of `--fault-timing`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum FaultTiming {
+    /// Faults wait for the store to recover and to fail over, which extends the time limit
+    Adaptive,
+    /// Faults keep the times of their schedule
+    Fixed,
+}
+
 /// Longest time that a flag accepts. A much longer one would overflow when it is added to a clock.
 const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -46,6 +56,7 @@ pub fn duration_with_unit(text: &str) -> Result<Duration, String> {
 pub fn consistency(text: &str) -> Result<Consistency, String> {
     Consistency::named(text).ok_or_else(|| {
         let known = Consistency::ALL.iter().map(|model| model.name());
+        let known = known.chain([tribunal_checker::convergence::EVENTUAL]);
         UnknownName::new("consistency model", text, known)
             .listed_as("models")
             .to_string()

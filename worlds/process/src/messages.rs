@@ -86,6 +86,8 @@ pub struct MessageClient {
     /// True once a process of this client has exited, or has violated the protocol.
     has_crashed: bool,
     router: Option<Router>,
+    /// The name of the workload, which `init` announces.
+    workload: Option<String>,
 }
 
 /// The running process of a client.
@@ -148,7 +150,13 @@ impl MessageClient {
             has_started: false,
             has_crashed: false,
             router: None,
+            workload: None,
         }
+    }
+
+    /// Names the workload in the `init` request of the client's processes.
+    pub(crate) fn set_workload(&mut self, name: &str) {
+        self.workload = Some(name.to_owned());
     }
 
     /// Starts the process if necessary, sends a request that is not part of a workload, and returns the response. The
@@ -221,6 +229,10 @@ impl MessageClient {
         if self.running.is_none() {
             let mut running = self.spawn().map_err(|error| Failure::NotSent(error.to_string()))?;
             let init = Body::init(&self.node.to_string(), self.start.nodes.iter().map(NodeId::to_string));
+            let init = self
+                .workload
+                .iter()
+                .fold(init, |init, name| init.with("workload", name.as_str()));
             let sent = running.send(&self.name, self.node, init, self.start.init_within).await;
             sent.map_err(|error| self.record_error(error))?;
             self.running = Some(running);

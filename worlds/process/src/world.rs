@@ -23,6 +23,17 @@ pub enum ProcessClient {
     Messages(Box<MessageClient>),
 }
 
+impl ProcessClient {
+    /// Tells a client that is a process which workload it serves, since several have a request `read`.
+    #[must_use]
+    pub fn for_workload(mut self, name: &str) -> Self {
+        if let Self::Messages(client) = &mut self {
+            client.set_workload(name);
+        }
+        self
+    }
+}
+
 impl Client for ProcessClient {
     fn node(&self) -> NodeId {
         match self {

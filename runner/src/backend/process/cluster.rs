@@ -99,7 +99,10 @@ pub(crate) fn shortens_logs(system: &System, spec: &RunSpec) -> bool {
 /// Lets the workload prepare the run, on a thread on which it may block.
 async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
     let workload = Arc::clone(&spec.clients.workload);
-    let demand = Demand::new(spec.seed, spec.clients.count, spec.clients.rate, spec.time_limit);
+    // Adaptive timing holds a kill, a pause and an isolation, and waits for a recovery.
+    let failover = spec.nemesis.adaptive_timing.and_then(|bounds| bounds.failover);
+    let time = spec.time_limit + failover.unwrap_or_default() * 4;
+    let demand = Demand::new(spec.seed, spec.clients.count, spec.clients.rate, time);
     let prepared = blocking(move || workload.prepare(&demand)).await?;
     prepared.map_err(|error| anyhow!(error))
 }
@@ -161,7 +164,13 @@ impl World for TestWorld<'_> {
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
         let (world, node) = (&self.world, Node::of(self.cluster, node));
-        let client = self.spec.clients.factory.client(&ClientContext { world, number, node });
+        let workload = self.spec.clients.workload.name();
+        let client = self.spec.clients.factory.client(&ClientContext {
+            world,
+            number,
+            node,
+            workload,
+        });
         (self.env().clone(), FaultyClient::new(client, self.spec.config.lie))
     }
 

@@ -72,6 +72,7 @@ impl Driver for System {
         config.workload.get_or_insert_with(|| workload.to_owned());
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
         config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
+        config.op_timeout = config.op_timeout.or(details.timeouts.operation);
         config.nemesis = config.nemesis.take().or_else(|| extensions.nemesis.faults.clone());
         if let Nodes::Running(endpoints) = &file.nodes
             && config.nodes.map(usize::from) != Some(endpoints.len())
@@ -211,6 +212,7 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     for (workload, model) in &file.guarantees {
         traits.guarantees.insert(workload.to_string(), model.clone());
     }
+    traits.read_share = file.details().ok().and_then(|details| details.read_share);
     traits.leadership = match file.leader {
         Some(_) => Leadership::Named,
         None => Leadership::Unknown,

@@ -74,7 +74,7 @@ impl Simulated {
             value_bytes: spec.clients.value_bytes,
             rate_milli: (spec.clients.rate * 1e3).round() as u64,
             time_limit_ms: millis(spec.time_limit),
-            op_timeout_ms: millis(spec.config.op_timeout),
+            op_timeout_ms: millis(spec.config.op_timeout()),
             heartbeat_ms: millis(spec.cluster.heartbeat),
             election_ms: millis(spec.cluster.election_timeout),
             liveness_bound_ms: millis(spec.checks.liveness_bound),
@@ -112,7 +112,7 @@ pub(super) fn apply_to(record: &SimulatedPlan, spec: &mut RunSpec) -> anyhow::Re
     spec.clients.value_bytes = record.value_bytes;
     spec.clients.rate = record.rate_milli.max(1) as f64 / 1e3;
     spec.time_limit = Duration::from_millis(record.time_limit_ms);
-    spec.config.op_timeout = Duration::from_millis(record.op_timeout_ms.max(1));
+    spec.config.op_timeout = Some(Duration::from_millis(record.op_timeout_ms.max(1)));
     spec.cluster.heartbeat = Duration::from_millis(record.heartbeat_ms);
     spec.cluster.election_timeout = Duration::from_millis(record.election_ms);
     spec.checks.liveness_bound = Duration::from_millis(record.liveness_bound_ms);

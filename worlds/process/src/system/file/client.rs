@@ -23,6 +23,9 @@ pub(crate) struct ClientTable {
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
+    /// The share of the operations of built-in workloads that read, between 0 and 1. Default: about half, and 0.03 for
+    /// `set`.
+    pub read_share: Option<Spanned<f64>>,
     /// The functions that the client implements, by workload.
     #[serde(default)]
     pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
@@ -41,6 +44,17 @@ pub enum Route {
 }
 
 impl ClientTable {
+    pub(super) fn read_share(&self) -> Result<Option<f64>, Mistake> {
+        let Some(share) = &self.read_share else { return Ok(None) };
+        match *share.get_ref() {
+            value if value > 0.0 && value < 1.0 => Ok(Some(value)),
+            _ => Err((
+                share.span(),
+                "expected a number above 0 and below 1, such as 0.3".to_owned(),
+            )),
+        }
+    }
+
     pub(super) fn check(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
@@ -102,9 +116,19 @@ fn functions_of(
         }
     }
     let functions: BTreeSet<String> = named.into_iter().map(Spanned::into_inner).collect();
-    let missing = known
-        .iter()
-        .find(|known| !known.is_optional && !functions.contains(known.name));
+    let has_acks = functions.contains("receive") || functions.contains("ack");
+    if has_acks && functions.contains("dequeue") {
+        let message = "`receive` and `ack` replace `dequeue`; remove one or the other";
+        return Err((at.span(), message.to_owned()));
+    }
+    let missing = known.iter().find(|known| {
+        let is_required = match known.name {
+            "dequeue" => !has_acks,
+            "receive" | "ack" => has_acks,
+            _ => !known.is_optional,
+        };
+        is_required && !functions.contains(known.name)
+    });
     match missing {
         Some(missing) => Err((
             at.span(),

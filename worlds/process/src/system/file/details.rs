@@ -32,6 +32,8 @@ pub struct Details {
     pub roles: Roles,
     /// The nodes to which clients send their requests.
     pub route: Route,
+    /// The share of the operations that read, if the file sets one.
+    pub read_share: Option<f64>,
     /// The time limits.
     pub timeouts: Timeouts,
     /// The commands that run once, after all nodes are ready.

@@ -90,7 +90,7 @@ pub struct Document {
 
     /// The client through which workloads reach the system.
     client: Option<Spanned<ClientTable>>,
-    /// The consistency model that the system guarantees, by workload. The default is the workload's strongest model.
+    /// The consistency model that the system guarantees, by workload, such as "eventual". The default is the workload's strongest model.
     #[serde(default)]
     guarantees: BTreeMap<Spanned<String>, Spanned<String>>,
 
@@ -187,6 +187,10 @@ impl Document {
             .as_ref()
             .map(|client| client.get_ref().route)
             .unwrap_or_default();
+        let read_share = self
+            .client
+            .as_ref()
+            .map_or(Ok(None), |client| client.get_ref().read_share())?;
         let client = self.client.map(|client| (client.span(), client.into_inner()));
         let client = client.map(|(span, client)| client.check(span, &nodes)).transpose()?;
         let client = client.unwrap_or(ClientKind::Etcd(Functions::new()));
@@ -214,6 +218,7 @@ impl Document {
             compose,
             roles,
             route,
+            read_share,
             timeouts: self.timeouts.check()?,
             setup: steps(self.setup, true)?,
             path: requires::directories(self.path, &folder)?,

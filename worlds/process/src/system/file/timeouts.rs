@@ -28,8 +28,10 @@ pub(crate) struct TimeoutsTable {
     holds: Option<Spanned<String>>,
     /// Time that a client process has to respond to `init`. Default: 30 seconds.
     client: Option<Spanned<String>>,
-    /// Time within which the system must serve again after the last fault. `--liveness-bound` overrides it. Default: 15
-    /// seconds.
+    /// Time after which an operation of a client is indeterminate. `--op-timeout` overrides it. Default: 1 second.
+    operation: Option<Spanned<String>>,
+    /// Time within which the system must serve again after the last fault. `--liveness-bound` overrides it. It also
+    /// limits the wait for replicas to converge and for a queue to redeliver. Default: 15 seconds.
     recovery: Option<Spanned<String>>,
 }
 
@@ -49,6 +51,8 @@ pub struct Timeouts {
     pub holds: Duration,
     /// Time that a client process has to respond to `init`.
     pub client: Duration,
+    /// Time limit for an operation of a client, if the file sets one.
+    pub operation: Option<Duration>,
     /// Time within which the system must serve again after the last fault, if the file sets one.
     pub recovery: Option<Duration>,
 }
@@ -62,6 +66,7 @@ impl Default for Timeouts {
             leader: Duration::from_millis(1_800),
             holds: Duration::from_secs(10),
             client: Duration::from_secs(30),
+            operation: None,
             recovery: None,
         }
     }
@@ -77,6 +82,7 @@ impl TimeoutsTable {
             leader: duration(self.leader)?.unwrap_or(default.leader),
             holds: duration(self.holds)?.unwrap_or(default.holds),
             client: duration(self.client)?.unwrap_or(default.client),
+            operation: duration(self.operation)?,
             recovery: duration(self.recovery)?,
         })
     }

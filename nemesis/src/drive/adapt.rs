@@ -1,0 +1,190 @@
+//! Adapts the times of a schedule to a store whose election timeout is unknown.
+//!
+//! The steps, their order and their targets stay as they were drawn. The schedule's clock stops while the driver waits,
+//! so every step keeps its duration and the run gets longer. The driver waits in three places:
+//!
+//! - Before a fault, until the store has recovered from the last one. A power failure can only lose acknowledged writes.
+//! - At the end of a kill, pause or isolation of the leader, until another node has taken over.
+//! - While a fault is slow to undo, as when a node restarts slowly.
+//!
+//! A store that never fails over looks like one that is slow to. So each wait has a bound, and after the first timeout
+//! the driver stops waiting for that event.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::{FaultKind, NodeId};
+
+use super::{Driver, STOP_POLL_INTERVAL};
+use crate::resolve::list;
+use crate::target::{Effect, NemesisRecorder, Target};
+
+/// The time for which a fault continues after a failover, so that clients use the old and the new leader at once.
+const AFTER_FAILOVER: Duration = Duration::from_secs(1);
+
+/// The time to undo a fault that a schedule allows for.
+const UNDO_ALLOWANCE: Duration = Duration::from_secs(1);
+
+/// The observations of the clients and the monitor. Times are those of the environment's monotonic clock.
+pub trait StoreObserver: Sync {
+    /// Returns the leader that was seen last; `None` if the store does not name one.
+    fn leader(&self) -> Option<NodeId>;
+
+    /// Returns true if a write that began after `since` was acknowledged by a node that is not in `except`.
+    fn has_acknowledged(&self, since: Duration, except: &[NodeId]) -> bool;
+
+    /// Returns true if a node has been started and is not ready yet.
+    fn is_starting(&self) -> bool;
+
+    /// Tells the user about a change to the schedule.
+    fn notice(&self, text: &str);
+}
+
+/// The bounds and the state of adaptive timing.
+pub struct AdaptiveTiming<'a> {
+    store: &'a dyn StoreObserver,
+    /// The longest wait for a recovery; `None` after a timeout.
+    recovery_within: Option<Duration>,
+    /// The longest wait for a failover; `None` if none is expected, or after a timeout.
+    failover_within: Option<Duration>,
+    /// The kinds of faults that were held.
+    held: BTreeSet<FaultKind>,
+    /// The ends of the last fault and of the last kill.
+    healed: Duration,
+    restarted: Duration,
+    delay: Duration,
+}
+
+impl<'a> AdaptiveTiming<'a> {
+    /// Creates the timing for a store that recovers within one bound, and that may fail over within the other.
+    pub fn new(store: &'a dyn StoreObserver, recovery_within: Duration, failover_within: Option<Duration>) -> Self {
+        Self {
+            store,
+            // A recovery may include an election.
+            recovery_within: Some(recovery_within.max(failover_within.unwrap_or_default())),
+            failover_within,
+            held: BTreeSet::new(),
+            healed: Duration::ZERO,
+            restarted: Duration::ZERO,
+            delay: Duration::ZERO,
+        }
+    }
+
+    /// Returns the time by which the schedule was extended.
+    pub fn delay(&self) -> Duration {
+        self.delay
+    }
+}
+
+impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+    /// Waits until the store is ready for a step.
+    pub(super) async fn await_recovery(&mut self, number: u32) {
+        // An active fault may be what keeps the store from serving.
+        let Some(timing) = self.timing.as_deref().filter(|_| self.running.is_empty()) else {
+            return;
+        };
+        let (store, Some(within)) = (timing.store, timing.recovery_within) else {
+            return;
+        };
+        let since = match self.step(number).fault.kind() {
+            // A fault on the leader needs a leader.
+            _ if timing.failover_within.is_some() => Some(timing.healed),
+            FaultKind::Kill => Some(timing.restarted),
+            _ => None,
+        };
+        let has_recovered = || !store.is_starting() && since.is_none_or(|since| store.has_acknowledged(since, &[]));
+        if !self.pause_schedule(within, has_recovered).await
+            && let Some(timing) = &mut self.timing
+        {
+            timing.recovery_within = None;
+            let seconds = within.as_secs();
+            store.notice(&format!(
+                "the store has not recovered after {seconds} s; faults no longer wait for it"
+            ));
+        }
+    }
+
+    /// Ends an active step whose time is over, after a failover if one is due.
+    pub(super) async fn finish_on_time(&mut self, index: usize) {
+        let kind = self.step(self.running[index].number).fault.kind();
+        self.await_failover(index, kind).await;
+        let before = self.now();
+        self.finish(index).await;
+        let now = self.now();
+        if let Some(timing) = &mut self.timing {
+            timing.healed = now;
+            if kind == FaultKind::Kill {
+                timing.restarted = now;
+            }
+            self.extend(now.saturating_sub(before + UNDO_ALLOWANCE));
+        }
+    }
+
+    async fn await_failover(&mut self, index: usize, kind: FaultKind) {
+        let Some(timing) = self.timing.as_deref() else { return };
+        let (store, Some(within)) = (timing.store, timing.failover_within) else {
+            return;
+        };
+        let active = &self.running[index];
+        let (nodes, started) = (active.nodes.clone(), active.started);
+        let can_fail_over = matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Isolate)
+            && matches!(active.effect, Effect::Proved(_))
+            && nodes.len() == 1
+            && self.target.nodes().len() > 1;
+        // After one of each kind, holds may take a third of the run.
+        let scheduled = self.now().saturating_sub(self.began);
+        let has_time = !timing.held.contains(&kind) || timing.delay * 2 < scheduled;
+        // Clients may stay with a deposed leader, so their writes count only if the leader is unknown.
+        let has_failed_over = || match store.leader() {
+            Some(leader) => !nodes.contains(&leader),
+            None => store.has_acknowledged(started, &nodes),
+        };
+        if !can_fail_over || !has_time || has_failed_over() {
+            return;
+        }
+        let is_in_time = self.pause_schedule(within, has_failed_over).await;
+        let (took, nodes) = (self.now().saturating_sub(started).as_secs_f64(), list(&nodes));
+        let Some(timing) = self.timing.as_mut().filter(|_| !self.stop.load(Ordering::Relaxed)) else {
+            return;
+        };
+        timing.held.insert(kind);
+        if is_in_time {
+            store.notice(&format!(
+                "held {kind} {nodes} until another node took over, after {took:.1} s"
+            ));
+            self.pause_schedule(AFTER_FAILOVER, || false).await;
+        } else {
+            timing.failover_within = None;
+            store.notice(&format!(
+                "no other node took over within {took:.0} s of {kind} {nodes}; raise timeouts.recovery to wait \
+                 longer, or use --fault-timing fixed"
+            ));
+        }
+    }
+
+    /// Stops the schedule's clock until `is_done` or the end of the run. Returns false after a timeout.
+    async fn pause_schedule(&mut self, within: Duration, is_done: impl Fn() -> bool) -> bool {
+        let (began, mut waited) = (self.now(), Duration::ZERO);
+        while !is_done() && !self.stop.load(Ordering::Relaxed) {
+            if waited >= within {
+                self.extend(waited);
+                return false;
+            }
+            E::Runtime::sleep(STOP_POLL_INTERVAL).await;
+            waited = self.now().saturating_sub(began);
+        }
+        self.extend(waited);
+        true
+    }
+
+    /// Moves all remaining times of the schedule.
+    fn extend(&mut self, by: Duration) {
+        let ends = self.running.iter_mut().map(|active| &mut active.ends);
+        let delay = self.timing.as_mut().map(|timing| &mut timing.delay);
+        for time in ends.chain(delay).chain([&mut self.began, &mut self.end]) {
+            *time = time.saturating_add(by);
+        }
+    }
+}
